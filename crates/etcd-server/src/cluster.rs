@@ -11,7 +11,7 @@ use quorate_etcd_api::{
     },
     unsupported,
 };
-use quorate_grpc::service::connection_limit::OtherSide;
+use quorate_grpc::service::connection_limit::ConnectionContext;
 use quorate_replica::{
     members::{self, MemberInfo, Standing},
     outcome::{Freshness, Role},
@@ -27,8 +27,10 @@ impl Cluster for Etcd {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let is_secured =
-            request.extensions().get::<OtherSide>().is_some_and(|it| it.visitor.is_secured);
+        let is_secured = request
+            .extensions()
+            .get::<ConnectionContext>()
+            .is_some_and(|it| it.peer_identity.is_secured);
         let (request, caller) = self.reader.open(request);
         let freshness =
             if request.linearizable { Freshness::Linearizable } else { Freshness::Local };
@@ -106,17 +108,19 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthenticateRequest>,
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        let visitor = request.extensions().get::<OtherSide>().map(|it| it.visitor.clone());
+        let peer_identity =
+            request.extensions().get::<ConnectionContext>().map(|it| it.peer_identity.clone());
         let (pb::AuthenticateRequest { name, password }, caller) = self.reader.open(request);
         let (view, _) = self.reader.unchecked_view(None, &caller).await?;
-        let Some(visitor) = visitor.filter(|it| !it.gate.is_open || view.state.has_accounts())
+        let Some(peer_identity) =
+            peer_identity.filter(|it| !it.auth_policy.is_open || view.state.has_accounts())
         else {
             return Err(Error::AuthenticationOff.into());
         };
         let wrong = || Status::unauthenticated("the password is not a token of that account");
         password.parse::<quorate_tls::Secret>().map_err(|_| wrong())?;
         let bearer = format!("Bearer {password}").parse().map_err(|_| wrong())?;
-        let identity = visitor.identify(&HeaderMap::from_iter([(AUTHORIZATION, bearer)]))?;
+        let identity = peer_identity.identify(&HeaderMap::from_iter([(AUTHORIZATION, bearer)]))?;
         identity.attribution(&view.state)?;
         if identity.account().is_none_or(|it| it.as_str() != name) {
             return Err(wrong());

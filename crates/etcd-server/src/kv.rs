@@ -54,7 +54,7 @@ impl Shared {
             return Ok((self.header(view.state.revision(), view.term), reply));
         };
         drop(view);
-        let (view, turn) = Box::pin(self.reader.take_turn(cost, caller, &needs)).await?;
+        let (view, turn) = Box::pin(self.reader.acquire_permit(cost, caller, &needs)).await?;
         let header = self.header(view.state.revision(), view.term);
         let (txn, share) = (txn.clone(), caller.share.clone());
         let read = move || -> Result<_, Status> {

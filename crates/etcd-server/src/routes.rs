@@ -62,7 +62,7 @@ pub fn router(
             let server = MapResponse::new(server, |it: http::Response<_>| it.map(Body::new));
             // One service, since the router boxes and clones each of its own layers for every call.
             let called = layer.layer(server);
-            service_fn(move |request| surround(request, called.clone()))
+            service_fn(move |request| translate_call(request, called.clone()))
         }};
     }
     Router::new()
@@ -78,7 +78,7 @@ pub fn router(
 
 /// Translates the token header of a request and the error of its response. `next` must always be
 /// ready.
-async fn surround(
+async fn translate_call(
     mut request: Request,
     mut next: impl Service<Request, Response = Response, Error = Infallible>,
 ) -> Result<Response, Infallible> {

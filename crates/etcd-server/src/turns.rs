@@ -43,7 +43,7 @@ struct Place {
 }
 
 /// Drop guard that deletes a contender's key if its call is cancelled.
-struct Abandon(Option<(Etcd, Caller, Place)>);
+struct CancelGuard(Option<(Etcd, Caller, Place)>);
 
 fn queue(name: &[u8]) -> KeyRange {
     KeyRange::Prefix(Kind::Entry, [name, b"/"].concat().into())
@@ -60,8 +60,9 @@ impl Place {
 
     /// Builds a transaction that runs `op` only if this contender's key still exists.
     fn guard(&self, op: Op) -> Txn {
-        let is_there = Compare::new(self.keys(), Relation::Equal, Operand::Created(self.created));
-        Txn::new(vec![is_there], vec![op], vec![])
+        let has_contact =
+            Compare::new(self.keys(), Relation::Equal, Operand::Created(self.created));
+        Txn::new(vec![has_contact], vec![op], vec![])
     }
 
     fn leave(&self) -> Txn {
@@ -75,7 +76,7 @@ impl Place {
     }
 }
 
-impl Drop for Abandon {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         let Some((etcd, caller, place)) = self.0.take() else { return };
         let context = etcd.context.clone();
@@ -137,9 +138,9 @@ impl Etcd {
         let txn = Txn::new(vec![], vec![put(&place.key, value, lease), get], vec![]);
         let (header, reply) = self.run(txn, Freshness::Local, &caller).await?;
         place.created = found(reply).map_or(header.revision, |it| number(it.created));
-        let mut abandon = Abandon(Some((self.clone(), caller.clone(), place.clone())));
+        let mut abandon = CancelGuard(Some((self.clone(), caller.clone(), place.clone())));
         let header = self
-            .await_turn(&queue, &place, Revision(header.revision.cast_unsigned()), &caller)
+            .wait_until_first(&queue, &place, Revision(header.revision.cast_unsigned()), &caller)
             .await;
         // Keep the key after an error: the client may retry, here or on another member, without
         // losing its position.
@@ -147,7 +148,7 @@ impl Etcd {
         Ok((header?, place, lease))
     }
 
-    async fn await_turn(
+    async fn wait_until_first(
         &self,
         queue: &KeyRange,
         place: &Place,

@@ -16,39 +16,44 @@ use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::{
     clock::{Clock as _, SystemClock},
     overload::Flow,
-    security::Gate,
+    security::AuthPolicy,
 };
 use quorate_tls::{Accepted, Secret, internal::Holder};
 use tonic::Status;
 
 /// The peer identity of a client connection.
 #[derive(Debug, Clone)]
-pub struct Visitor {
+pub struct PeerIdentity {
     /// The subject of the client certificate, if one was presented.
     pub(crate) holder: Option<Arc<Holder>>,
     /// Whether the connection uses TLS.
     pub is_secured: bool,
     /// The configured authentication policy.
-    pub gate: Gate,
+    pub auth_policy: AuthPolicy,
     /// The remote address.
     pub(crate) from: Option<SocketAddr>,
 }
 
-impl Visitor {
+impl PeerIdentity {
     /// Identifies the peer of an accepted connection.
-    pub(crate) fn new(accepted: &Accepted, gate: Gate, from: Option<SocketAddr>) -> Self {
-        let holder = accepted.stream.peer_certificate().map(|it| Arc::new(gate.naming.holder(it)));
-        Self { holder, is_secured: accepted.stream.is_tls(), gate, from }
+    pub(crate) fn new(
+        accepted: &Accepted,
+        auth_policy: AuthPolicy,
+        from: Option<SocketAddr>,
+    ) -> Self {
+        let holder =
+            accepted.stream.peer_certificate().map(|it| Arc::new(auth_policy.naming.holder(it)));
+        Self { holder, is_secured: accepted.stream.is_tls(), auth_policy, from }
     }
 
     /// Returns the account that the client certificate names.
     pub fn account(&self) -> Option<AccountName> {
-        self.gate.account(self.holder.as_ref()?)
+        self.auth_policy.account(self.holder.as_ref()?)
     }
 
     /// Whether the connection is unauthenticated although authentication is required.
-    pub fn is_stranger(&self) -> bool {
-        self.account().is_none() && !self.gate.is_open
+    pub fn is_unauthenticated(&self) -> bool {
+        self.account().is_none() && !self.auth_policy.is_open
     }
 
     /// Identifies the caller by the bearer token in `headers`, or else by the client certificate.
@@ -59,8 +64,9 @@ impl Visitor {
     pub fn identify(&self, headers: &HeaderMap) -> Result<Identity, Status> {
         let Some(token) = headers.get(AUTHORIZATION) else {
             let account = self.account();
-            let is_nameless = account.is_none() && self.holder.is_some() && !self.gate.is_open;
-            if is_nameless && !self.gate.has_account(&AccountName::anonymous()) {
+            let is_nameless =
+                account.is_none() && self.holder.is_some() && !self.auth_policy.is_open;
+            if is_nameless && !self.auth_policy.has_account(&AccountName::anonymous()) {
                 return Err(unknown(&format!(
                     "the certificate names no account: the field that security.name_from selects must have {}",
                     AccountName::RULE
@@ -81,7 +87,12 @@ impl Visitor {
 
     /// Returns the identity of a caller on this connection with these credentials.
     pub fn shown(&self, account: Option<AccountName>, token: Option<[u8; 32]>) -> Identity {
-        Identity(Some(Shown { account, token, gate: self.gate.clone(), from: self.from }))
+        Identity(Some(Credentials {
+            account,
+            token,
+            auth_policy: self.auth_policy.clone(),
+            from: self.from,
+        }))
     }
 }
 
@@ -91,22 +102,26 @@ const NOBODY: &str = "authentication required: provide a client certificate (--c
 
 /// The identity of a caller. The default is this process itself, which has every permission.
 #[derive(Debug, Clone, Default)]
-pub struct Identity(Option<Shown>);
+pub struct Identity(Option<Credentials>);
 
 /// The credentials that a remote caller presented.
 #[derive(Debug, Clone)]
-struct Shown {
+struct Credentials {
     account: Option<AccountName>,
     /// The SHA-256 hash of the caller's token, if it authenticated with one.
     token: Option<[u8; 32]>,
-    gate: Gate,
+    auth_policy: AuthPolicy,
     from: Option<SocketAddr>,
 }
 
 impl Identity {
     /// Returns the identity of a sender that has authenticated to a worker.
-    pub(crate) fn of(account: Option<AccountName>, token: Option<[u8; 32]>, gate: Gate) -> Self {
-        Self(Some(Shown { account, token, gate, from: None }))
+    pub(crate) fn of(
+        account: Option<AccountName>,
+        token: Option<[u8; 32]>,
+        auth_policy: AuthPolicy,
+    ) -> Self {
+        Self(Some(Credentials { account, token, auth_policy, from: None }))
     }
 
     /// Returns the hash of the caller's token, if it authenticated with one.
@@ -136,7 +151,9 @@ impl Identity {
     /// # Errors
     /// Fails if the token is expired, revoked or unknown, or if required credentials are missing.
     pub fn attribution(&self, state: &State) -> Result<Option<Attribution>, Status> {
-        let Some(Shown { account, token, gate, .. }) = &self.0 else { return Ok(None) };
+        let Some(Credentials { account, token, auth_policy, .. }) = &self.0 else {
+            return Ok(None);
+        };
         let known = account.as_ref().and_then(|name| state.account(name));
         if let Some(token) = token {
             let now = SystemClock.unix_ms();
@@ -149,7 +166,7 @@ impl Identity {
         let anonymous = || state.has_accounts().then(AccountName::anonymous);
         let anonymous = || anonymous().filter(|name| state.account(name).is_some());
         match account.clone() {
-            Some(name) if gate.admin.as_ref() == Some(&name) => of(name, false),
+            Some(name) if auth_policy.admin.as_ref() == Some(&name) => of(name, false),
             Some(name) if known.is_some() => of(name, true),
             account => match (anonymous(), account) {
                 (Some(anonymous), None)
@@ -158,8 +175,8 @@ impl Identity {
                     Err(unknown(NOBODY))
                 }
                 (Some(anonymous), _) => of(anonymous, true),
-                (None, Some(name)) => of(name, !gate.is_open),
-                (None, None) if gate.is_open => Ok(None),
+                (None, Some(name)) => of(name, !auth_policy.is_open),
+                (None, None) if auth_policy.is_open => Ok(None),
                 (None, None) => Err(unknown(NOBODY)),
             },
         }
@@ -185,7 +202,7 @@ impl Identity {
     /// Returns when the caller's token expires, in milliseconds since 1970. `None`: the caller has
     /// no known token.
     pub(crate) fn ends_ms(&self, state: &State) -> Option<u64> {
-        let Shown { account, token, .. } = self.0.as_ref()?;
+        let Credentials { account, token, .. } = self.0.as_ref()?;
         let (account, token) = (state.account(account.as_ref()?)?, (*token)?);
         account.tokens.values().find(|it| it.sha256 == token).map(|it| it.ends_ms)
     }

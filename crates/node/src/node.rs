@@ -155,13 +155,13 @@ impl Node {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
         let config = if server.seeds.is_some() { server.config } else { followed(server.config)? };
         server.config = memory::fit_buffers(config, server.memory_bytes);
-        let told = server.clone();
+        let reported = server.clone();
         let (security, environment) = blocking(move || {
-            let security = Security::open(&told).map_err(security_error)?;
+            let security = Security::open(&reported).map_err(security_error)?;
             if let Some(exposure) = security.exposure() {
                 tracing::warn!("{exposure}");
             }
-            let environment = Environment::of_secured(&told.config, &security, told.etcd)?;
+            let environment = Environment::of_secured(&reported.config, &security, reported.etcd)?;
             Ok((security, environment))
         })
         .await?;
@@ -237,9 +237,11 @@ impl Node {
         let _services = services.enter();
         let (clients, routes, vitals) =
             servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
-        replica.inner.tell(Arc::new(vitals));
+        replica.inner.set_introspection(Arc::new(vitals));
         replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
-        tokio::spawn(stop_clients.clone().run_until_cancelled_owned(security.clone().keep_up()));
+        tokio::spawn(
+            stop_clients.clone().run_until_cancelled_owned(security.clone().reload_periodically()),
+        );
         tracing::info!(
             member = %config.node.id,
             cluster = %coordinator.cluster_id(),
@@ -424,7 +426,7 @@ fn serve_peers(
 ) -> JoinHandle<()> {
     let incoming = server::incoming(listener, acceptor);
     let until = stop.clone();
-    tokio::spawn(tasks.lasting("peer server", until, async move {
+    tokio::spawn(tasks.critical("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;
         if let Err(error) = served {
             tracing::error!(%error, "serving peers failed");

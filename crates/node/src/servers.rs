@@ -13,7 +13,7 @@ use quorate_grpc::{
     rpc::response_memory::ResponseMemory,
     service::{
         Context, WaitsFor,
-        call_places::CallPlaces,
+        call_slots::CallSlots,
         connection_limit::{self, Budgets},
         forming_routes, routes_with,
     },
@@ -130,11 +130,11 @@ impl Servers {
         let site = self.site.routes();
         #[cfg(not(feature = "web"))]
         let site = Default::default();
-        let door = self.security.of_clients()?;
+        let tls = self.security.of_clients()?;
         let until = stop.clone();
         let limits = (self.config.limits.connection_streams_max, self.budgets.clone());
-        let serving = http::serve_with(listener, door, (self.shown.clone(), site), limits, stop);
-        Ok(tokio::spawn(self.tasks.lasting("metrics server", until, serving)))
+        let serving = http::serve_with(listener, tls, (self.shown.clone(), site), limits, stop);
+        Ok(tokio::spawn(self.tasks.critical("metrics server", until, serving)))
     }
 
     /// Until `stop`, responds to clients with what this coordinator waits for before it is part of
@@ -180,7 +180,7 @@ impl Servers {
         self.security.use_accounts(coordinator.store().published());
         let tasks = TaskTracker::new();
         let supervising = self.budgets.responses.clone().supervise(stop.clone());
-        tasks.spawn(coordinator.store().lasting("memory for responses", &stop, supervising));
+        tasks.spawn(coordinator.store().critical("memory for responses", &stop, supervising));
         if listener.is_some() {
             self.warn_of_few_descriptors();
         }
@@ -217,12 +217,12 @@ impl Servers {
         };
         let server = Server::builder()
             .accept_http1(self.etcd.is_some())
-            .max_concurrent_streams(CallPlaces::streams(self.config.limits.connection_streams_max))
+            .max_concurrent_streams(CallSlots::streams(self.config.limits.connection_streams_max))
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
             .add_routes(served);
         let until = stop.clone();
-        let serving = tokio::spawn(self.tasks.lasting("client server", until, async move {
+        let serving = tokio::spawn(self.tasks.critical("client server", until, async move {
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
             if let Err(error) = served.await {
                 tracing::error!(%error, "serving clients failed");

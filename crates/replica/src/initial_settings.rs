@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::{config::InitialSettings, log, outcome::Freshness, store::Store};
 
 /// Timeout of one attempt.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed attempt.
 const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -35,7 +35,7 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
         let origin = Origin::new("configuration", "initial settings of the cluster");
         let request = Request { origin, ..Request::from(command) };
         loop {
-            match store.propose(request.clone(), Instant::now() + PATIENCE).await {
+            match store.propose(request.clone(), Instant::now() + TIMEOUT).await {
                 Ok(committed) => {
                     if let Err(rejection) = committed.outcome.result {
                         log::error!(%rejection, "the initial settings were refused");
@@ -53,7 +53,7 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
         return;
     }
     let view = loop {
-        match store.read(Freshness::Linearizable, Instant::now() + PATIENCE).await {
+        match store.read(Freshness::Linearizable, Instant::now() + TIMEOUT).await {
             Ok(view) => break view,
             Err(_) => sleep(BACKOFF).await,
         }

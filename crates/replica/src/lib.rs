@@ -21,7 +21,7 @@
 //! | `overload` | what requests cost, and fair queueing between callers |
 //! | `config` | configuration: shape, defaults, file, environment, rules |
 //! | `security` | TLS for all connections, from one set of credentials |
-//! | `strangers` | a limit on the number of unauthenticated connections |
+//! | `unauthenticated` | a limit on the number of unauthenticated connections |
 //! | `members` | the membership, as callers see it |
 //! | `redundancy` | how many failures the members tolerate |
 //! | `outcome` | types of reads and writes: freshness, the outcome of a write, errors |
@@ -61,9 +61,9 @@ pub mod replica;
 pub mod restore;
 pub mod security;
 pub mod store;
-pub mod strangers;
 pub mod tasks;
 pub mod transport;
+pub mod unauthenticated;
 pub mod vitals;
 pub mod watch;
 

@@ -31,19 +31,19 @@ impl OtherMembers {
     }
 
     /// Queries the other voters and learners among `members`. Those that do not respond within
-    /// `patience` are omitted.
+    /// `call_timeout` are omitted.
     pub async fn ask(
         &self,
         members: &[MemberInfo],
         with_vitals: bool,
-        patience: Duration,
+        call_timeout: Duration,
     ) -> BTreeMap<MemberId, v1::IdentifyResponse> {
         let (cluster_id, from) = (self.store.cluster_id().get(), self.store.member_id().get());
         let asked = self.peers(members).into_iter().map(|(id, peer)| async move {
             let sender = None;
             let request =
                 v1::IdentifyRequest { from, to: id.get(), cluster_id, sender, with_vitals };
-            let answer = timeout(patience, peer.identify(request)).await.ok()?.ok()?;
+            let answer = timeout(call_timeout, peer.identify(request)).await.ok()?.ok()?;
             (answer.cluster_id == cluster_id).then_some((id, answer))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()

@@ -111,7 +111,7 @@ impl Unanswered {
     }
 
     /// Whether the call was definitely not applied, and a prompt retry may succeed.
-    pub(crate) fn is_worth_another_try(&self) -> bool {
+    pub(crate) fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { fate: Fate::NotApplied, .. })
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::store::Store;
 
 /// How soon after a change of the state the setting is read again.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A periodic timer that follows changes of its interval setting.
 pub struct Periodic {
@@ -36,7 +36,7 @@ impl Periodic {
             }
             let changed = async {
                 drop(applied.changed().await);
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             };
             drop(timeout_at(due, changed).await);
         }

@@ -94,7 +94,7 @@ impl Lifecycle {
         let mut contact = self.store.in_contact();
         tokio::select! {
             biased;
-            () = contact.wait_for(|is_there| has_failed || !is_there).map(drop) => {}
+            () = contact.wait_for(|has_contact| has_failed || !has_contact).map(drop) => {}
             () = self.announce_stop() => {}
             () = sleep(VOTE_HANDOFF_MAX) => log::warn!(
                 "the leader did not complete this member's handoff in time; check `quorate health` \

@@ -21,14 +21,14 @@ use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    bootstrap::{self, BootstrapError, Entrance, Introduction, Joined},
+    bootstrap::{self, BootstrapError, JoinClient, Joined, LocalIdentity},
     clock::{Clock, LeaderClock},
     config::{Config, Member},
     consensus::{
         self, Raft,
         acknowledgements::Acknowledgements,
         confirmed::Confirmed,
-        contact::LeaderHeard,
+        contact::LeaderLiveness,
         network::{NetworkFactory, NetworkParts},
         peer::{Introspection, Learned, PeerService, Serving},
         readmission::Readmission,
@@ -101,7 +101,7 @@ pub struct Replica {
     transport: Arc<dyn Transport>,
     directory: Arc<Directory>,
     storage: Storage,
-    introduction: Arc<Introduction>,
+    local_identity: Arc<LocalIdentity>,
     peer: Arc<PeerService>,
     learned: Learned,
     tasks: Tasks,
@@ -110,7 +110,7 @@ pub struct Replica {
     lifecycle: std::sync::OnceLock<Lifecycle>,
     /// The clock for timestamps and timers while this member leads.
     clock: Arc<LeaderClock>,
-    heard: Arc<LeaderHeard>,
+    heard: Arc<LeaderLiveness>,
     acknowledgements: Arc<Acknowledgements>,
     /// Time without a message after which the leader counts as failed.
     silence_max: Duration,
@@ -136,7 +136,7 @@ impl Replica {
     fn over(storage: Storage, config: Config, mut environment: Environment) -> Self {
         let (stop, fatal) = (CancellationToken::new(), watch::Sender::new(None));
         let tasks = Tasks::new(stop.clone(), fatal.clone());
-        let introduction = Arc::new(Introduction::new(
+        let local_identity = Arc::new(LocalIdentity::new(
             config.node.id,
             config.cluster.clone(),
             (storage.clone(), &*environment.disk),
@@ -149,7 +149,7 @@ impl Replica {
         };
         let peer = Arc::new(PeerService::new(
             config.node.id,
-            introduction.clone(),
+            local_identity.clone(),
             learned.clone(),
             tasks.clone(),
             stop.clone(),
@@ -165,7 +165,7 @@ impl Replica {
             transport,
             directory,
             storage,
-            introduction,
+            local_identity,
             peer,
             learned,
             tasks,
@@ -173,7 +173,7 @@ impl Replica {
             raft: std::sync::OnceLock::new(),
             lifecycle: std::sync::OnceLock::new(),
             clock,
-            heard: Arc::new(LeaderHeard::new()),
+            heard: Arc::new(LeaderLiveness::new()),
             acknowledgements: Arc::default(),
             fatal,
             seeded: None,
@@ -203,8 +203,8 @@ impl Replica {
     }
 
     /// Starts reporting this coordinator's health data to peers that request it.
-    pub fn tell(&self, vitals: Arc<dyn Introspection>) {
-        self.peer.tell(vitals);
+    pub fn set_introspection(&self, vitals: Arc<dyn Introspection>) {
+        self.peer.set_introspection(vitals);
     }
 
     /// Returns a receiver that becomes `Some` when this coordinator must stop, for example because
@@ -239,7 +239,7 @@ impl Replica {
 
     /// Describes what [`Replica::join`] is waiting for. Empty: nothing so far.
     pub fn waits_for(&self) -> String {
-        self.introduction.waits_for()
+        self.local_identity.waits_for()
     }
 
     /// Returns the storage metrics.
@@ -265,13 +265,13 @@ impl Replica {
         // Deliberately never true with seeds: a founder with an empty log may be an early copy of a
         // disk.
         let is_new = self.storage.identity().is_none();
-        let entrance =
-            Entrance::new(self.introduction.clone(), transport, self.config.raft.call_max());
-        let joined = self.bootstrap(&entrance).await?;
+        let join_client =
+            JoinClient::new(self.local_identity.clone(), transport, self.config.raft.call_max());
+        let joined = self.bootstrap(&join_client).await?;
         let cluster = joined.identity.cluster_id;
         let me = self.config.node.id;
         let started = self.start_storage(joined.identity.cluster()).await?;
-        self.introduction.follow(started.published.clone());
+        self.local_identity.follow(started.published.clone());
 
         let network = NetworkFactory::new(NetworkParts {
             transport: transport.clone(),
@@ -301,7 +301,7 @@ impl Replica {
             self.start_seeded(seeded, &parts.members).await?;
         }
         self.admit(&parts, serving, is_new || joined.initialise).await;
-        self.attend(&parts, published.clone(), joined.enter.then_some(entrance));
+        self.watch_membership(&parts, published.clone(), joined.enter.then_some(join_client));
         if joined.initialise {
             Self::initialise(&raft, &self.config.cluster.initial_members).await?;
         }
@@ -314,12 +314,12 @@ impl Replica {
         Ok(store)
     }
 
-    async fn bootstrap(&self, entrance: &Entrance) -> Result<Joined, StartError> {
+    async fn bootstrap(&self, join_client: &JoinClient) -> Result<Joined, StartError> {
         if let Some(SeededMember { identity, .. }) = &self.seeded {
             return Ok(Joined { identity: identity.clone(), initialise: false, enter: false });
         }
         let transport = &self.environment.transport;
-        let joining = bootstrap::join(&self.introduction, &self.storage, transport, entrance);
+        let joining = bootstrap::join(&self.local_identity, &self.storage, transport, join_client);
         tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(StartError::Stopped),
@@ -339,7 +339,7 @@ impl Replica {
             confirmed: self.learned.confirmed.clone(),
             notices: self.learned.notices.clone(),
             initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
-            patience: self.config.raft.call_max(),
+            call_timeout: self.config.raft.call_max(),
         };
         let admitted = readmission.admit(is_new, self.peer.clone(), serving);
         if is_new {
@@ -357,7 +357,12 @@ impl Replica {
 
     /// Spawns the task that completes a pending join, and fails this coordinator if it was removed
     /// or replaced, or has lost data.
-    fn attend(&self, parts: &Parts, published: Arc<Published>, entrance: Option<Entrance>) {
+    fn watch_membership(
+        &self,
+        parts: &Parts,
+        published: Arc<Published>,
+        join_client: Option<JoinClient>,
+    ) {
         let removal = Removal {
             me: parts.me,
             cluster: parts.cluster,
@@ -365,7 +370,7 @@ impl Replica {
             contact: parts.contact.clone(),
             published,
             transport: parts.transport.clone(),
-            patience: self.config.raft.call_max(),
+            call_timeout: self.config.raft.call_max(),
         };
         let (me, cluster) = (parts.me, parts.cluster);
         let confirmed = self.learned.confirmed.clone();
@@ -381,8 +386,8 @@ impl Replica {
                 }
             };
             let entering = async {
-                if let Some(entrance) = entrance
-                    && let Err(error) = entrance.enter(cluster).await
+                if let Some(join_client) = join_client
+                    && let Err(error) = join_client.enter(cluster).await
                 {
                     return error;
                 }

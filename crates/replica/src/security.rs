@@ -39,12 +39,12 @@ pub struct Security {
 struct Secured {
     mode: Mode,
     members: Members,
-    gate: Gate,
+    auth_policy: AuthPolicy,
 }
 
 /// The configured authentication policy for client connections.
 #[derive(Debug, Clone)]
-pub struct Gate {
+pub struct AuthPolicy {
     /// Whether callers without an account have every permission, until an administrator restricts
     /// them.
     pub is_open: bool,
@@ -68,7 +68,7 @@ pub struct Expiry {
     pub ca: Option<String>,
 }
 
-impl Gate {
+impl AuthPolicy {
     /// Returns a policy that allows everything.
     pub(crate) fn open() -> Self {
         Self { is_open: true, admin: None, naming: Naming::Auto, published: Arc::default() }
@@ -102,14 +102,18 @@ impl Security {
             log::warn!("{warning}");
         }
         let (mode, admin, naming) = (config.mode(), config.admin(), config.naming());
-        let gate = Gate { is_open: mode != Mode::Tls, admin, naming, ..Gate::open() };
-        Ok(Self { secured: Some(Arc::new(Secured { mode, members, gate })), is_exposed: false })
+        let auth_policy =
+            AuthPolicy { is_open: mode != Mode::Tls, admin, naming, ..AuthPolicy::open() };
+        Ok(Self {
+            secured: Some(Arc::new(Secured { mode, members, auth_policy })),
+            is_exposed: false,
+        })
     }
 
-    /// Makes the cluster's accounts known, for [`Gate::account`].
+    /// Makes the cluster's accounts known, for [`AuthPolicy::account`].
     pub fn use_accounts(&self, published: Arc<Published>) {
         if let Some(it) = &self.secured {
-            it.gate.published.get_or_init(|| published);
+            it.auth_policy.published.get_or_init(|| published);
         }
     }
 
@@ -127,10 +131,10 @@ impl Security {
     ///
     /// # Errors
     /// Does not fail for credentials that were loaded successfully.
-    pub fn of_clients(&self) -> Result<(Acceptor, Gate), TlsError> {
-        let Some(it) = &self.secured else { return Ok((Acceptor::plain(), Gate::open())) };
+    pub fn of_clients(&self) -> Result<(Acceptor, AuthPolicy), TlsError> {
+        let Some(it) = &self.secured else { return Ok((Acceptor::plain(), AuthPolicy::open())) };
         let acceptor = Acceptor::of_anybody(it.mode, it.members.certificates().clone())?;
-        Ok((acceptor.monitored(), it.gate.clone()))
+        Ok((acceptor.monitored(), it.auth_policy.clone()))
     }
 
     /// Returns the acceptor for other coordinators.
@@ -183,7 +187,7 @@ impl Security {
     }
 
     /// Reloads the files periodically.
-    pub async fn keep_up(self) {
+    pub async fn reload_periodically(self) {
         while self.secured.is_some() {
             sleep(RELOAD_INTERVAL).await;
             self.read_again().await;

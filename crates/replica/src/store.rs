@@ -91,13 +91,13 @@ impl Store {
 
     /// Wraps a critical task. If it exits before `stop`, the coordinator fails with `name` as the
     /// cause.
-    pub fn lasting(
+    pub fn critical(
         &self,
         name: &'static str,
         stop: &CancellationToken,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = ()> + Send + 'static {
-        self.parts.tasks.lasting(name, stop.clone(), work)
+        self.parts.tasks.critical(name, stop.clone(), work)
     }
 
     /// Returns the highest feature level that this coordinator supports. The cluster's current
@@ -148,17 +148,17 @@ impl Store {
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
         drop(request);
-        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
-            self.wait_for_leader(patience).await?;
+            self.wait_for_leader(wait_until).await?;
             let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
-            let refused = match self.noting_failure(self.outcome(waiting, deadline).await) {
-                Err(error) if error.is_worth_another_try() => error,
+            let refused = match self.report_failure(self.outcome(waiting, deadline).await) {
+                Err(error) if error.is_retryable() => error,
                 answer => return answer,
             };
             // Nothing was applied, because leadership was changing. Retry while there is time.
-            if Instant::now() + backoff.peek() >= patience {
+            if Instant::now() + backoff.peek() >= wait_until {
                 return Err(refused);
             }
             backoff.wait().await;
@@ -274,35 +274,35 @@ impl Store {
     /// Fails with [`Unanswered`] if no quorum confirms the index by the deadline, or within twice
     /// the maximum election timeout.
     pub async fn read_index(&self, deadline: Instant) -> Result<LogIndex, Unanswered> {
-        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
-            self.wait_for_leader(patience).await?;
+            self.wait_for_leader(wait_until).await?;
             let asked = tokio::time::timeout_at(deadline, self.parts.reads.index()).await;
-            let refused = match asked.map(|index| self.noting_failure(index)) {
+            let refused = match asked.map(|index| self.report_failure(index)) {
                 Ok(Ok(index)) => return Ok(index),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(self.no_leader("no quorum confirmed the read in time")),
             };
-            if !refused.is_worth_another_try() || Instant::now() + backoff.peek() >= patience {
+            if !refused.is_retryable() || Instant::now() + backoff.peek() >= wait_until {
                 return Err(refused);
             }
             backoff.wait().await;
         }
     }
 
-    async fn wait_for_leader(&self, patience: Instant) -> Result<(), Unanswered> {
+    async fn wait_for_leader(&self, wait_until: Instant) -> Result<(), Unanswered> {
         if self.parts.contact.leader().is_some() {
             return Ok(());
         }
-        match tokio::time::timeout_at(patience, self.parts.contact.regained()).await {
+        match tokio::time::timeout_at(wait_until, self.parts.contact.regained()).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
             Err(_) => Err(self.no_leader("this coordinator knows of no leader with a quorum")),
         }
     }
 
-    fn noting_failure<T>(&self, result: Result<T, Unanswered>) -> Result<T, Unanswered> {
+    fn report_failure<T>(&self, result: Result<T, Unanswered>) -> Result<T, Unanswered> {
         if matches!(result, Err(Unanswered::Unavailable { .. })) {
             self.parts.contact.report_failed_call();
         }
@@ -368,7 +368,7 @@ impl Store {
     /// Fails with [`Unanswered`] if no leader with a quorum is reached within about the maximum
     /// election timeout. The state of the sessions is then unknown.
     pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
-        self.noting_failure(self.parts.sessions.keep_alive(sessions).await)
+        self.report_failure(self.parts.sessions.keep_alive(sessions).await)
     }
 
     /// Returns a session's remaining time to live, according to the leader. `None`: its timer has
@@ -453,7 +453,7 @@ impl Store {
     /// neither itself nor another member as the leader.
     #[must_use]
     pub fn status(&self) -> Status {
-        let there = self.parts.contact.is_there();
+        let there = self.parts.contact.has_contact();
         let metrics = self.parts.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: Option<LogId>| LogIndex(id.map_or(0, |id| id.index));

@@ -43,17 +43,17 @@ impl Tasks {
     }
 
     /// Starts a critical task, which must run as long as the coordinator.
-    pub fn spawn_lasting(
+    pub fn spawn_critical(
         &self,
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.tracker.spawn(self.lasting(name, self.stop.clone(), work));
+        self.tracker.spawn(self.critical(name, self.stop.clone(), work));
     }
 
     /// Wraps a critical task. If it exits before `stop` or the coordinator's shutdown, the
     /// coordinator fails with `name` as the cause.
-    pub fn lasting(
+    pub fn critical(
         &self,
         name: &'static str,
         stop: CancellationToken,
@@ -107,7 +107,7 @@ mod tests {
         let (stop, failed) = (CancellationToken::new(), watch::Sender::new(None));
         let work = work(stop.clone());
         let tasks = Tasks::new(stop.clone(), failed.clone());
-        tasks.spawn_lasting("sweeper", work);
+        tasks.spawn_critical("sweeper", work);
         tokio::time::sleep(2 * REASON_MAX).await;
         stop.cancel();
         tasks.close();
@@ -133,7 +133,7 @@ mod tests {
     async fn what_made_a_task_end_is_the_reason() {
         let (stop, failed) = (CancellationToken::new(), watch::Sender::new(None));
         let tasks = Tasks::new(stop, failed.clone());
-        tasks.spawn_lasting("sweeper", async {});
+        tasks.spawn_critical("sweeper", async {});
         failed.send_replace(Some(Fatal("the disk is gone".into())));
         tokio::time::sleep(2 * REASON_MAX).await;
         assert_eq!(

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Timeout for each member's response.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A cloneable handle that collects the health data of this member and the others.
 #[derive(Debug, Clone)]
@@ -40,19 +40,19 @@ impl Vitals {
         let store = &self.others.store;
         let members = members::list(&store.view());
         let (mut answers, own) =
-            tokio::join!(self.others.ask(&members, true, PATIENCE), self.vitals());
+            tokio::join!(self.others.ask(&members, true, TIMEOUT), self.vitals());
         let me = store.member_id();
         let vitals = members.into_iter().filter(takes_part).map(|member| {
-            let told = match member.id == me {
+            let reported = match member.id == me {
                 true => Some(own.clone()),
                 false => answers.remove(&member.id).map(|it| it.vitals.unwrap_or_default()),
             };
-            let answers = told.is_some();
+            let answers = reported.is_some();
             v1::MemberVitals {
                 member_id: member.id.get(),
                 client_address: member.client,
                 answers,
-                ..told.unwrap_or_default()
+                ..reported.unwrap_or_default()
             }
         });
         vitals.collect()

@@ -4,9 +4,9 @@
 //! before the coordinator has joined its cluster. A call goes through the gRPC services, so this
 //! crate must not know what it does.
 
+mod access_rules;
 mod data;
 mod page;
-mod visitors;
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -23,7 +23,7 @@ use axum::{
 use quorate_grpc::{
     http::charged,
     metrics::HasShedding,
-    service::{Context, connection_limit::OtherSide, request_size::network_bytes_max},
+    service::{Context, connection_limit::ConnectionContext, request_size::network_bytes_max},
 };
 use quorate_replica::{
     config::{self, Config},
@@ -32,8 +32,8 @@ use quorate_replica::{
 use tonic::service::Routes;
 
 use self::{
+    access_rules::{Rules, name_of},
     data::Gateway,
-    visitors::{Rules, name_of},
 };
 
 /// The state of the web UI and the API. Clones share it.
@@ -85,24 +85,27 @@ impl Site {
 /// Refuses requests for a foreign host name or from a foreign origin.
 async fn guard(
     State(site): State<Site>,
-    ConnectInfo(other): ConnectInfo<OtherSide>,
+    ConnectInfo(other): ConnectInfo<ConnectionContext>,
     request: Request,
     next: Next,
 ) -> Response {
-    match site.rules.check(&other.visitor, request.uri(), request.headers()) {
+    match site.rules.check(&other.peer_identity, request.uri(), request.headers()) {
         Ok(()) => next.run(request).await,
         Err(refused) => data::refuse(&refused),
     }
 }
 
-async fn list(State(site): State<Site>, ConnectInfo(other): ConnectInfo<OtherSide>) -> Response {
+async fn list(
+    State(site): State<Site>,
+    ConnectInfo(other): ConnectInfo<ConnectionContext>,
+) -> Response {
     let list = site.gateway.get().map_or_else(|| data::refuse(&data::joining()), Gateway::list);
     charged(list, &other).await
 }
 
 async fn call(
     State(site): State<Site>,
-    ConnectInfo(other): ConnectInfo<OtherSide>,
+    ConnectInfo(other): ConnectInfo<ConnectionContext>,
     request: Request,
 ) -> Response {
     let refuse = data::refusal_for(&request);

@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderName, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use quorate_grpc::service::connection_limit::OtherSide;
+use quorate_grpc::service::connection_limit::ConnectionContext;
 use tokio::time::timeout;
 
 use super::Site;
@@ -56,10 +56,10 @@ files! {
 /// revealed to an unauthenticated client.
 pub(super) async fn index(
     State(site): State<Site>,
-    ConnectInfo(OtherSide { visitor, .. }): ConnectInfo<OtherSide>,
+    ConnectInfo(ConnectionContext { peer_identity, .. }): ConnectInfo<ConnectionContext>,
 ) -> Response {
     let mut pages = Vec::new();
-    if let Some(gateway) = site.gateway.get().filter(|_| !visitor.is_stranger()) {
+    if let Some(gateway) = site.gateway.get().filter(|_| !peer_identity.is_unauthenticated()) {
         pages = timeout(PAGES_MAX, gateway.pages()).await.unwrap_or_default();
     }
     let policy = format!(

@@ -9,7 +9,7 @@ use quorate_core::{
 };
 use quorate_plan::Strategies;
 
-use super::runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally};
+use super::runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan};
 use crate::{
     activity::{ControllerName, HoldReason},
     network::deployment::{Step, Waited, conclude, is_active, next_step},
@@ -96,7 +96,7 @@ impl Controller for Deployer {
         Ok(acts.collect())
     }
 
-    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         let Some((_, name, accepted)) = self.switches.iter().find(|(it, ..)| it == command) else {
             return Vec::new();
         };
@@ -115,6 +115,10 @@ impl Controller for Deployer {
     }
 }
 
-fn act(command: Command, network: &Name, what: &str) -> Act {
-    Act { command, reason: format!("network {network} {what}"), tally: Tally::Planned(Vec::new()) }
+fn act(command: Command, network: &Name, what: &str) -> Action {
+    Action {
+        command,
+        reason: format!("network {network} {what}"),
+        tally: ActionCount::Planned(Vec::new()),
+    }
 }

@@ -59,5 +59,5 @@ fn keep<C: runner::Controller>(
     (here, clock, stop): (&Coordinator, &Arc<dyn Clock>, &CancellationToken),
 ) {
     let running = run::<C>((here.clone(), clock.clone(), stop.clone()));
-    tasks.spawn_lasting(C::label(), running);
+    tasks.spawn_critical(C::label(), running);
 }

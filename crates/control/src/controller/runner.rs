@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Timeout of a proposal.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum pause after a command that failed or changed nothing.
 const BACKOFF: Duration = Duration::from_millis(200);
 
@@ -70,7 +70,7 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
 
     /// Receives a command's outcome along with the latest state. Returns fallback commands to try
     /// instead.
-    fn learn(&mut self, _state: &State, _command: &Command, _outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, _state: &State, _command: &Command, _outcome: &Outcome) -> Vec<Action> {
         Vec::new()
     }
 
@@ -105,21 +105,21 @@ pub(super) struct Now {
 }
 
 /// The actions to take in order, or the condition in the state that pauses the controller.
-pub(super) type Plan = Result<Vec<Act>, HoldReason>;
+pub(super) type Plan = Result<Vec<Action>, HoldReason>;
 
 /// A command that a controller wants to propose.
 #[derive(Debug, Clone)]
-pub(super) struct Act {
+pub(super) struct Action {
     pub(super) command: Command,
     /// Human-readable reason, recorded in the history.
     pub(super) reason: String,
     /// How to count the command in metrics once it is applied.
-    pub(super) tally: Tally,
+    pub(super) tally: ActionCount,
 }
 
 /// How to derive a command's action counts, labelled as in [`ControllerName::actions`].
 #[derive(Debug, Clone)]
-pub(super) enum Tally {
+pub(super) enum ActionCount {
     /// Fixed counts, known at planning time.
     Planned(Vec<(&'static str, u64)>),
     /// One action for each change that the reply counts.
@@ -160,10 +160,10 @@ pub(super) async fn run<C: Controller>(
     let runner = Runner::<C> { coordinator, clock, started, term: None, controller: None };
     match C::PACE {
         Pace::Every(interval_ms) => {
-            stop.run_until_cancelled(runner.look_every(interval_ms)).await;
+            stop.run_until_cancelled(runner.reconcile_every(interval_ms)).await;
         }
         Pace::OnChange(rest_ms) => {
-            stop.run_until_cancelled(runner.look_on_change(rest_ms)).await;
+            stop.run_until_cancelled(runner.reconcile_on_change(rest_ms)).await;
         }
     }
 }
@@ -179,23 +179,23 @@ struct Runner<C> {
 }
 
 impl<C: Controller> Runner<C> {
-    async fn look_every(mut self, interval_ms: fn(&Settings) -> u64) {
+    async fn reconcile_every(mut self, interval_ms: fn(&Settings) -> u64) {
         let mut periodic = Periodic::new(interval_ms);
         loop {
             periodic.next(self.coordinator.store()).await;
             for _ in 0..C::PLANS_MAX {
-                if self.look().await != Next::Replan {
+                if self.reconcile().await != Next::Replan {
                     break;
                 }
             }
         }
     }
 
-    async fn look_on_change(mut self, rest_ms: fn(&Settings) -> u64) {
+    async fn reconcile_on_change(mut self, rest_ms: fn(&Settings) -> u64) {
         let mut applied = self.coordinator.applied();
         loop {
             applied.mark_unchanged();
-            let next = self.look().await;
+            let next = self.reconcile().await;
             let rest = Duration::from_millis(rest_ms(self.coordinator.view().state.settings()));
             sleep(if next == Next::Retry { rest.max(BACKOFF) } else { rest }).await;
             if let Next::Wait(due) = next {
@@ -207,7 +207,7 @@ impl<C: Controller> Runner<C> {
         }
     }
 
-    async fn look(&mut self) -> Next {
+    async fn reconcile(&mut self) -> Next {
         let term = self.coordinator.store().leads();
         let is_new = term != self.term;
         self.term = term;
@@ -217,7 +217,7 @@ impl<C: Controller> Runner<C> {
             controller = controller.reset(&view.state);
         }
         if term.is_none() {
-            self.looked(Some(HoldReason::NotLeading), 0);
+            self.record_pass(Some(HoldReason::NotLeading), 0);
             self.controller = Some(controller);
             return Next::Wait(None);
         }
@@ -229,7 +229,7 @@ impl<C: Controller> Runner<C> {
         let held = held.or_else(|| C::held(view.state.settings()));
         if held.is_some() || !has_work {
             let due = controller.due(&view.state, now).filter(|_| held.is_none());
-            self.looked(held, controller.waiting());
+            self.record_pass(held, controller.waiting());
             self.controller = Some(controller);
             return Next::Wait(due);
         }
@@ -246,18 +246,18 @@ impl<C: Controller> Runner<C> {
         let (held, acts) = planned.map_or_else(|held| (Some(held), Vec::new()), |it| (None, it));
         let next = match acts.is_empty() {
             true => Next::Wait(controller.due(&view.state, now)),
-            false => self.carry_out(&mut controller, acts).await,
+            false => self.propose_all(&mut controller, acts).await,
         };
-        self.looked(held, controller.waiting());
+        self.record_pass(held, controller.waiting());
         self.controller = Some(controller);
         next
     }
 
     /// Proposes the commands one at a time. A rejected command does not block the rest.
-    async fn carry_out(&self, controller: &mut C, acts: Vec<Act>) -> Next {
+    async fn propose_all(&self, controller: &mut C, acts: Vec<Action>) -> Next {
         let mut next = Next::Again;
         let mut acts = VecDeque::from(acts);
-        while let Some(Act { command, reason, tally }) = acts.pop_front() {
+        while let Some(Action { command, reason, tally }) = acts.pop_front() {
             let origin = Origin::new(C::label(), &reason);
             let request = Request { origin, ..Request::from(command) };
             let outcome = self.propose(&request, &tally).await;
@@ -275,9 +275,9 @@ impl<C: Controller> Runner<C> {
         next
     }
 
-    async fn propose(&self, request: &Request, tally: &Tally) -> Outcome {
+    async fn propose(&self, request: &Request, tally: &ActionCount) -> Outcome {
         let (controller, reason) = (C::label(), &*request.origin.reason);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let outcome = match self.coordinator.store().propose_here(request, deadline).await {
             Ok(committed) => committed.outcome,
             Err(unanswered) => {
@@ -306,11 +306,11 @@ impl<C: Controller> Runner<C> {
         Outcome::Done(changed)
     }
 
-    fn count(&self, tally: &Tally, changed: u32, at: Revision) -> Vec<(&'static str, u64)> {
+    fn count(&self, tally: &ActionCount, changed: u32, at: Revision) -> Vec<(&'static str, u64)> {
         match tally {
-            Tally::Planned(counts) => counts.clone(),
-            Tally::Changes(action) => vec![(action, changed.into())],
-            Tally::Event(actions) => {
+            ActionCount::Planned(counts) => counts.clone(),
+            ActionCount::Changes(action) => vec![(action, changed.into())],
+            ActionCount::Event(actions) => {
                 let view = self.coordinator.view();
                 let event = view.state.history().get(at).into_iter();
                 event.flat_map(|event| actions(event)).map(|action| (action, 1)).collect()
@@ -323,7 +323,7 @@ impl<C: Controller> Runner<C> {
         Now { elapsed_ms, unix_ms: self.clock.unix_ms() }
     }
 
-    fn looked(&self, held: Option<HoldReason>, waiting: usize) {
+    fn record_pass(&self, held: Option<HoldReason>, waiting: usize) {
         if C::ASSISTS {
             return;
         }

@@ -10,7 +10,7 @@ use quorate_storage::Mark;
 use super::{builtin, member_marks::MemberMarks};
 
 /// Maximum time to wait for a member's state marks.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A periodic check whose findings raise alerts.
 ///
@@ -183,7 +183,7 @@ impl HealthContext {
     /// not respond within a second, or half the check timeout if that is shorter.
     pub async fn marks(&self) -> BTreeMap<MemberId, Vec<Mark>> {
         let half = Duration::from_millis(self.state.settings().health_check_ms_max / 2);
-        self.marks.of(&self.members, half.min(PATIENCE)).await
+        self.marks.of(&self.members, half.min(TIMEOUT)).await
     }
 }
 

@@ -24,14 +24,14 @@ impl MemberMarks {
     }
 
     /// Returns the marks of this coordinator and of the participating `members` that respond within
-    /// `patience`.
+    /// `call_timeout`.
     pub(super) async fn of(
         &self,
         members: &[MemberInfo],
-        patience: Duration,
+        call_timeout: Duration,
     ) -> BTreeMap<MemberId, Vec<Mark>> {
         let Some(others) = &self.0 else { return BTreeMap::new() };
-        let answers = others.ask(members, false, patience).await.into_iter();
+        let answers = others.ask(members, false, call_timeout).await.into_iter();
         let marks = answers.map(|(id, it)| (id, it.marks.into_iter().map(mark).collect()));
         let mut marks: BTreeMap<MemberId, Vec<Mark>> = marks.collect();
         marks.insert(others.store.member_id(), others.store.marks());

@@ -47,11 +47,11 @@ pub(crate) fn start(
     stop: &CancellationToken,
 ) {
     checks.iter().for_each(|check| coordinator.health_activity().known(check.name()));
-    tasks.spawn_lasting("event log", event_log::run(coordinator.clone(), stop.clone()));
+    tasks.spawn_critical("event log", event_log::run(coordinator.clone(), stop.clone()));
     if let Some(hook) = hook {
-        tasks.spawn_lasting("webhook", webhook::run(coordinator.clone(), hook, stop.clone()));
+        tasks.spawn_critical("webhook", webhook::run(coordinator.clone(), hook, stop.clone()));
     }
-    tasks.spawn_lasting(
+    tasks.spawn_critical(
         "health checks",
         monitor::run(coordinator.clone(), checks, clock, stop.clone()),
     );

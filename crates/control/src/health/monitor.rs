@@ -23,9 +23,9 @@ use crate::{
 };
 
 /// Timeout of a proposal: the next run proposes again.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum interval between passes, so that changed settings are noticed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum pause between passes, even if a check is due. Checks that cannot run now are retried.
 const REST_MIN: Duration = Duration::from_millis(50);
 /// Maximum number of alerts that one command raises.
@@ -57,7 +57,7 @@ pub(super) async fn run(
     let mut monitor = Monitor { coordinator, clock, checks, orphans, marks, term, recovered };
     loop {
         let now = Instant::now();
-        let next = monitor.next().clamp(now + REST_MIN, now + LOOK_EVERY);
+        let next = monitor.next().clamp(now + REST_MIN, now + POLL_INTERVAL);
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
@@ -66,7 +66,7 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = monitor.look() => {}
+            () = monitor.run_due_checks() => {}
         }
     }
 }
@@ -105,13 +105,13 @@ impl Monitor {
         let view = self.coordinator.view();
         let settings = view.state.settings();
         if self.is_held(&view.state) {
-            return Instant::now() + LOOK_EVERY;
+            return Instant::now() + POLL_INTERVAL;
         }
         let leads = self.coordinator.store().leads().is_some();
         let runs = self.checks.iter();
         let runs = runs.filter(|due| leads || due.check.scope() == Scope::Member);
         let due = runs.map(|due| due.last + due.check.pace(settings).interval);
-        due.min().unwrap_or_else(|| Instant::now() + LOOK_EVERY)
+        due.min().unwrap_or_else(|| Instant::now() + POLL_INTERVAL)
     }
 
     /// Returns whether checks are paused: they are disabled, or this coordinator is out of contact
@@ -120,7 +120,7 @@ impl Monitor {
         state.settings().health_enabled == 0 || !*self.coordinator.in_contact().borrow()
     }
 
-    async fn look(&mut self) {
+    async fn run_due_checks(&mut self) {
         let term = self.coordinator.store().leads();
         if term != self.term {
             let of_cluster =
@@ -294,7 +294,7 @@ impl Monitor {
     async fn propose_one(&self, command: Command, reason: &str, scope: Scope) {
         let origin = Origin::new(LABEL, reason);
         let request = Request { origin, ..Request::from(command) };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let committed = match scope {
             Scope::Cluster => self.coordinator.store().propose_here(&request, deadline).await,
             Scope::Member => self.coordinator.propose(request, deadline).await,

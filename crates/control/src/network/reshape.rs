@@ -64,7 +64,7 @@ pub fn plan_reshape(
     reshape: &Reshape,
 ) -> Result<PlannedReshape, Rejection> {
     let network = reshaped(state, strategies, reshape)?;
-    foreseen(state, network.name.clone(), Command::ApplyNetwork(network))
+    predict(state, network.name.clone(), Command::ApplyNetwork(network))
 }
 
 /// Like `plan_reshape`, for the leader's load-based splits and merges. Also records the
@@ -90,7 +90,7 @@ pub(crate) fn plan_reshape_by_load(
         }
         command => command,
     };
-    foreseen(state, name, command)
+    predict(state, name, command)
 }
 
 fn reshaped(
@@ -105,7 +105,7 @@ fn reshaped(
 }
 
 /// Applies `command` to a copy of the state to predict its effect.
-fn foreseen(state: &State, name: Name, command: Command) -> Result<PlannedReshape, Rejection> {
+fn predict(state: &State, name: Name, command: Command) -> Result<PlannedReshape, Rejection> {
     let mut then = state.clone();
     let applied = apply(&mut then, Stamp::at(state.time_ms()), &command);
     applied.outcome.result?;
@@ -204,13 +204,13 @@ const INSTANCES: &str = "instances";
 /// edges between them.
 fn part(now: &Now<'_>, members: &[usize], partitions: u32) -> NetworkSpec {
     let spec = now.spec;
-    let is_needy = members.iter().any(|at| !spec.processes[*at].needs.is_empty());
+    let declares_needs = members.iter().any(|at| !spec.processes[*at].needs.is_empty());
     let one = Name::new(INSTANCES).expect("the constant is a valid name");
     let process = |at: &usize| {
         let mut process = spec.processes[*at].clone();
         let max = process.parallelism.max;
         process.parallelism = Parallelism { min: now.instances[*at].clamp(1, max), max };
-        if !is_needy {
+        if !declares_needs {
             process.needs = [(one.clone(), 1)].into_iter().collect();
         }
         process

@@ -19,8 +19,8 @@ use hyper_util::{
 use quorate_replica::{
     log,
     overload::Descriptor,
-    security::Gate,
-    strangers::{Control, Guarded, Stranger, Strangers},
+    security::AuthPolicy,
+    unauthenticated::{Control, Guarded, PendingConnection, UnauthenticatedConnections},
 };
 use quorate_tls::{Acceptor, Stream as Secured};
 use tokio::{
@@ -32,11 +32,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::Layer as _;
 
 use crate::{
-    identity::Visitor,
+    identity::PeerIdentity,
     rpc::response_memory::Outlet,
     service::{
-        call_places::CallPlaces,
-        connection_limit::{Budgets, OtherSide, limit_unsent},
+        call_slots::CallSlots,
+        connection_limit::{Budgets, ConnectionContext, limit_unsent},
     },
 };
 
@@ -56,12 +56,12 @@ const NEEDS_TLS: &[u8] =
 /// Time limit for sending that response.
 const REFUSING_MAX: Duration = Duration::from_secs(1);
 
-type Connection = Guarded<Secured, (Arc<Stranger>, Descriptor)>;
+type Connection = Guarded<Secured, (Arc<PendingConnection>, Descriptor)>;
 
-/// Serves until `shutdown`, then lets open requests finish. Each request gets a `ConnectInfo<OtherSide>`.
+/// Serves until `shutdown`, then lets open requests finish. Each request gets a `ConnectInfo<ConnectionContext>`.
 pub(super) async fn serve(
     listener: TcpListener,
-    (acceptor, gate): (Acceptor, Gate),
+    (acceptor, auth_policy): (Acceptor, AuthPolicy),
     routes: Router,
     (calls_max, Budgets { descriptors, responses }): (u32, Budgets),
     shutdown: CancellationToken,
@@ -75,7 +75,8 @@ pub(super) async fn serve(
         Some((Ok((stream, from)), listener))
     });
     let mut incoming = Box::pin(acceptor.accept_all(incoming, descriptors.pending_max));
-    let (open, tasks, mut warn_at) = (Strangers::default(), TaskTracker::new(), Instant::now());
+    let (open, tasks, mut warn_at) =
+        (UnauthenticatedConnections::default(), TaskTracker::new(), Instant::now());
     while let Some(Some(accepted)) = shutdown.run_until_cancelled(incoming.next()).await {
         let Ok((accepted, from)) = accepted else { continue };
         let (control, max) = (Control::new(Some(from)), descriptors.http_max());
@@ -88,13 +89,13 @@ pub(super) async fn serve(
                  descriptor limit"
             );
         }
-        let visitor = Visitor::new(&accepted, gate.clone(), Some(from));
+        let peer_identity = PeerIdentity::new(&accepted, auth_policy.clone(), Some(from));
         let held = (open.enter(&control, max), descriptors.http());
         let stream = Guarded::new(accepted.stream, control.clone(), held);
         if accepted.is_refused {
             tasks.spawn(timeout(REFUSING_MAX, refuse(stream)));
         } else {
-            let other = other_side(visitor, calls_max, Outlet::new(&responses, &control));
+            let other = other_side(peer_identity, calls_max, Outlet::new(&responses, &control));
             let protocols = protocols(calls_max);
             tasks.spawn(connection(stream, other, routes.clone(), protocols, shutdown.clone()));
         }
@@ -107,20 +108,24 @@ pub(super) async fn serve(
     tasks.wait().await;
 }
 
-fn other_side(visitor: Visitor, calls_max: u32, outlet: Arc<Outlet>) -> OtherSide {
-    let calls = CallPlaces::new(calls_max);
-    OtherSide {
+fn other_side(
+    peer_identity: PeerIdentity,
+    calls_max: u32,
+    outlet: Arc<Outlet>,
+) -> ConnectionContext {
+    let calls = CallSlots::new(calls_max);
+    ConnectionContext {
         calls,
         outlet,
         is_refused: false,
-        visitor,
-        stranger: None,
+        peer_identity,
+        pending_connection: None,
         is_logged: Arc::default(),
     }
 }
 
 fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
-    let streams = CallPlaces::streams(calls_max);
+    let streams = CallSlots::streams(calls_max);
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http2()
@@ -134,7 +139,7 @@ fn protocols(calls_max: u32) -> Builder<TokioExecutor> {
 
 async fn connection(
     stream: Connection,
-    other: OtherSide,
+    other: ConnectionContext,
     routes: Router,
     protocols: Builder<TokioExecutor>,
     shutdown: CancellationToken,

@@ -23,17 +23,17 @@ use axum::{
 use futures::future::BoxFuture;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, Need, Right};
-use quorate_replica::{log, security::Gate};
+use quorate_replica::{log, security::AuthPolicy};
 use quorate_tls::Acceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::{
-    identity::Visitor,
+    identity::PeerIdentity,
     metrics::Metrics,
     service::{
-        connection_limit::{Budgets, OtherSide},
+        connection_limit::{Budgets, ConnectionContext},
         is_serving,
     },
 };
@@ -74,18 +74,18 @@ pub async fn serve(
 /// per connection and the resource budgets.
 pub fn serve_with(
     listener: TcpListener,
-    door: (Acceptor, Gate),
+    tls: (Acceptor, AuthPolicy),
     (shown, more): (Shown, Router),
     limits: (u32, Budgets),
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let admit = middleware::from_fn_with_state(shown.clone(), admit);
     let routes = more.merge(routes(shown).layer(admit));
-    Box::pin(listener::serve(listener, door, routes, limits, shutdown))
+    Box::pin(listener::serve(listener, tls, routes, limits, shutdown))
 }
 
 /// Charges a complete response to the memory for responses. It never waits, so metrics stay available.
-pub async fn charged(response: Response, other: &OtherSide) -> Response {
+pub async fn charged(response: Response, other: &ConnectionContext) -> Response {
     let (parts, body) = response.into_parts();
     match axum::body::to_bytes(body, usize::MAX).await {
         Ok(bytes) => Response::from_parts(parts, other.outlet.share().charge(bytes).into()),
@@ -96,14 +96,14 @@ pub async fn charged(response: Response, other: &OtherSide) -> Response {
 /// Authenticates and authorizes requests for metrics and health. `/live` and `/ready` are public.
 async fn admit(
     State(shown): State<Shown>,
-    ConnectInfo(other): ConnectInfo<OtherSide>,
+    ConnectInfo(other): ConnectInfo<ConnectionContext>,
     request: Request,
     next: Next,
 ) -> Response {
     if ["/live", "/ready"].contains(&request.uri().path()) {
         return next.run(request).await;
     }
-    match check(&shown, &other.visitor, request.headers()) {
+    match check(&shown, &other.peer_identity, request.headers()) {
         Ok(()) => charged(next.run(request).await, &other).await,
         Err(refused) => {
             let code = match refused.code() {
@@ -116,15 +116,15 @@ async fn admit(
     }
 }
 
-fn check(shown: &Shown, visitor: &Visitor, headers: &HeaderMap) -> Result<(), Status> {
-    let identity = visitor.identify(headers)?;
+fn check(shown: &Shown, peer_identity: &PeerIdentity, headers: &HeaderMap) -> Result<(), Status> {
+    let identity = peer_identity.identify(headers)?;
     match shown.coordinator.get() {
         Some(coordinator) => {
             let needs = [Need::of_area(Right::Read, Area::Members)];
             identity.check(&coordinator.view().state, &needs)
         }
         // Accounts are stored in the state, which is not available yet.
-        None if visitor.gate.is_open || visitor.account().is_some() => Ok(()),
+        None if peer_identity.auth_policy.is_open || peer_identity.account().is_some() => Ok(()),
         None => Err(Status::unauthenticated(
             "this coordinator is waiting for its cluster and cannot verify tokens yet: use a client certificate",
         )),

@@ -52,7 +52,7 @@ pub struct StateCollector {
 /// The tally cached from an earlier scrape.
 #[derive(Default)]
 struct Seen {
-    tally: Option<(Instant, Revision, Tally)>,
+    tally: Option<(Instant, Revision, ActionCount)>,
 }
 
 impl StateCollector {
@@ -102,7 +102,7 @@ impl Collector for StateCollector {
 }
 
 impl Seen {
-    fn tally(&mut self, state: &State, limits: &Limits) -> &Tally {
+    fn tally(&mut self, state: &State, limits: &Limits) -> &ActionCount {
         let revision = state.revision();
         let fresh = self
             .tally
@@ -111,8 +111,9 @@ impl Seen {
         if !fresh {
             self.tally = None;
         }
-        let (.., tally) =
-            self.tally.get_or_insert_with(|| (Instant::now(), revision, Tally::of(state, limits)));
+        let (.., tally) = self
+            .tally
+            .get_or_insert_with(|| (Instant::now(), revision, ActionCount::of(state, limits)));
         tally
     }
 }
@@ -201,7 +202,7 @@ fn store(state: &State) -> Vec<MetricFamily> {
 
 /// Aggregates over all partitions, connections, workers and pools.
 #[derive(Debug, Default)]
-struct Tally {
+struct ActionCount {
     networks: BTreeMap<String, PerNetwork>,
     workers: BTreeMap<WorkerState, u64>,
     demand: Resources,
@@ -225,7 +226,7 @@ struct PerNetwork {
     connections: BTreeMap<Option<ConnectionState>, u64>,
 }
 
-impl Tally {
+impl ActionCount {
     fn of(state: &State, limits: &Limits) -> Self {
         let mut tally = Self { pools: Pools::of(state, limits), ..Self::default() };
         for (name, _) in state.all::<Network>() {
@@ -383,5 +384,5 @@ pub(super) fn tally_families(state: &State) -> Vec<MetricFamily> {
 /// Like `tally_families`, with the given limits.
 #[cfg(test)]
 pub(super) fn tally_within(state: &State, limits: &Limits) -> Vec<MetricFamily> {
-    Tally::of(state, limits).families()
+    ActionCount::of(state, limits).families()
 }

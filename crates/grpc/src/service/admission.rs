@@ -7,7 +7,7 @@ use quorate_replica::{config::Limits, outcome::Freshness};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use tonic::Status;
 
-use super::{audit::Audit, connection_limit::OtherSide};
+use super::{audit::Audit, connection_limit::ConnectionContext};
 use crate::{identity::Identity, rpc::deadline};
 
 /// The gRPC health service, which probes call unauthenticated. It reveals only whether this
@@ -31,24 +31,24 @@ impl Admission {
     /// Fails if authentication fails or no slot becomes free.
     pub(super) async fn admit(
         &self,
-        other: &OtherSide,
+        other: &ConnectionContext,
         headers: &HeaderMap,
         path: &str,
     ) -> Result<(OwnedSemaphorePermit, Identity), Status> {
         other.check()?;
-        let identity = other.visitor.identify(headers)?;
+        let identity = other.peer_identity.identify(headers)?;
         let deadline = deadline::of(headers, &self.limits);
         if !path.starts_with(HEALTH) && path != AUTHENTICATE {
-            self.recognise(&identity, deadline).await?;
+            self.authenticate(&identity, deadline).await?;
             self.audit.called(&identity, other);
-            if let Some(stranger) = &other.stranger {
-                stranger.is_known();
+            if let Some(pending_connection) = &other.pending_connection {
+                pending_connection.mark_authenticated();
             }
         }
         Ok((other.calls.clone().enter(deadline).await?, identity))
     }
 
-    async fn recognise(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {
+    async fn authenticate(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {
         let Err(unknown) = who.attribution(&self.coordinator.view().state) else { return Ok(()) };
         // The account or token may be newer than the local state.
         match self.coordinator.read(Freshness::Linearizable, deadline).await {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use quorate_replica::log;
 use tonic::{Code, Status};
 
-use super::connection_limit::OtherSide;
+use super::connection_limit::ConnectionContext;
 use crate::identity::Identity;
 
 /// Maximum number of lines of one kind per second.
@@ -41,7 +41,7 @@ struct Budget {
 
 impl Audit {
     /// Logs the caller's account, once per connection.
-    pub(super) fn called(&self, who: &Identity, other: &OtherSide) {
+    pub(super) fn called(&self, who: &Identity, other: &ConnectionContext) {
         let Some(account) = who.account() else { return };
         if !other.is_logged.load(Ordering::Relaxed)
             && let Some(left_out) = self.0.connected.lock().take(Instant::now())

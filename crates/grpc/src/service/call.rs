@@ -19,7 +19,7 @@ use tower::{Layer, Service};
 
 use super::{
     admission::Admission,
-    connection_limit::OtherSide,
+    connection_limit::ConnectionContext,
     request_memory::{RequestMemory, too_slow},
     request_size::name_limit,
     served_body::{ServedBody, panicked},
@@ -79,7 +79,7 @@ impl CallLayer {
         }
         // A call that did not come through a connection of this server needs no slot.
         let (mut place, mut identity) = (None, Identity::default());
-        let other = request.extensions().get::<OtherSide>().cloned();
+        let other = request.extensions().get::<ConnectionContext>().cloned();
         // A JSON gateway supplies its own memory share and charges the JSON text to it.
         let mut share = Share::default();
         if let Some(other) =
@@ -93,7 +93,7 @@ impl CallLayer {
             match admission.admit(other, request.headers(), path).await {
                 Ok((taken, shown)) => (place, identity) = (Some(taken), shown),
                 Err(refused) => {
-                    let nobody = other.visitor.shown(None, None);
+                    let nobody = other.peer_identity.shown(None, None);
                     admission.audit.answered(&nobody, path, &refused);
                     return refused.into_http();
                 }

@@ -13,22 +13,24 @@ use quorate_replica::{
     config::Limits,
     log,
     overload::{Descriptor, Descriptors},
-    security::Gate,
-    strangers::{ConnectionInfo, Control, Guarded, Stranger, Strangers},
+    security::AuthPolicy,
+    unauthenticated::{
+        ConnectionInfo, Control, Guarded, PendingConnection, UnauthenticatedConnections,
+    },
 };
 use quorate_tls::{Accepted, Acceptor, Stream as Secured};
 use tokio::net::TcpStream;
 use tonic::Status;
 
-use super::call_places::CallPlaces;
+use super::call_slots::CallSlots;
 use crate::{
-    identity::Visitor,
+    identity::PeerIdentity,
     metrics::ConnectionMetrics,
     rpc::response_memory::{Outlet, ResponseMemory},
 };
 
 /// Where authentication is required, at most one in this many connections may be unauthenticated.
-const STRANGERS_SHARE: usize = 4;
+const UNAUTHENTICATED_SHARE: usize = 4;
 /// Maximum number of unsent response bytes that the kernel may buffer per socket.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
@@ -45,13 +47,14 @@ pub struct Budgets {
 /// Keeps the open connections within `limits.connections_max` and the file descriptor limit.
 pub fn limit(
     incoming: impl Stream<Item = io::Result<TcpStream>> + Send + 'static,
-    (acceptor, gate): (Acceptor, Gate),
+    (acceptor, auth_policy): (Acceptor, AuthPolicy),
     (limits, Budgets { descriptors, responses }): (Limits, Budgets),
     metrics: ConnectionMetrics,
     panics: Panics,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let strangers = Strangers::default();
-    let strangers_max = limits.connections_max.min(descriptors.clients_max()) / STRANGERS_SHARE;
+    let unauthenticated = UnauthenticatedConnections::default();
+    let unauthenticated_max =
+        limits.connections_max.min(descriptors.clients_max()) / UNAUTHENTICATED_SHARE;
     let incoming = incoming.map_ok(|stream| {
         limit_unsent(&stream);
         let from = stream.peer_addr().ok();
@@ -60,13 +63,22 @@ pub fn limit(
     acceptor.accept_all(incoming, descriptors.pending_max).filter_map(move |accepted| {
         let admit = |(accepted, from)| {
             let place = Place::take(descriptors.client(limits.connections_max), &metrics, &panics)?;
-            let visitor = Visitor::new(&accepted, gate.clone(), from);
+            let peer_identity = PeerIdentity::new(&accepted, auth_policy.clone(), from);
             let Accepted { stream, is_refused, .. } = accepted;
             let (calls, control) =
-                (CallPlaces::new(limits.connection_streams_max), Control::new(from));
-            let stranger = visitor.is_stranger().then(|| strangers.enter(&control, strangers_max));
+                (CallSlots::new(limits.connection_streams_max), Control::new(from));
+            let pending_connection = peer_identity
+                .is_unauthenticated()
+                .then(|| unauthenticated.enter(&control, unauthenticated_max));
             let (outlet, is_logged) = (Outlet::new(&responses, &control), Arc::default());
-            let other = OtherSide { calls, outlet, is_refused, visitor, stranger, is_logged };
+            let other = ConnectionContext {
+                calls,
+                outlet,
+                is_refused,
+                peer_identity,
+                pending_connection,
+                is_logged,
+            };
             Some(Guarded::new(stream, control, Held { other, _place: place }))
         };
         std::future::ready(accepted.map(admit).transpose())
@@ -85,23 +97,23 @@ pub(crate) fn limit_unsent(stream: &TcpStream) {
 
 /// The context of a client connection. Every call gets it as a request extension.
 #[derive(Debug, Clone)]
-pub struct OtherSide {
+pub struct ConnectionContext {
     /// The connection's call slots.
-    pub(crate) calls: CallPlaces,
+    pub(crate) calls: CallSlots,
     /// The memory budget for its responses.
     pub outlet: Arc<Outlet>,
     /// Whether the client connected without required TLS. Each of its calls is then rejected.
     pub(crate) is_refused: bool,
     /// The peer's identity.
-    pub visitor: Visitor,
+    pub peer_identity: PeerIdentity,
     /// Its entry among the unauthenticated connections. `None` if it was authenticated on connect
     /// or need not be.
-    pub(crate) stranger: Option<Arc<Stranger>>,
+    pub(crate) pending_connection: Option<Arc<PendingConnection>>,
     /// Whether its account was written to the audit log.
     pub(crate) is_logged: Arc<AtomicBool>,
 }
 
-impl OtherSide {
+impl ConnectionContext {
     /// Refuses a client that connected without TLS where it is required.
     pub(super) fn check(&self) -> Result<(), Status> {
         if !self.is_refused {
@@ -118,7 +130,7 @@ pub(crate) type Connection = Guarded<Secured, Held>;
 
 /// The context and the slot that an open connection holds.
 pub struct Held {
-    other: OtherSide,
+    other: ConnectionContext,
     _place: Place,
 }
 
@@ -158,9 +170,9 @@ impl Drop for Place {
 }
 
 impl ConnectionInfo for Held {
-    type Info = OtherSide;
+    type Info = ConnectionContext;
 
-    fn info(&self) -> OtherSide {
+    fn info(&self) -> ConnectionContext {
         self.other.clone()
     }
 }
@@ -180,11 +192,11 @@ mod tests {
         let metrics = Metrics::new().connections;
         let (limits, panics) =
             (Limits { connections_max: 1, ..Limits::default() }, Panics::default());
-        let (incoming, door) =
-            (TcpListenerStream::new(listener), (Acceptor::plain(), Gate::open()));
+        let (incoming, tls) =
+            (TcpListenerStream::new(listener), (Acceptor::plain(), AuthPolicy::open()));
         let responses = ResponseMemory::new(1 << 30, &limits, &Metrics::new()).unwrap();
         let limits = (limits, Budgets { descriptors: Descriptors::of_process(false), responses });
-        let mut accepted = Box::pin(limit(incoming, door, limits, metrics.clone(), panics.clone()));
+        let mut accepted = Box::pin(limit(incoming, tls, limits, metrics.clone(), panics.clone()));
         let _first = TcpStream::connect(address).await.unwrap();
         let place = accepted.next().await.unwrap().unwrap();
         let second = TcpStream::connect(address).await.unwrap();

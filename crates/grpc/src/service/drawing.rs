@@ -10,12 +10,12 @@ use quorate_proto::v1;
 
 /// The graph to lay out: node ids, and edges as (from, to, rate).
 #[derive(Debug, Default)]
-pub(super) struct Picture {
+pub(super) struct Graph {
     ids: Vec<String>,
     lines: Vec<(usize, usize, u64)>,
 }
 
-impl Picture {
+impl Graph {
     /// Builds the graph of a network's processes.
     pub(super) fn of_processes(spec: &NetworkSpec) -> Self {
         let ids: Vec<_> = spec.processes.iter().map(|process| process.id.to_string()).collect();

@@ -16,7 +16,7 @@ use quorate_proto::{
 use quorate_replica::{config::Config, transport::content_type};
 use tonic::{Request, Response, Status, async_trait, body::Body, service::Routes};
 
-use super::connection_limit::OtherSide;
+use super::connection_limit::ConnectionContext;
 
 /// Callback that describes what the coordinator is currently waiting for.
 pub type WaitsFor = Arc<dyn Fn() -> String + Send + Sync>;
@@ -44,13 +44,15 @@ impl Forming {
     /// Builds the rejection. It names other coordinators only to authenticated callers. Tokens
     /// cannot be verified yet, since they are stored in the state.
     fn refusal(&self, call: &http::Extensions) -> Status {
-        let other = call.get::<OtherSide>();
-        if let Some(Err(refused)) = other.map(OtherSide::check) {
+        let other = call.get::<ConnectionContext>();
+        if let Some(Err(refused)) = other.map(ConnectionContext::check) {
             return refused;
         }
         let mut message = "the cluster is being formed".to_owned();
         let waits_for = (self.waits_for)();
-        if !waits_for.is_empty() && other.is_none_or(|other| !other.visitor.is_stranger()) {
+        if !waits_for.is_empty()
+            && other.is_none_or(|other| !other.peer_identity.is_unauthenticated())
+        {
             message += &format!(": this coordinator waits for {waits_for}");
         }
         ErrorDetails::new(Reason::NoQuorum, message).with_outcome(WriteOutcome::NotApplied).into()
@@ -67,8 +69,8 @@ impl ClusterService for Forming {
         &self,
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let other = request.extensions().get::<OtherSide>();
-        if other.is_some_and(|other| other.is_refused || other.visitor.is_stranger()) {
+        let other = request.extensions().get::<ConnectionContext>();
+        if other.is_some_and(|other| other.is_refused || other.peer_identity.is_unauthenticated()) {
             return self.refuse(&request);
         }
         let member_id = self.config.node.id.get();

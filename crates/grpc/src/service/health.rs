@@ -21,13 +21,13 @@ pub(super) async fn report(
 ) {
     let mut contact = coordinator.in_contact();
     let mut pending = coordinator.store().pending().subscribe();
-    let mut told = None;
+    let mut reported = None;
     loop {
         contact.mark_unchanged();
         pending.mark_unchanged();
         let serving = is_serving(&coordinator);
         // Notify watchers only of changes.
-        if told.replace(serving) != Some(serving) {
+        if reported.replace(serving) != Some(serving) {
             set(&reporter, services, serving).await;
         }
         let changed = tokio::select! {
@@ -37,7 +37,7 @@ pub(super) async fn report(
             changed = pending.changed() => changed.is_ok(),
         };
         if !changed {
-            if told != Some(false) {
+            if reported != Some(false) {
                 set(&reporter, services, false).await;
             }
             return end(reporter, services).await;

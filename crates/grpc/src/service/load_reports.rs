@@ -28,7 +28,7 @@ const BATCH_MAX: usize = 10_000;
 /// Maximum size of the reports in one command.
 const BATCH_BYTES_MAX: u64 = 1 << 20;
 /// Timeout for proposing a batch.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A load is written again when it differs from the last written one by at least 1/`SHARE` of it.
 const SHARE: u64 = 20;
 /// The difference must also be at least this many parts per million.
@@ -55,13 +55,13 @@ impl LoadReports {
         tasks: &TaskTracker,
         stop: CancellationToken,
     ) -> Self {
-        let (loads, lasting) = (Self::default(), coordinator.clone());
+        let (loads, critical) = (Self::default(), coordinator.clone());
         let writing = loads.clone().run(coordinator);
         let until = stop.clone();
         let writing = async move {
             until.run_until_cancelled(writing).await;
         };
-        tasks.spawn(lasting.store().lasting("load reports", &stop, writing));
+        tasks.spawn(critical.store().critical("load reports", &stop, writing));
         loads
     }
 
@@ -141,7 +141,7 @@ async fn propose(
     for command in commands.into_iter().flatten() {
         let origin = Origin { label: "loads".into(), reason: "".into() };
         let request = Request { origin, ..Request::from(command) };
-        let committed = coordinator.propose(request, Instant::now() + PATIENCE).await?;
+        let committed = coordinator.propose(request, Instant::now() + TIMEOUT).await?;
         if let Err(rejection) = committed.outcome.result {
             // Only a limit can reject it, and a retry would hit the same limit.
             log::warn!(%rejection, loads = batch.len(), "a batch of loads was rejected");

@@ -6,7 +6,7 @@
 //!
 //! Must not depend on how a write is committed or how a view's freshness is ensured.
 
-pub mod call_places;
+pub mod call_slots;
 pub mod connection_limit;
 pub(crate) mod page;
 pub mod request_memory;

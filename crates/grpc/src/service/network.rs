@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     caller::Caller,
-    drawing::Picture,
+    drawing::Graph,
     read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
@@ -99,8 +99,8 @@ impl NetworkService for Networks {
                 return Err(missing(&name).into());
             };
             let picture = match request.partitions {
-                true => Picture::of_partitions(&view.state, &name),
-                false => Picture::of_processes(&network.spec),
+                true => Graph::of_partitions(&view.state, &name),
+                false => Graph::of_processes(&network.spec),
             };
             let planner = self.reader.coordinator().planner();
             let drawn =

@@ -17,7 +17,7 @@ use quorate_replica::header;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    placement::Question,
+    placement::PlacementQuery,
     read::{Extent, Reader},
     split_merge::{merge, split},
     write::{Sender, Writer, wrong_reply},
@@ -100,7 +100,7 @@ impl PartitionService for Partitions {
         let workers = Need::read(KeyRange::all(Kind::Worker));
         let needs = [Need::read(KeyRange::Single(Key::partition(&id))), workers];
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let question = Question { reader: &self.reader, view, deadline: caller.deadline };
+        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
         let explained = question.explain(id, only).await?;
         Ok(Response::new(v1::ExplainPartitionResponse {
             header: Some(header.into()),
@@ -120,7 +120,7 @@ impl PartitionService for Partitions {
         let (request, caller) = self.reader.open(request);
         let (view, header) =
             self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
-        let question = Question { reader: &self.reader, view, deadline: caller.deadline };
+        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
         let plan = Some((&question.balance().await?).into());
         Ok(Response::new(v1::PlanBalanceResponse { header: Some(header.into()), plan }))
     }
@@ -136,7 +136,7 @@ impl PartitionService for Partitions {
             let (view, header) = self.writer.basis(&sender, &placement(Right::Admin)).await?;
             let kept = sender.kept(&view.state).cloned();
             let deadline = sender.caller.deadline;
-            let plan = Question { reader: &self.reader, view, deadline }.balance().await?;
+            let plan = PlacementQuery { reader: &self.reader, view, deadline }.balance().await?;
             let MovePlan { moves, basis, .. } = MovePlan::of(&plan);
             let moves: Vec<_> = moves.into_iter().map(|(id, to, _)| (id, Some(to))).collect();
             let (header, result) = match kept {

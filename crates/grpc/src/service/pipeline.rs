@@ -77,7 +77,7 @@ struct Pipeline<R> {
     end_at: Option<Instant>,
     /// Received calls that wait for a free slot.
     waiting: VecDeque<v1::PipelinedCall>,
-    under_way: FuturesUnordered<BoxFuture<'static, v1::PipelinedAnswer>>,
+    in_flight: FuturesUnordered<BoxFuture<'static, v1::PipelinedAnswer>>,
 }
 
 /// Serves the calls of a stream.
@@ -87,7 +87,7 @@ pub(super) fn serve(
     share: Share,
     requests: impl Stream<Item = Result<v1::PipelineRequest, Status>> + Send + Unpin,
 ) -> impl Stream<Item = Result<v1::PipelineResponse, Status>> + Send {
-    let (waiting, under_way) = (VecDeque::new(), FuturesUnordered::new());
+    let (waiting, in_flight) = (VecDeque::new(), FuturesUnordered::new());
     let pipeline = Pipeline {
         store,
         identity,
@@ -96,7 +96,7 @@ pub(super) fn serve(
         is_open: true,
         end_at: None,
         waiting,
-        under_way,
+        in_flight,
     };
     futures::stream::unfold(pipeline, |mut pipeline| async {
         let response = pipeline.next().await?;
@@ -108,16 +108,16 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
     /// Returns the next response message, or `None` when the stream is done.
     async fn next(&mut self) -> Option<v1::PipelineResponse> {
         loop {
-            while self.under_way.len() < self.store.pipelines.calls_max {
+            while self.in_flight.len() < self.store.pipelines.calls_max {
                 let Some(call) = self.waiting.pop_front() else { break };
-                self.under_way.push(
+                self.in_flight.push(
                     answer(self.store.clone(), self.identity.clone(), self.share.clone(), call)
                         .boxed(),
                 );
             }
             tokio::select! {
                 biased;
-                Some(first) = self.under_way.next() => {
+                Some(first) = self.in_flight.next() => {
                     let answers = self.gather(first);
                     return Some(v1::PipelineResponse { answers, ending: self.end_at.is_some() });
                 }
@@ -143,7 +143,7 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
         let mut bytes = first.encoded_len();
         let mut answers = vec![first];
         while bytes < MESSAGE_BYTES
-            && let Some(Some(next)) = self.under_way.next().now_or_never()
+            && let Some(Some(next)) = self.in_flight.next().now_or_never()
         {
             bytes += next.encoded_len();
             answers.push(next);

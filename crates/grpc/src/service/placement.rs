@@ -18,13 +18,13 @@ use super::read::Reader;
 use crate::rpc::status;
 
 /// A placement query against one view, with a deadline.
-pub(super) struct Question<'a> {
+pub(super) struct PlacementQuery<'a> {
     pub(super) reader: &'a Reader,
     pub(super) view: Arc<View>,
     pub(super) deadline: Instant,
 }
 
-impl Question<'_> {
+impl PlacementQuery<'_> {
     /// Explains a partition's placement and why other workers were not chosen. `only` restricts
     /// that to one worker.
     pub(super) async fn explain(

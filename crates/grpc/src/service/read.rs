@@ -143,13 +143,13 @@ impl Reader {
         // Holding the view while queued would keep an old state in memory. A newer view is fresh
         // enough too.
         drop(view);
-        let (view, turn) = Box::pin(self.take_turn(cost, caller, &needs)).await?;
+        let (view, turn) = Box::pin(self.acquire_permit(cost, caller, &needs)).await?;
         let header = header::of_view(self.coordinator.member_id(), &view);
         Ok((view, header, Some(turn)))
     }
 
     /// Waits for a scan permit for a heavy read, and returns it with the latest view.
-    pub async fn take_turn(
+    pub async fn acquire_permit(
         &self,
         cost: u64,
         Caller { identity, deadline, .. }: &Caller,

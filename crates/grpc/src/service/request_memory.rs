@@ -273,8 +273,8 @@ mod tests {
     use http_body_util::BodyExt as _;
 
     use super::*;
-    use crate::{identity::Visitor, metrics::Metrics};
-    use quorate_replica::security::Gate;
+    use crate::{identity::PeerIdentity, metrics::Metrics};
+    use quorate_replica::security::AuthPolicy;
 
     const MIB: usize = 1 << 20;
     const PUT: &str = "/quorate.v1.StoreService/Put";
@@ -286,7 +286,8 @@ mod tests {
 
     fn caller(port: u16) -> Identity {
         let from = Some(SocketAddr::from(([127, 0, 0, 1], port)));
-        Visitor { holder: None, is_secured: false, gate: Gate::open(), from }.shown(None, None)
+        PeerIdentity { holder: None, is_secured: false, auth_policy: AuthPolicy::open(), from }
+            .shown(None, None)
     }
 
     fn fill(pool: &Pool, port: u16) -> Vec<Reservation> {

@@ -92,7 +92,7 @@ pub fn routes_with(
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let limits = &config.limits;
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
-    tasks.spawn(coordinator.store().lasting("changes of leader", shutdown, following));
+    tasks.spawn(coordinator.store().critical("changes of leader", shutdown, following));
     let (reader, writer) = (Reader::new(context), Writer::new(context));
     let memory = RequestMemory::new(limits, &metrics.shedding);
     let watches = start_watches(context);
@@ -188,7 +188,7 @@ fn add_health(routes: Routes, context: &Context) -> Routes {
     let (coordinator, shutdown) = (context.coordinator.clone(), context.shutdown.clone());
     let reporting = health::report(coordinator, reporter, &SERVICES, shutdown);
     let reporting =
-        context.coordinator.store().lasting("health service", &context.shutdown, reporting);
+        context.coordinator.store().critical("health service", &context.shutdown, reporting);
     context.tasks.spawn(reporting);
     routes.add_service(server.max_decoding_message_size(HEALTH_BYTES_MAX))
 }

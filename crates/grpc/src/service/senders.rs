@@ -13,7 +13,7 @@ use quorate_proto::{
     ConvertError, convert,
     v1::{self, sender_service_server::SenderService},
 };
-use quorate_replica::security::{Gate, Security};
+use quorate_replica::security::{AuthPolicy, Security};
 use quorate_tls::Acceptor;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -29,7 +29,7 @@ pub(super) struct Senders {
     reader: Reader,
     /// Recognizes coordinators' certificates, and signs and verifies tickets.
     members: Acceptor,
-    gate: Gate,
+    auth_policy: AuthPolicy,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -57,8 +57,8 @@ struct Claims {
 impl Senders {
     pub(super) fn new(reader: Reader, security: &Security) -> Self {
         let invariant = "the credentials were checked when they were read";
-        let (_, gate) = security.of_clients().expect(invariant);
-        Self { reader, members: security.of_peers().expect(invariant), gate }
+        let (_, auth_policy) = security.of_clients().expect(invariant);
+        Self { reader, members: security.of_peers().expect(invariant), auth_policy }
     }
 
     fn verdict(
@@ -88,8 +88,9 @@ impl Senders {
             // The client of an embedded node, which has every permission.
             return Ok(Identity::default());
         }
-        let account = self.gate.account(&self.gate.naming.holder(&sender.certificate));
-        Ok(Identity::of(account, None, self.gate.clone()))
+        let account =
+            self.auth_policy.account(&self.auth_policy.naming.holder(&sender.certificate));
+        Ok(Identity::of(account, None, self.auth_policy.clone()))
     }
 
     fn redeem(&self, ticket: &[u8], session: SessionId) -> Option<Identity> {
@@ -98,7 +99,7 @@ impl Senders {
         let Claims { account, token_sha256, worker_session } = Claims::decode(&claims[..]).ok()?;
         let (account, token) = (AccountName::new(&account).ok(), token_sha256.try_into().ok());
         (worker_session == Some(session.into()))
-            .then(|| Identity::of(account, token, self.gate.clone()))
+            .then(|| Identity::of(account, token, self.auth_policy.clone()))
     }
 }
 

@@ -30,7 +30,7 @@ use crate::{identity::Identity, metrics::SessionMetrics, rpc::status};
 const SESSIONS_MAX: usize = 1_000;
 /// Maximum number of in-flight requests on one stream. Further ones are not read until one
 /// completes.
-const UNDER_WAY_MAX: usize = 32;
+const IN_FLIGHT_MAX: usize = 32;
 
 /// Implements `SessionService`.
 #[derive(Clone)]
@@ -158,7 +158,7 @@ impl Sessions {
         S: Stream<Item = F> + Send + 'static,
     {
         let (service, open) = (self.clone(), Open::new(&self.metrics.streams));
-        let answers = answers.buffered(UNDER_WAY_MAX);
+        let answers = answers.buffered(IN_FLIGHT_MAX);
         let state = Some((Box::pin(answers), self.coordinator.in_contact(), open));
         futures::stream::unfold(state, move |state| {
             let service = service.clone();

@@ -166,7 +166,7 @@ async fn make(
             Ok(Ok(())) => {}
             // The caller has disconnected.
             Ok(Err(_)) => return Ok(()),
-            Err(_) => return Err(stands_still(idle)),
+            Err(_) => return Err(stalled(idle)),
         }
     }
     Ok(())
@@ -184,7 +184,7 @@ fn cut(piece: BackupPiece) -> impl Iterator<Item = Message> {
     })
 }
 
-fn stands_still(idle: Duration) -> Status {
+fn stalled(idle: Duration) -> Status {
     let rule = format!("limits.snapshot_idle_ms_max = {}", idle.as_millis());
     let message = format!("the backup was cancelled: the client read nothing of it for {idle:?}");
     ErrorDetails::new(Reason::LimitExceeded, message)

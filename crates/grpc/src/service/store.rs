@@ -179,7 +179,7 @@ async fn read_in_turn(
     caller: &Caller,
 ) -> Result<v1::RangeResponse, Status> {
     let needs = [Need::read(query.range.clone())];
-    let (view, turn) = reader.take_turn(cost.unwrap_or(0), caller, &needs).await?;
+    let (view, turn) = reader.acquire_permit(cost.unwrap_or(0), caller, &needs).await?;
     let (query, header) = (query.clone(), header::of_view(reader.coordinator().member_id(), &view));
     // A count may visit millions of records, which must not block the threads of consensus.
     let read = spawn_blocking(move || (query.respond(&view.state, header), turn)).await;

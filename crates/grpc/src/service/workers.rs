@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{
     load_reports::{LoadReports, fits, holds},
     partitions::placement,
-    placement::Question,
+    placement::PlacementQuery,
     read::{Extent, Reader},
     write::{Sender, Writer, wrong_reply},
 };
@@ -153,7 +153,7 @@ impl WorkerService for Workers {
         let name = convert::name(&request.name, "name")?;
         let (view, header) =
             self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
-        let question = Question { reader: &self.reader, view, deadline: caller.deadline };
+        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
         let plan = question.worker_lost(name).await?;
         let (header, plan) = (Some(header.into()), Some((&plan).into()));
         Ok(Response::new(v1::WhatIfLostResponse { header, plan }))

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// How long a write waits for the feature level that it needs.
-const LEVEL_PATIENCE: Duration = Duration::from_secs(3);
+const LEVEL_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Writes on behalf of clients.
 #[derive(Clone)]
@@ -108,19 +108,19 @@ impl Writer {
         path: &str,
         sender: &Sender,
     ) -> Result<(Header, TransactionReply), Status> {
-        let told =
+        let reported =
             |rejection: Rejection| Status::from(ErrorDetails::from(rejection.seen_from(path)));
         if transaction.validate(self.coordinator.view().state.settings()).is_err() {
             // The local settings may be stale, so recheck against the latest.
             let view = self.newest(sender).await?;
             // A retry gets its original response, whatever the settings are now.
             if sender.kept(&view.state).is_none() {
-                transaction.validate(view.state.settings()).map_err(told)?;
+                transaction.validate(view.state.settings()).map_err(reported)?;
             }
         }
         let committed = self.propose(Command::Transaction(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
-        match committed.outcome.result.map_err(told)? {
+        match committed.outcome.result.map_err(reported)? {
             Reply::Transaction(reply) => Ok((header, reply)),
             reply => Err(wrong_reply(&reply)),
         }
@@ -129,15 +129,15 @@ impl Writer {
     /// Waits briefly for the cluster to reach feature level `needed`. A new cluster reaches its
     /// members' level shortly after it forms.
     async fn wait_for_level(&self, needed: Level, deadline: Instant) {
-        let is_there = || self.coordinator.view().state.level() >= needed;
-        if needed == Level::RELEASED || is_there() || self.coordinator.level_known() < needed {
+        let has_contact = || self.coordinator.view().state.level() >= needed;
+        if needed == Level::RELEASED || has_contact() || self.coordinator.level_known() < needed {
             return;
         }
         // The rejection must arrive before the deadline, so that the client can fall back.
         let now = Instant::now();
-        let until = now + LEVEL_PATIENCE.min(deadline.saturating_duration_since(now) / 2);
+        let until = now + LEVEL_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
         let mut applied = self.coordinator.applied();
-        while !is_there() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
+        while !has_contact() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
     }
 
     /// Authorizes a command and returns its origin. Apply checks again, so no command is applied

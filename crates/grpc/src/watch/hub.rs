@@ -90,7 +90,7 @@ impl Watches {
         let open = AtomicUsize::new(0);
         let hub = Arc::new(Hub { coordinator, limits, metrics, groups, ticks, open });
         let pacing = pacer.run(Arc::clone(&hub));
-        tasks.spawn(hub.coordinator.store().lasting("watches", &stop, pacing));
+        tasks.spawn(hub.coordinator.store().critical("watches", &stop, pacing));
         Self(hub)
     }
 }
@@ -146,7 +146,7 @@ impl Hub {
         ErrorDetails::new(Reason::NoQuorum, message).with_leader(leader).into()
     }
 
-    fn tell(&self, ended: Option<Ended>) {
+    fn notify(&self, ended: Option<Ended>) {
         let state = &self.coordinator.view().state;
         let (revision, access_changed) = (state.revision(), state.access_changed());
         let tick = Tick { revision, access_changed, ended };
@@ -178,17 +178,17 @@ struct Pacer {
 
 impl Pacer {
     async fn run(mut self, hub: Arc<Hub>) {
-        while self.look(&hub).await {}
-        hub.tell(Some(Ended::Stopping));
+        while self.run_once(&hub).await {}
+        hub.notify(Some(Ended::Stopping));
     }
 
     /// Announces the current revision and waits for the next change. Returns false on shutdown.
-    async fn look(&mut self, hub: &Hub) -> bool {
+    async fn run_once(&mut self, hub: &Hub) -> bool {
         // Mark as seen before loading the view, so that anything published later wakes the wait
         // below.
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
-        hub.tell((!in_contact).then_some(Ended::NoContact));
+        hub.notify((!in_contact).then_some(Ended::NoContact));
         if let Some(pace) = hub.pace() {
             tokio::select! {
                 biased;

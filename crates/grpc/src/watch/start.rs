@@ -13,7 +13,7 @@ use quorate_proto::{
 use quorate_replica::outcome::Freshness;
 use quorate_replica::watch::{
     cursor::{Cursor, OnLoss},
-    scan::Lens,
+    scan::StreamFilter,
 };
 use quorate_storage::View;
 use tokio::time::Instant;
@@ -66,11 +66,12 @@ impl Hub {
                 return Err(compacted(oldest));
             }
         }
-        let lens = Lens::new(spec.filter, spec.with_previous, spec.message_bytes_max);
-        let seat = self.groups.join(Lens { viewer, ..lens });
+        let stream_filter =
+            StreamFilter::new(spec.filter, spec.with_previous, spec.message_bytes_max);
+        let group_handle = self.groups.join(StreamFilter { viewer, ..stream_filter });
         Ok(match place {
-            Place::At(from) => Cursor::follow(seat, on_loss, from),
-            Place::Snapshot(view) => Cursor::snapshot(seat, on_loss, view),
+            Place::At(from) => Cursor::follow(group_handle, on_loss, from),
+            Place::Snapshot(view) => Cursor::snapshot(group_handle, on_loss, view),
         })
     }
 

@@ -63,7 +63,8 @@ impl Subscription {
             if let Some(ended) = tick.ended {
                 return Err(self.end(ended));
             }
-            self.watcher.look(tick.access_changed, &self.permit.0.coordinator.view().state)?;
+            self.watcher
+                .reauthorize(tick.access_changed, &self.permit.0.coordinator.view().state)?;
             let step = match self.step(tick.revision) {
                 Ok(step) => step,
                 Err(bytes) => {
@@ -91,10 +92,10 @@ impl Subscription {
         }
     }
 
-    /// Steps the cursor against the newest view, unless it has caught up with `told`, the revision
+    /// Steps the cursor against the newest view, unless it has caught up with `reported`, the revision
     /// of the last tick. An error holds the size of a message that must wait for memory.
-    fn step(&mut self, told: Revision) -> Result<Step, usize> {
-        if self.cursor.waits_beyond(told) {
+    fn step(&mut self, reported: Revision) -> Result<Step, usize> {
+        if self.cursor.waits_beyond(reported) {
             return Ok(Step::Idle);
         }
         let view = self.permit.0.coordinator.view();

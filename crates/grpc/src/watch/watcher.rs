@@ -17,7 +17,7 @@ pub(super) struct Watcher {
     /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
     pub(super) viewer: Option<AccountName>,
     /// The revision of the last change to roles or accounts, as of the last check.
-    looked_at: Revision,
+    checked_at: Revision,
     /// When the subscriber's token expires.
     ends_at: Option<Instant>,
 }
@@ -32,16 +32,16 @@ impl Watcher {
         let viewer = identity.limited_account(state)?.filter(|_| filter.worker.is_some());
         let left_ms = identity.ends_ms(state).map(|at| at.saturating_sub(SystemClock.unix_ms()));
         let ends_at = left_ms.map(|left| Instant::now() + Duration::from_millis(left));
-        Ok(Self { identity, filter, viewer, looked_at: state.access_changed(), ends_at })
+        Ok(Self { identity, filter, viewer, checked_at: state.access_changed(), ends_at })
     }
 
     /// Rechecks the authorization if roles or accounts have changed, or the token has expired.
     ///
     /// # Errors
     /// Fails if access is now denied, or the account that narrows the watch has changed.
-    pub(super) fn look(&mut self, changed: Revision, state: &State) -> Result<(), Status> {
+    pub(super) fn reauthorize(&mut self, changed: Revision, state: &State) -> Result<(), Status> {
         let has_ended = self.ends_at.is_some_and(|at| at <= Instant::now());
-        if changed == self.looked_at && !has_ended {
+        if changed == self.checked_at && !has_ended {
             return Ok(());
         }
         let renewed = Self::new(self.identity.clone(), self.filter.clone(), state)?;

@@ -20,7 +20,7 @@ use quorate_core::{ClusterId, MemberId, RestoreEpoch};
 use quorate_proto::v1::{self, JoinRefusalReason, join_response::Result as Answer};
 use quorate_storage::NodeIdentity;
 
-use super::{ASK_AGAIN, BootstrapError, Introduction, SAY_AGAIN};
+use super::{ASK_AGAIN, BootstrapError, LocalIdentity, SAY_AGAIN};
 use crate::{
     log,
     transport::{Lane, Peer, Transport},
@@ -30,25 +30,25 @@ use crate::{
 const ANYBODY: MemberId = MemberId(0);
 
 /// The join client, which asks existing members to admit this coordinator.
-pub(crate) struct Entrance {
-    introduction: Arc<Introduction>,
-    doors: Vec<(String, Arc<dyn Peer>)>,
-    patience: Duration,
+pub(crate) struct JoinClient {
+    local_identity: Arc<LocalIdentity>,
+    join_peers: Vec<(String, Arc<dyn Peer>)>,
+    call_timeout: Duration,
 }
 
-impl Entrance {
-    /// `patience`: the timeout of each join request.
+impl JoinClient {
+    /// `call_timeout`: the timeout of each join request.
     pub(crate) fn new(
-        introduction: Arc<Introduction>,
+        local_identity: Arc<LocalIdentity>,
         transport: &Arc<dyn Transport>,
-        patience: Duration,
+        call_timeout: Duration,
     ) -> Self {
-        let door = |address: String| {
+        let tls = |address: String| {
             let peer = transport.peer(ANYBODY, &address, Lane::Control);
             (address, peer)
         };
-        let doors = introduction.entrances().into_iter().map(door).collect();
-        Self { introduction, doors, patience }
+        let join_peers = local_identity.join_addresses().into_iter().map(tls).collect();
+        Self { local_identity, join_peers, call_timeout }
     }
 
     /// Waits until this coordinator was added, and records the cluster.
@@ -57,7 +57,7 @@ impl Entrance {
         let cluster = ClusterId(admission.cluster_id);
         let restore_epoch = RestoreEpoch(admission.restore_epoch);
         log::info!(%cluster, "joining a cluster");
-        Ok(self.introduction.record(cluster, restore_epoch)?)
+        Ok(self.local_identity.record(cluster, restore_epoch)?)
     }
 
     /// Waits until this coordinator, which has recorded the cluster, is a member.
@@ -70,12 +70,12 @@ impl Entrance {
         cluster: ClusterId,
         enough: impl Fn(&v1::Admission) -> bool,
     ) -> Result<v1::Admission, BootstrapError> {
-        let me = self.introduction.me();
-        let mut said = tokio::time::Instant::now();
+        let me = self.local_identity.me();
+        let mut logged = tokio::time::Instant::now();
         loop {
             let mut why = "no member is reachable".to_owned();
-            for (address, door) in &self.doors {
-                match self.ask(door.as_ref(), cluster).await {
+            for (address, tls) in &self.join_peers {
+                match self.ask(tls.as_ref(), cluster).await {
                     Ok(Answer::Admission(admission)) if enough(&admission) => return Ok(admission),
                     Ok(Answer::Admission(_)) => {}
                     Ok(Answer::Refusal(refusal)) => {
@@ -85,24 +85,24 @@ impl Entrance {
                     Err(error) => log::debug!(address, error, "no response"),
                 }
             }
-            self.introduction.wait_for(format!("admission to the cluster: {why}"));
-            if said.elapsed() >= SAY_AGAIN {
-                said = tokio::time::Instant::now();
+            self.local_identity.wait_for(format!("admission to the cluster: {why}"));
+            if logged.elapsed() >= SAY_AGAIN {
+                logged = tokio::time::Instant::now();
                 log::info!(member = %me, why, "waiting to be admitted to the cluster");
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
 
-    async fn ask(&self, door: &dyn Peer, cluster: ClusterId) -> Result<Answer, String> {
+    async fn ask(&self, tls: &dyn Peer, cluster: ClusterId) -> Result<Answer, String> {
         let request = v1::JoinRequest {
-            member_id: self.introduction.me().get(),
+            member_id: self.local_identity.me().get(),
             cluster_id: cluster.get(),
-            cluster_name: self.introduction.cluster_name().to_owned(),
+            cluster_name: self.local_identity.cluster_name().to_owned(),
             passed_on: false,
-            level: Some(self.introduction.level()),
+            level: Some(self.local_identity.level()),
         };
-        match tokio::time::timeout(self.patience, door.join(request)).await {
+        match tokio::time::timeout(self.call_timeout, tls.join(request)).await {
             Ok(Ok(answer)) => answer.result.ok_or_else(|| "empty response".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("no response in time".to_owned()),

@@ -16,7 +16,7 @@
 
 mod admission;
 pub(crate) mod former_clusters;
-mod introduction;
+mod local_identity;
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1;
 use quorate_storage::{NodeIdentity, Storage};
 
-pub(crate) use admission::Entrance;
-pub(crate) use introduction::{Introduction, fnv1a, members_hash};
+pub(crate) use admission::JoinClient;
+pub(crate) use local_identity::{LocalIdentity, fnv1a, members_hash};
 
 use crate::{
     config::Member,
@@ -175,31 +175,31 @@ pub(crate) struct Joined {
 
 /// Forms or joins the cluster. Waits for peers as long as it takes.
 pub(crate) async fn join(
-    introduction: &Introduction,
+    local_identity: &LocalIdentity,
     storage: &Storage,
     transport: &Arc<dyn Transport>,
-    entrance: &Entrance,
+    join_client: &JoinClient,
 ) -> Result<Joined, BootstrapError> {
     if let Some(message) = storage.removal() {
-        return Err(BootstrapError::recorded(introduction.me(), message));
+        return Err(BootstrapError::recorded(local_identity.me(), message));
     }
-    if !introduction.entrances().is_empty() {
+    if !local_identity.join_addresses().is_empty() {
         let identity = match storage.identity() {
-            Some(identity) => introduction.check(identity)?,
-            None => entrance.record().await?,
+            Some(identity) => local_identity.check(identity)?,
+            None => join_client.record().await?,
         };
         return Ok(Joined { identity, initialise: false, enter: !storage.has_data() });
     }
-    let peers = Peers::new(introduction, transport);
+    let peers = Peers::new(local_identity, transport);
     let identity = match storage.identity() {
-        Some(identity) => introduction.check(identity)?,
-        None if introduction.proposes() => {
+        Some(identity) => local_identity.check(identity)?,
+        None if local_identity.proposes() => {
             peers.wait_until_all_are_new().await?;
-            introduction.record_own()?
+            local_identity.record_own()?
         }
         None => peers.wait_for_proposal().await?,
     };
-    if storage.has_data() || identity.initialized || !introduction.proposes() {
+    if storage.has_data() || identity.initialized || !local_identity.proposes() {
         return Ok(Joined { identity, initialise: false, enter: false });
     }
     peers.prepare_all(&identity).await?;
@@ -208,24 +208,24 @@ pub(crate) async fn join(
 
 /// The other initial members.
 struct Peers<'a> {
-    introduction: &'a Introduction,
+    local_identity: &'a LocalIdentity,
     handles: Vec<(MemberId, Arc<dyn Peer>)>,
 }
 
 impl<'a> Peers<'a> {
-    fn new(introduction: &'a Introduction, transport: &Arc<dyn Transport>) -> Self {
-        let me = introduction.me();
+    fn new(local_identity: &'a LocalIdentity, transport: &Arc<dyn Transport>) -> Self {
+        let me = local_identity.me();
         let handle =
             |member: &Member| (member.id, transport.peer(member.id, &member.peer, Lane::Control));
-        let others = introduction.members().iter().filter(|member| member.id != me);
-        Self { introduction, handles: others.map(handle).collect() }
+        let others = local_identity.members().iter().filter(|member| member.id != me);
+        Self { local_identity, handles: others.map(handle).collect() }
     }
 
     /// Asks each peer once for its identity. Fails if a response shows that this member must not
     /// participate.
     async fn ask(&self) -> Result<Vec<(MemberId, Result<(), PeerError>)>, BootstrapError> {
         let request = |id: &MemberId| v1::IdentifyRequest {
-            from: self.introduction.me().get(),
+            from: self.local_identity.me().get(),
             to: id.get(),
             cluster_id: 0,
             ..v1::IdentifyRequest::default()
@@ -249,18 +249,18 @@ impl<'a> Peers<'a> {
     }
 
     fn judge(&self, peer: MemberId, answer: &v1::IdentifyResponse) -> Result<(), BootstrapError> {
-        let me = self.introduction.me();
+        let me = self.local_identity.me();
         if answer.removed_sender {
             let message = format!("member {peer} reported it");
             return Err(BootstrapError::Removed { me, message });
         }
-        self.introduction
+        self.local_identity
             .compare(&answer.cluster_name, answer.members_hash)
             .map_err(|reason| BootstrapError::Mismatch { me, peer, reason })?;
         // The proposer records the id before it asks others to, so for the proposer a peer's record
         // means that its own was lost. For the others, a record alone may mean that bootstrap is
         // still in progress.
-        let ruled_out = answer.initialized || self.introduction.proposes();
+        let ruled_out = answer.initialized || self.local_identity.proposes();
         if answer.cluster_id != 0 && ruled_out {
             return Err(BootstrapError::Wiped { me, cluster: ClusterId(answer.cluster_id), peer });
         }
@@ -268,25 +268,25 @@ impl<'a> Peers<'a> {
     }
 
     async fn wait_until_all_are_new(&self) -> Result<(), BootstrapError> {
-        let mut said = Said::default();
+        let mut logged = LogThrottle::default();
         loop {
             let answers = self.ask().await?;
             let silent: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
             if silent.is_empty() {
                 return Ok(());
             }
-            said.waiting(self.introduction, &silent);
+            logged.waiting(self.local_identity, &silent);
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
 
     async fn wait_for_proposal(&self) -> Result<NodeIdentity, BootstrapError> {
-        let mut recorded = self.introduction.recorded();
-        let mut said = Said::default();
+        let mut recorded = self.local_identity.recorded();
+        let mut logged = LogThrottle::default();
         loop {
             let answers = self.ask().await?;
             let silent: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
-            said.waiting(self.introduction, &silent);
+            logged.waiting(self.local_identity, &silent);
             let proposal = recorded.wait_for(Option::is_some);
             if let Ok(Ok(identity)) = tokio::time::timeout(ASK_AGAIN, proposal).await
                 && let Some(identity) = identity.clone()
@@ -297,10 +297,10 @@ impl<'a> Peers<'a> {
     }
 
     async fn prepare_all(&self, identity: &NodeIdentity) -> Result<(), BootstrapError> {
-        let me = self.introduction.me();
+        let me = self.local_identity.me();
         for (peer, handle) in &self.handles {
             let peer = *peer;
-            let mut said = Said::default();
+            let mut logged = LogThrottle::default();
             loop {
                 let request = v1::PrepareRequest {
                     from: me.get(),
@@ -315,7 +315,7 @@ impl<'a> Peers<'a> {
                         let reason = answer.message;
                         return Err(BootstrapError::Mismatch { me, peer, reason });
                     }
-                    Err(error) => said.waiting(self.introduction, &[&(peer, Err(error))]),
+                    Err(error) => logged.waiting(self.local_identity, &[&(peer, Err(error))]),
                 }
                 tokio::time::sleep(ASK_AGAIN).await;
             }
@@ -326,10 +326,13 @@ impl<'a> Peers<'a> {
 
 /// Names the unreachable members, as in `member 2 at 10.0.0.2:7204 and member 3 at 10.0.0.3:7204`,
 /// or the proposer if all respond.
-fn awaited(introduction: &Introduction, silent: &[&(MemberId, Result<(), PeerError>)]) -> String {
+fn awaited(
+    local_identity: &LocalIdentity,
+    silent: &[&(MemberId, Result<(), PeerError>)],
+) -> String {
     let is_silent = |member: &&Member| silent.iter().any(|(id, _)| *id == member.id);
     let (members, proposer) =
-        (introduction.members(), introduction.members().iter().min_by_key(|it| it.id));
+        (local_identity.members(), local_identity.members().iter().min_by_key(|it| it.id));
     let mut awaited: Vec<&Member> = members.iter().filter(is_silent).collect();
     if awaited.is_empty() {
         awaited.extend(proposer);
@@ -340,16 +343,16 @@ fn awaited(introduction: &Introduction, silent: &[&(MemberId, Result<(), PeerErr
 
 /// Throttles the log messages about unreachable peers.
 #[derive(Default)]
-struct Said(Option<tokio::time::Instant>);
+struct LogThrottle(Option<tokio::time::Instant>);
 
-impl Said {
+impl LogThrottle {
     fn waiting(
         &mut self,
-        introduction: &Introduction,
+        local_identity: &LocalIdentity,
         silent: &[&(MemberId, Result<(), PeerError>)],
     ) {
-        let me = introduction.me();
-        introduction.wait_for(awaited(introduction, silent));
+        let me = local_identity.me();
+        local_identity.wait_for(awaited(local_identity, silent));
         if self.0.is_some_and(|at| at.elapsed() < SAY_AGAIN) {
             return;
         }

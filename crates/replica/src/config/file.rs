@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::{
     Config, ConfigError, Problem, Seeds,
-    http::{Http, names, yes_or_no},
+    http::{Http, bool_or_string, names},
     initial::{InitialSettings, Values},
     number::{some_millis, values},
     section::{

@@ -13,7 +13,7 @@ pub struct Http {
 }
 
 /// Deserializes a boolean, or the string `true` or `false` from an environment variable.
-pub(super) fn yes_or_no<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
+pub(super) fn bool_or_string<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
     enum Given {

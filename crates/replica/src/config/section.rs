@@ -89,7 +89,7 @@ impl Cluster {
     /// Returns the peer addresses to send a join request to: `join`, or those of the initial
     /// members if `me` is not among them. Empty if `me` is an initial member, which bootstraps the
     /// cluster instead.
-    pub(crate) fn entrances(&self, me: MemberId) -> Vec<String> {
+    pub(crate) fn join_addresses(&self, me: MemberId) -> Vec<String> {
         if self.initial_members.iter().any(|member| member.id == me) {
             return Vec::new();
         }

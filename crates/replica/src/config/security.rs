@@ -100,7 +100,7 @@ impl Security {
     }
 
     /// Expands a leading `~/` in each path.
-    pub(super) fn at_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
+    pub(super) fn expand_home(self, home: Option<&str>) -> Result<Self, ConfigError> {
         let at = |field, path: &Path| home::expand(field, path, home);
         Ok(Self {
             ca: at("security.ca", &self.ca)?,

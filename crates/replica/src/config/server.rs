@@ -105,7 +105,7 @@ impl ServerConfig {
         let variables: Vec<_> = variables.into_iter().collect();
         let home = variables.iter().find(|(name, _)| name == "HOME").map(|(_, home)| home.clone());
         let mut file = environment::overlay(file::parse(text)?, text, variables)?;
-        let security = std::mem::take(&mut file.security).at_home(home.as_deref())?;
+        let security = std::mem::take(&mut file.security).expand_home(home.as_deref())?;
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
         let (memory_bytes, etcd) = (file.memory_bytes(), file.etcd());

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants: a leader proposes nothing before its clock has started. A jump of one wall clock
-//! never moves the leader's clock, nor do jumps of several that are corrected within [`DOUBTS_MIN`]
+//! never moves the leader's clock, nor do jumps of several that are corrected within [`MISMATCHES_MIN`]
 //! comparisons.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -30,7 +30,7 @@ use crate::{
 /// How often a leader compares its clock with those of the others.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 /// Number of consecutive comparisons that must find a clock wrong before it is adjusted.
-const DOUBTS_MIN: u32 = 3;
+const MISMATCHES_MIN: u32 = 3;
 /// How long to wait for the remaining voters once a majority has responded.
 const REST_MAX: Duration = Duration::from_millis(50);
 /// Tolerated clock skew. Unsynchronized clocks drift apart by seconds.
@@ -124,12 +124,12 @@ impl ClockKeeper {
         let clock_ms = self.clock.unix_ms();
         let is_off = clock_ms.abs_diff(now_ms) > DIFFERENCE_MS_MAX;
         self.off = if is_off { self.off + 1 } else { 0 };
-        if self.off >= DOUBTS_MIN {
+        if self.off >= MISMATCHES_MIN {
             log::warn!(clock_ms, now_ms, "the leader's clock follows that of most coordinators");
             self.clock.start(now_ms);
             self.off = 0;
         }
-        if self.ahead >= DOUBTS_MIN && self.off == 0 {
+        if self.ahead >= MISMATCHES_MIN && self.off == 0 {
             self.set_back(state_ms).await;
         }
     }

@@ -70,20 +70,20 @@ impl Confirmed {
         published: &Published,
     ) -> Result<(), PeerError> {
         let leader = MemberId(request.header.map_or(0, |header| header.from));
-        let told = request.confirmed.iter();
-        let told = told.filter_map(|it| Some((MemberId(it.member_id), it.last?)));
-        if let Some((_, last)) = told.clone().find(|(id, _)| *id == self.me) {
+        let reported = request.confirmed.iter();
+        let reported = reported.filter_map(|it| Some((MemberId(it.member_id), it.last?)));
+        if let Some((_, last)) = reported.clone().find(|(id, _)| *id == self.me) {
             let view = published.load();
             let applied = LogId::new_term_index(view.term.get(), view.index.get());
             self.check(last, leader, Some(applied))?;
         }
-        self.add(told.map(|(id, last)| (id, wire::log_id(last))));
+        self.add(reported.map(|(id, last)| (id, wire::log_id(last))));
         Ok(())
     }
 
-    fn add(&self, told: impl Iterator<Item = (MemberId, LogId)>) {
+    fn add(&self, reported: impl Iterator<Item = (MemberId, LogId)>) {
         let mut known = self.known.lock();
-        for (id, last) in told {
+        for (id, last) in reported {
             let before = known.entry(id).or_insert(last);
             *before = last.max(*before);
         }

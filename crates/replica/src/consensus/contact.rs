@@ -45,7 +45,7 @@ pub(super) enum Reach {
 
 /// When the leader was last heard, and any evidence that it has failed.
 #[derive(Debug)]
-pub(crate) struct LeaderHeard {
+pub(crate) struct LeaderLiveness {
     start: Instant,
     last_us: AtomicU64,
     /// False from when the leader's lease is dropped until a leader is heard again.
@@ -59,7 +59,7 @@ pub(crate) struct LeaderHeard {
     call_failed: Notify,
 }
 
-impl LeaderHeard {
+impl LeaderLiveness {
     /// Creates the state of a member that has never heard a leader.
     pub(crate) fn new() -> Self {
         Self {
@@ -146,14 +146,14 @@ impl LeaderHeard {
         self.doubted.notify_one();
     }
 
-    /// Waits until [`LeaderHeard::doubt`] is called.
+    /// Waits until [`LeaderLiveness::doubt`] is called.
     pub(super) async fn doubted(&self) {
         self.doubted.notified().await;
     }
 }
 
 /// Drop guard that reports the end of a leader's replication stream.
-pub(super) struct LeaderStream(pub(super) Arc<LeaderHeard>);
+pub(super) struct LeaderStream(pub(super) Arc<LeaderLiveness>);
 
 impl Drop for LeaderStream {
     fn drop(&mut self) {
@@ -166,7 +166,7 @@ impl Drop for LeaderStream {
 /// contact.
 fn leader_in_contact(
     raft: &Raft,
-    heard: &LeaderHeard,
+    heard: &LeaderLiveness,
     acknowledgements: &Acknowledgements,
     limit: Duration,
 ) -> Option<(MemberId, Instant)> {
@@ -195,14 +195,14 @@ pub(crate) struct Timing {
 pub(crate) struct Contact {
     leader: watch::Receiver<Option<MemberId>>,
     there: watch::Receiver<bool>,
-    heard: Arc<LeaderHeard>,
+    heard: Arc<LeaderLiveness>,
 }
 
 impl Contact {
     /// Starts the monitor task, which runs until `stop`.
     pub(crate) fn start(
         raft: Raft,
-        heard: Arc<LeaderHeard>,
+        heard: Arc<LeaderLiveness>,
         acknowledgements: Arc<Acknowledgements>,
         timing: Timing,
         tasks: &Tasks,
@@ -211,9 +211,11 @@ impl Contact {
         let (leader_to, leader) = watch::channel(None);
         let (there_to, there) = watch::channel(false);
         let contact = Self { leader, there, heard: heard.clone() };
-        tasks.spawn_lasting("contact", async move {
-            look(&raft, &heard, &acknowledgements, timing, &stop, |leader, is_there| {
-                there_to.send_if_modified(|before| std::mem::replace(before, is_there) != is_there);
+        tasks.spawn_critical("contact", async move {
+            monitor(&raft, &heard, &acknowledgements, timing, &stop, |leader, has_contact| {
+                there_to.send_if_modified(|before| {
+                    std::mem::replace(before, has_contact) != has_contact
+                });
                 leader_to.send_if_modified(|before| std::mem::replace(before, leader) != leader)
             })
             .await;
@@ -233,7 +235,7 @@ impl Contact {
     }
 
     /// Whether there is contact. Stays true during a short election.
-    pub(crate) fn is_there(&self) -> bool {
+    pub(crate) fn has_contact(&self) -> bool {
         *self.there.borrow()
     }
 
@@ -254,13 +256,13 @@ impl Contact {
     }
 }
 
-async fn look(
+async fn monitor(
     raft: &Raft,
-    heard: &LeaderHeard,
+    heard: &LeaderLiveness,
     acknowledgements: &Acknowledgements,
     timing: Timing,
     stop: &CancellationToken,
-    tell: impl Fn(Option<MemberId>, bool) -> bool,
+    notify: impl Fn(Option<MemberId>, bool) -> bool,
 ) {
     let mut roles = RoleChanges::new(raft);
     let mut answers = acknowledgements.subscribe();
@@ -277,7 +279,7 @@ async fn look(
         }
         // An election counts as loss of contact only if it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
-        if tell(leader, there) {
+        if notify(leader, there) {
             match leader {
                 Some(leader) => log::info!(%leader, "in contact with a leader"),
                 None => log::info!("lost contact with the leader"),
@@ -301,5 +303,5 @@ async fn look(
             }
         }
     }
-    tell(None, false);
+    notify(None, false);
 }

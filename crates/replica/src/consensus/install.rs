@@ -64,7 +64,7 @@ pub(super) async fn send(
     // The receiver may still be reading what the transport has buffered.
     let buffered = usize::try_from(bytes).map_or(BUFFERED_MAX, |bytes| bytes.min(BUFFERED_MAX));
     let idle_max = idle_max + pace::transfer_max(buffered);
-    let answer = while_it_moves(peer.install(chunks.boxed()), &taken, idle_max).await;
+    let answer = unless_stalled(peer.install(chunks.boxed()), &taken, idle_max).await;
     if let Some(error) = failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
         log::error!(%error, "cannot read the checkpoint to send");
         return Err(PeerError::new(PeerErrorKind::Invalid, format!("sending: {error}")));
@@ -73,20 +73,20 @@ pub(super) async fn send(
 }
 
 /// Waits for the response to a transfer, and fails if it stalls. `taken` counts the chunks sent.
-async fn while_it_moves<T>(
+async fn unless_stalled<T>(
     answer: impl Future<Output = Result<T, PeerError>>,
     taken: &AtomicU64,
     idle_max: Duration,
 ) -> Result<T, PeerError> {
     let mut answer = pin!(answer);
     let began = Instant::now();
-    let mut motion = Motion { idle_max, taken: 0, moved: Duration::ZERO };
+    let mut motion = StallDetector { idle_max, taken: 0, moved: Duration::ZERO };
     loop {
         if let Ok(answer) = timeout(idle_max / 2, &mut answer).await {
             return answer;
         }
         let so_far = taken.load(Ordering::Relaxed);
-        if motion.stands_still(began.elapsed(), so_far) {
+        if motion.stalled(began.elapsed(), so_far) {
             log::warn!(chunks = so_far, "a checkpoint transfer has stalled; aborting it");
             let message = format!("the transfer stalled after {so_far} chunks");
             return Err(PeerError::new(PeerErrorKind::Timeout, message));
@@ -96,16 +96,16 @@ async fn while_it_moves<T>(
 
 /// Stall detector. `moved` is the time of the last progress, measured from the start of the
 /// transfer.
-struct Motion {
+struct StallDetector {
     idle_max: Duration,
     taken: u64,
     moved: Duration,
 }
 
-impl Motion {
+impl StallDetector {
     /// Records that `taken` chunks were sent by time `now`, and returns whether the transfer has
     /// stalled.
-    fn stands_still(&mut self, now: Duration, taken: u64) -> bool {
+    fn stalled(&mut self, now: Duration, taken: u64) -> bool {
         if taken != self.taken {
             (self.taken, self.moved) = (taken, now);
             return false;
@@ -187,7 +187,7 @@ pub(super) async fn receive_blocks(
                     bytes += block.len();
                     blocks.push(block);
                 }
-                Chunk::End(told) => end = Some(told.blocks),
+                Chunk::End(reported) => end = Some(reported.blocks),
             }
             if end.is_none() && bytes < DECODED_TOGETHER {
                 came = next(&mut chunks, idle_max).now_or_never().transpose()?;
@@ -251,24 +251,24 @@ mod tests {
 
     #[test]
     fn a_transfer_may_stand_still_for_as_long_as_it_has_taken_and_some_more() {
-        let mut motion = Motion { idle_max: seconds(10), taken: 0, moved: Duration::ZERO };
-        assert!(!motion.stands_still(seconds(9), 0));
-        assert!(motion.stands_still(seconds(10), 0));
+        let mut motion = StallDetector { idle_max: seconds(10), taken: 0, moved: Duration::ZERO };
+        assert!(!motion.stalled(seconds(9), 0));
+        assert!(motion.stalled(seconds(10), 0));
         for minute in 1..=5 {
-            assert!(!motion.stands_still(seconds(60 * minute), minute));
+            assert!(!motion.stalled(seconds(60 * minute), minute));
         }
-        assert!(!motion.stands_still(seconds(609), 5), "the receiver puts it together");
-        assert!(motion.stands_still(seconds(610), 5));
+        assert!(!motion.stalled(seconds(609), 5), "the receiver puts it together");
+        assert!(motion.stalled(seconds(610), 5));
     }
 
     #[tokio::test]
     async fn a_transfer_that_is_never_answered_is_given_up() {
         let (taken, idle_max) = (AtomicU64::new(3), Duration::from_millis(20));
-        let error = while_it_moves(pending::<Result<(), _>>(), &taken, idle_max).await.unwrap_err();
+        let error = unless_stalled(pending::<Result<(), _>>(), &taken, idle_max).await.unwrap_err();
         assert_eq!(error.kind, PeerErrorKind::Timeout, "{}", error.message);
         assert!(error.message.contains("after 3 chunks"), "{}", error.message);
         let refused = PeerError::new(PeerErrorKind::Invalid, "no");
-        let told = while_it_moves(ready(Err::<(), _>(refused)), &taken, idle_max).await;
+        let told = unless_stalled(ready(Err::<(), _>(refused)), &taken, idle_max).await;
         assert_eq!(told.unwrap_err().kind, PeerErrorKind::Invalid);
     }
 }

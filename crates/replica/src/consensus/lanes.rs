@@ -22,7 +22,7 @@ use crate::overload::{
 /// Group commit threshold: after an entry with at least this many commands, the next one waits
 /// until it is applied, for at most [`LINGER_MAX`]. Each entry costs every member an fsync and a
 /// message, so under load fewer and larger entries lower the latency.
-const CROWD_MIN: usize = 3;
+const LINGER_COMMANDS_MIN: usize = 3;
 const LINGER_MAX: Duration = Duration::from_millis(3);
 
 /// The cost that may wait in one lane: about a second of work.
@@ -86,8 +86,8 @@ struct Lane<T> {
     queue: FairQueue<T>,
     /// By route.
     in_flight: [InFlight; 2],
-    /// Whether the last batch had at least `CROWD_MIN` commands without being full.
-    is_crowded: bool,
+    /// Whether the last batch had at least `LINGER_COMMANDS_MIN` commands without being full.
+    should_linger: bool,
     lingers_until: Option<Instant>,
 }
 
@@ -102,7 +102,7 @@ impl<T> Lanes<T> {
         let lane = |class| {
             let len_min = if class == Class::Control { CONTROL_QUEUE_MIN } else { 0 };
             let queue = FairQueue::new(limits.queue.max(len_min), QUEUE_COST_MAX);
-            Lane { queue, in_flight: Default::default(), is_crowded: false, lingers_until: None }
+            Lane { queue, in_flight: Default::default(), should_linger: false, lingers_until: None }
         };
         Self { lanes: CLASSES.map(lane), limits }
     }
@@ -131,7 +131,7 @@ impl<T> Lanes<T> {
             if lane.queue.is_empty() || capacity == 0 {
                 continue;
             }
-            if route == Route::Log && lane.is_crowded && in_flight.batches > 0 {
+            if route == Route::Log && lane.should_linger && in_flight.batches > 0 {
                 let end = *lane.lingers_until.get_or_insert(now + LINGER_MAX);
                 if now < end {
                     until = Some(until.map_or(end, |other| other.min(end)));
@@ -171,7 +171,7 @@ impl<T> Lane<T> {
             commands.push(command);
             cost += its_cost;
         }
-        self.is_crowded = has_room(&commands, cost) && commands.len() >= CROWD_MIN;
+        self.should_linger = has_room(&commands, cost) && commands.len() >= LINGER_COMMANDS_MIN;
         self.lingers_until = None;
         (commands, cost)
     }

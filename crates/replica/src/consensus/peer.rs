@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Raft,
     confirmed::Confirmed,
-    contact::{LeaderHeard, LeaderStream},
+    contact::{LeaderLiveness, LeaderStream},
     forwarded,
     heartbeat_ack::HeartbeatAck,
     install,
@@ -40,7 +40,7 @@ use super::{
     transfer, wire,
 };
 use crate::{
-    bootstrap::Introduction,
+    bootstrap::LocalIdentity,
     log,
     outcome::Unanswered,
     tasks::Tasks,
@@ -74,7 +74,7 @@ pub(crate) struct Serving {
     /// The store for received checkpoints.
     pub(crate) checkpoints: Checkpoints,
     /// Records when the leader is heard.
-    pub(crate) heard: Arc<LeaderHeard>,
+    pub(crate) heard: Arc<LeaderLiveness>,
     /// Records the voters that have lost the leader that this member still hears.
     pub(crate) leaderless: Arc<Leaderless>,
     /// Acknowledges heartbeats without openraft.
@@ -106,7 +106,7 @@ pub(crate) struct Learned {
 /// The handler of all requests from peers.
 pub(crate) struct PeerService {
     me: MemberId,
-    introduction: Arc<Introduction>,
+    local_identity: Arc<LocalIdentity>,
     learned: Learned,
     serving: OnceLock<Serving>,
     introspection: OnceLock<Arc<dyn Introspection>>,
@@ -120,18 +120,18 @@ impl PeerService {
     /// called.
     pub(crate) fn new(
         me: MemberId,
-        introduction: Arc<Introduction>,
+        local_identity: Arc<LocalIdentity>,
         learned: Learned,
         tasks: Tasks,
         stop: CancellationToken,
     ) -> Self {
         let (serving, introspection) = (OnceLock::new(), OnceLock::new());
         let installing = tokio::sync::Mutex::new(());
-        Self { me, introduction, learned, serving, introspection, installing, tasks, stop }
+        Self { me, local_identity, learned, serving, introspection, installing, tasks, stop }
     }
 
     /// Starts reporting this coordinator's health data to peers that request it.
-    pub(crate) fn tell(&self, introspection: Arc<dyn Introspection>) {
+    pub(crate) fn set_introspection(&self, introspection: Arc<dyn Introspection>) {
         self.introspection.get_or_init(|| introspection);
     }
 
@@ -303,7 +303,7 @@ impl Peer for PeerService {
         &self,
         request: v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        let mut answer = self.introduction.identify(&request)?;
+        let mut answer = self.local_identity.identify(&request)?;
         if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
             if let Ok(serving) = self.serving() {
                 reachability::probe_back(&serving.members, &request).await?;
@@ -322,7 +322,7 @@ impl Peer for PeerService {
     }
 
     async fn prepare(&self, request: v1::PrepareRequest) -> Result<v1::PrepareResponse, PeerError> {
-        self.introduction.prepare(&request).await
+        self.local_identity.prepare(&request).await
     }
 
     async fn propose(
@@ -380,7 +380,7 @@ impl Peer for PeerService {
         notice: v1::MembershipNotice,
     ) -> Result<v1::MembershipNoticeResponse, PeerError> {
         if self.serving.get().is_none() {
-            check_header(notice.header, self.introduction.cluster_id(), self.me)?;
+            check_header(notice.header, self.local_identity.cluster_id(), self.me)?;
             self.learned.notices.take(notice)?;
         }
         Ok(v1::MembershipNoticeResponse::default())
@@ -413,7 +413,7 @@ impl Peer for PeerService {
 }
 
 /// Counts a leader's message as contact, unless it was rejected because of a higher vote.
-fn note(heard: &LeaderHeard, result: &StreamAppendResult<TypeConfig>) {
+fn note(heard: &LeaderLiveness, result: &StreamAppendResult<TypeConfig>) {
     if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
         heard.now();
     }

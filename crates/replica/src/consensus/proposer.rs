@@ -189,7 +189,7 @@ impl Dispatcher {
     /// `published` provides the cluster's feature level.
     pub(crate) fn start(self, published: Arc<Published>, stop: CancellationToken) -> Proposer {
         let proposer = Proposer { queue: self.queue.clone(), limit: self.limits.queue, published };
-        self.tasks.clone().spawn_lasting("proposer", async move {
+        self.tasks.clone().spawn_critical("proposer", async move {
             stop.run_until_cancelled(self.run()).await;
         });
         proposer

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     acknowledgements::reached_by_quorum,
-    contact::{LeaderHeard, Reach},
+    contact::{LeaderLiveness, Reach},
     leader_of,
     membership::Members,
 };
@@ -38,7 +38,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Probes the leader while this member follows it.
 pub(crate) struct Reachability {
     pub(crate) members: Members,
-    pub(crate) heard: Arc<LeaderHeard>,
+    pub(crate) heard: Arc<LeaderLiveness>,
 }
 
 impl Reachability {

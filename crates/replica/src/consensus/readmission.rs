@@ -75,7 +75,7 @@ pub(crate) struct Readmission {
     /// The members to query while the log has no membership.
     pub(crate) initial: Vec<Member>,
     /// Timeout of each request.
-    pub(crate) patience: Duration,
+    pub(crate) call_timeout: Duration,
 }
 
 impl Readmission {
@@ -145,7 +145,7 @@ impl Readmission {
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, ..Default::default() };
         let answer =
-            tokio::time::timeout(self.patience, peer.identify(request)).await.ok()?.ok()?;
+            tokio::time::timeout(self.call_timeout, peer.identify(request)).await.ok()?.ok()?;
         if answer.cluster_id != cluster_id {
             if answer.removed_sender {
                 // This member's cluster was replaced. Other former members must not readmit it

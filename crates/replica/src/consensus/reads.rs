@@ -93,7 +93,7 @@ pub(crate) fn start(
         let acknowledgements = acknowledgements.clone();
         let rounds =
             Rounds { raft, acknowledgements, transport, cluster, round_max, asks, leader: None };
-        tasks.spawn_lasting("read indexes", rounds.run(waiting.clone(), stop.clone()));
+        tasks.spawn_critical("read indexes", rounds.run(waiting.clone(), stop.clone()));
     }
     reads
 }

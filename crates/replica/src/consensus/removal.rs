@@ -29,7 +29,7 @@ pub(crate) struct Removal {
     pub(crate) published: Arc<Published>,
     pub(crate) transport: Arc<dyn Transport>,
     /// Timeout of each request.
-    pub(crate) patience: Duration,
+    pub(crate) call_timeout: Duration,
 }
 
 impl Removal {
@@ -50,7 +50,8 @@ impl Removal {
                 continue;
             }
             self.know(&self.published.load(), &mut peers);
-            let asked = peers.iter().map(|((id, _), peer)| self.says_so(*id, peer.as_ref()));
+            let asked =
+                peers.iter().map(|((id, _), peer)| self.reports_removal(*id, peer.as_ref()));
             let answers = futures::future::join_all(asked).await;
             if let Some(id) = answers.into_iter().flatten().next() {
                 return format!("member {id} reported it");
@@ -72,7 +73,7 @@ impl Removal {
         }
     }
 
-    async fn says_so(&self, id: MemberId, peer: &dyn Peer) -> Option<MemberId> {
+    async fn reports_removal(&self, id: MemberId, peer: &dyn Peer) -> Option<MemberId> {
         let request = v1::IdentifyRequest {
             from: self.me.get(),
             to: id.get(),
@@ -80,7 +81,7 @@ impl Removal {
             ..v1::IdentifyRequest::default()
         };
         let answer =
-            tokio::time::timeout(self.patience, peer.identify(request)).await.ok()?.ok()?;
+            tokio::time::timeout(self.call_timeout, peer.identify(request)).await.ok()?.ok()?;
         let ours = answer.cluster_id == self.cluster.get();
         (ours && answer.removed_sender).then_some(id)
     }

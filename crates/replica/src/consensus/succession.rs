@@ -31,7 +31,7 @@ use quorate_storage::{TypeConfig, Vote};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, contact::LeaderHeard, membership::Members};
+use super::{Raft, contact::LeaderLiveness, membership::Members};
 use crate::{log, transport::Lane};
 
 /// Initial time that each voter gets for an election before the next one tries: a few round trips
@@ -45,7 +45,7 @@ const NEXT_STREAM_MAX: Duration = Duration::from_millis(4);
 /// `None`: openraft decides.
 pub(super) fn refusal(
     raft: &Raft,
-    heard: &LeaderHeard,
+    heard: &LeaderLiveness,
     request: &VoteRequest<TypeConfig>,
 ) -> Option<VoteResponse<TypeConfig>> {
     let lease = Duration::from_millis(raft.config().election_timeout_max);
@@ -59,7 +59,7 @@ pub(super) fn refusal(
 /// The follower's failure detector for its leader.
 pub(crate) struct Succession {
     pub(crate) members: Members,
-    pub(crate) heard: Arc<LeaderHeard>,
+    pub(crate) heard: Arc<LeaderLiveness>,
     /// Time without a message after which the leader counts as failed. It is probed after half of
     /// that.
     pub(crate) silence_max: Duration,
@@ -97,7 +97,7 @@ impl Succession {
     /// has stopped.
     async fn lost(&self) -> Option<Followed> {
         let mut server = self.members.raft.server_metrics();
-        let patience = self.silence_max / 2;
+        let call_timeout = self.silence_max / 2;
         let mut answered_at = Instant::now();
         loop {
             let leads = server.borrow_and_update().state.is_leader();
@@ -114,12 +114,12 @@ impl Succession {
                 }
                 () = self.heard.doubted() => if followed.is_some() { return followed } else { false },
                 () = self.heard.stream_ended() => self.is_silent_for(NEXT_STREAM_MAX).await,
-                () = sleep_until(heard_at() + patience), if !leads => heard_at().elapsed() >= patience,
+                () = sleep_until(heard_at() + call_timeout), if !leads => heard_at().elapsed() >= call_timeout,
             };
             if is_in_doubt {
                 let asked_at = Instant::now();
                 if let Some(followed) = followed
-                    && !self.leads(&followed, patience).await
+                    && !self.leads(&followed, call_timeout).await
                 {
                     return Some(followed);
                 }

@@ -70,7 +70,7 @@ impl Replica {
         self.send_heartbeats(&members);
         tasks.spawn(LevelKeeper::new(members.clone(), self.seeded.is_some()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
-        tasks.spawn_lasting("clock", keeper.run(stop.clone()));
+        tasks.spawn_critical("clock", keeper.run(stop.clone()));
         self.keep_addresses(&members);
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
@@ -142,19 +142,19 @@ impl Replica {
             heard: heard.clone(),
             silence_max: self.silence_max,
         };
-        tasks.spawn_lasting("succession", succession.run(stop.clone()));
+        tasks.spawn_critical("succession", succession.run(stop.clone()));
         let reachability = Reachability { members: members.clone(), heard };
-        tasks.spawn_lasting("reachability", reachability.run(stop.clone()));
+        tasks.spawn_critical("reachability", reachability.run(stop.clone()));
         let step_down = StepDown {
             raft: members.raft.clone(),
             acknowledgements: self.acknowledgements.clone(),
             ticker: members.ticker,
             limits: step_down::Limits::of(&self.config.raft),
         };
-        tasks.spawn_lasting("step-down", step_down.run(stop.clone()));
+        tasks.spawn_critical("step-down", step_down.run(stop.clone()));
         let leaderless = Arc::<Leaderless>::default();
         let takeover = Takeover { members: members.clone(), leaderless: leaderless.clone() };
-        tasks.spawn_lasting("takeover", takeover.run(stop.clone()));
+        tasks.spawn_critical("takeover", takeover.run(stop.clone()));
         leaderless
     }
 
@@ -185,10 +185,10 @@ impl Replica {
             announced: self.learned.announced.clone(),
             own,
             configured: self.config.cluster.peers(),
-            process: self.introduction.process(),
+            process: self.local_identity.process(),
         };
         let keeper = AddressKeeper::new(members.clone(), parts);
-        self.tasks.spawn_lasting("addresses", keeper.run(self.stop.clone()));
+        self.tasks.spawn_critical("addresses", keeper.run(self.stop.clone()));
     }
 
     fn start_proposer(
@@ -223,16 +223,16 @@ impl Replica {
         let (raft, confirmed, stop) = (&members.raft, &self.learned.confirmed, &self.stop);
         let beating =
             heartbeat::keep(raft.clone(), confirmed.clone(), members.ticker, stop.clone());
-        self.tasks.spawn_lasting("heartbeats", beating);
+        self.tasks.spawn_critical("heartbeats", beating);
         let saving = confirmed.clone().keep(raft.clone(), stop.clone());
-        self.tasks.spawn_lasting("confirmations", saving);
+        self.tasks.spawn_critical("confirmations", saving);
     }
 
     fn bound_log(&self, members: &Members, checkpoints: Checkpoints) {
         let (raft, published) = (members.raft.clone(), members.published.clone());
         let (confirmed, config) = (self.learned.confirmed.clone(), self.config.raft.clone());
         let compaction = Compaction { raft, checkpoints, published, confirmed, config };
-        self.tasks.spawn_lasting("compaction", compaction.run(self.stop.clone()));
+        self.tasks.spawn_critical("compaction", compaction.run(self.stop.clone()));
     }
 
     fn limits(&self) -> proposer::Limits {

@@ -123,7 +123,7 @@ impl Replica {
         let context = &seeded.context;
         context.state.attach(members.clone());
         let autopilot = Autopilot::new(members.clone(), context.client.clone(), &context.seeds);
-        self.tasks.spawn_lasting("autopilot", autopilot.run(self.stop.clone()));
+        self.tasks.spawn_critical("autopilot", autopilot.run(self.stop.clone()));
         Ok(())
     }
 }

@@ -24,7 +24,7 @@ pub(super) enum Step {
     /// Accept a plan that another seed has accepted.
     Accept(FoundingPlan),
     /// Give up the accepted plan.
-    Abandon,
+    CancelGuard,
     /// Start consensus as a founder.
     Found(FoundingPlan),
     /// Ask this leader for an id.
@@ -129,7 +129,7 @@ impl Round<'_> {
         let majority = plan.founders.len() / 2 + 1;
         let joining = cluster.map(|cluster| self.join(cluster));
         if plan.founders.len() - lost < majority || matches!(joining, Some(Step::Enroll { .. })) {
-            Step::Abandon
+            Step::CancelGuard
         } else if let Some(waiting) = joining {
             waiting
         } else if accepted >= majority {

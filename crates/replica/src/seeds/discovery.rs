@@ -127,7 +127,7 @@ impl Discovery {
                     self.store(token, Some(plan))?;
                     continue;
                 }
-                Step::Abandon => {
+                Step::CancelGuard => {
                     log::warn!("abandoning an unfinished founding of the cluster");
                     self.store((self.draw)(), None)?;
                     continue;

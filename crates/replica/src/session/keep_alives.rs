@@ -50,7 +50,7 @@ impl KeepAlives {
         let (queue, waiting) = mpsc::channel(WAITING_MAX);
         let wait_max = parts.wait_max;
         let batches = Batches { parts: parts.clone(), keeper, waiting: Vec::new(), leader: None };
-        parts.tasks.spawn_lasting("keep-alives", batches.run(waiting));
+        parts.tasks.spawn_critical("keep-alives", batches.run(waiting));
         Self { queue, wait_max }
     }
 
@@ -134,7 +134,7 @@ impl Batches {
     /// Fails the requests that have timed out, or all of them if there is no contact with a leader.
     fn give_up(&mut self, error: &Unanswered) {
         let soon = Instant::now() + AGAIN_AFTER;
-        let all = !self.parts.contact.is_there();
+        let all = !self.parts.contact.has_contact();
         let (over, waiting): (Vec<_>, _) =
             self.waiting.drain(..).partition(|one| all || one.give_up <= soon);
         self.waiting = waiting;

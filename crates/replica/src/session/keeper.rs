@@ -91,7 +91,7 @@ impl Keeper {
             batches: AtomicU64::new(0),
         };
         let keeper = Self { shared: Arc::new(shared) };
-        keeper.shared.parts.tasks.spawn_lasting("sessions", keeper.clone().run());
+        keeper.shared.parts.tasks.spawn_critical("sessions", keeper.clone().run());
         keeper
     }
 
@@ -220,7 +220,7 @@ impl Keeper {
             loop {
                 applied.mark_unchanged();
                 let now = Instant::now();
-                let may_decide = pause.look(planned, now);
+                let may_decide = pause.may_expire(planned, now);
                 if self.arm().await && may_decide {
                     self.expire_due(now);
                 }
@@ -250,7 +250,7 @@ impl Keeper {
                 }
                 let mut new = view.state.sessions_after(deadlines.armed()).take(CHUNK).peekable();
                 if new.peek().is_none() {
-                    if deadlines.is_crowded(view.state.sessions().len()) {
+                    if deadlines.should_linger(view.state.sessions().len()) {
                         deadlines.prune(|id| view.state.session(id).is_some());
                     }
                     return true;

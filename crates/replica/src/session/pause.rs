@@ -27,7 +27,7 @@ pub(super) struct PauseGuard {
 
 impl PauseGuard {
     /// Records a check that was scheduled for `planned`. Returns whether it may expire sessions.
-    pub(super) fn look(&mut self, planned: Instant, now: Instant) -> bool {
+    pub(super) fn may_expire(&mut self, planned: Instant, now: Instant) -> bool {
         let late = now.saturating_duration_since(planned);
         match self.wait_until {
             Some(until) if now < until => false,
@@ -57,7 +57,7 @@ mod tests {
         let mut guard = PauseGuard::default();
         for _ in 0..100 {
             now += EVERY + 20 * MS;
-            assert!(guard.look(now - 20 * MS, now));
+            assert!(guard.may_expire(now - 20 * MS, now));
         }
     }
 
@@ -68,9 +68,9 @@ mod tests {
             let mut guard = PauseGuard::default();
             let planned = now + EVERY;
             now += paused_ms * MS;
-            assert!(!guard.look(planned, now));
+            assert!(!guard.may_expire(planned, now));
             let resumed = now;
-            while !guard.look(now, now) {
+            while !guard.may_expire(now, now) {
                 now += 10 * MS;
             }
             assert_eq!(now - resumed, waits_ms * MS, "after {paused_ms} ms");
@@ -85,7 +85,7 @@ mod tests {
         for _ in 0..100 {
             let planned = now + EVERY;
             now += 300 * MS;
-            decided += u32::from(guard.look(planned, now));
+            decided += u32::from(guard.may_expire(planned, now));
         }
         assert_eq!(decided, 50);
     }
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn a_wait_that_ended_while_idle_does_not_hide_the_next_pause() {
         let (mut guard, start) = (PauseGuard::default(), Instant::now());
-        assert!(!guard.look(start, start + 200 * MS));
-        assert!(!guard.look(start + 8_000 * MS, start + 20_000 * MS));
+        assert!(!guard.may_expire(start, start + 200 * MS));
+        assert!(!guard.may_expire(start + 8_000 * MS, start + 20_000 * MS));
     }
 }

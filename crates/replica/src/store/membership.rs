@@ -46,15 +46,15 @@ impl Store {
         target: Option<MemberId>,
         deadline: Instant,
     ) -> Result<MemberId, Unanswered> {
-        let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
+        let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         loop {
-            self.wait_for_leader(patience).await?;
+            self.wait_for_leader(wait_until).await?;
             let refused = match transfer_leadership(&self.parts.members, target, deadline).await {
-                Err(error) if error.is_worth_another_try() => error,
+                Err(error) if error.is_retryable() => error,
                 answer => return answer,
             };
             // Leadership was changing, perhaps to the requested target.
-            if target.is_some_and(|target| !self.is_voter(target)) || Instant::now() >= patience {
+            if target.is_some_and(|target| !self.is_voter(target)) || Instant::now() >= wait_until {
                 return Err(refused);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -76,8 +76,8 @@ impl Store {
         let mut begun = false;
         let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
         loop {
-            let patience = deadline.min(Instant::now() + self.parts.leader_wait_max);
-            let waited = self.wait_for_leader(patience).await;
+            let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
+            let waited = self.wait_for_leader(wait_until).await;
             let given_up = waited.is_err() || Instant::now() + backoff.peek() >= deadline;
             let answer = match waited {
                 Ok(()) => self.parts.members.change(change, origin, deadline).await,

@@ -153,7 +153,7 @@ impl GrpcPeer {
     }
 
     /// Builds a request for a call that carries its own timeout, `wait_ms_max`.
-    fn patient<T>(&self, wait_ms_max: u64, message: T) -> Request<T> {
+    fn with_timeout<T>(&self, wait_ms_max: u64, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.call.max(Duration::from_millis(wait_ms_max)));
         request
@@ -293,7 +293,7 @@ impl Peer for GrpcPeer {
         &self,
         request: v1::HandOverRequest,
     ) -> Result<v1::HandOverResponse, PeerError> {
-        let request = self.patient(request.wait_ms_max, request);
+        let request = self.with_timeout(request.wait_ms_max, request);
         Ok(self.forward()?.hand_over(request).await?.into_inner())
     }
 
@@ -305,7 +305,7 @@ impl Peer for GrpcPeer {
         &self,
         request: v1::ChangeMembersRequest,
     ) -> Result<v1::ChangeMembersResponse, PeerError> {
-        let request = self.patient(request.wait_ms_max, request);
+        let request = self.with_timeout(request.wait_ms_max, request);
         Ok(self.forward()?.change_members(request).await?.into_inner())
     }
 }

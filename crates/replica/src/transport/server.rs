@@ -31,11 +31,11 @@ use super::{
 use crate::{
     config::Config,
     overload::Descriptors,
-    strangers::{Control, Guarded, Stranger, Strangers},
+    unauthenticated::{Control, Guarded, PendingConnection, UnauthenticatedConnections},
 };
 
 /// A connection to the peer address.
-type Connection = Guarded<Secured, Arc<Stranger>>;
+type Connection = Guarded<Secured, Arc<PendingConnection>>;
 
 /// A server for peers. It pings a silent connection and drops it without a response, so a peer whose machine vanished
 /// leaves no connection or stream behind. Elections do not depend on that, so it pings less often than callers do.
@@ -57,14 +57,14 @@ pub fn incoming(
 ) -> impl Stream<Item = io::Result<Connection>> {
     let pending_max = Descriptors::of_process(!acceptor.is_plain()).pending_max;
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).map_ok(|it| (it, ()));
-    let strangers = Strangers::default();
+    let unauthenticated = UnauthenticatedConnections::default();
     acceptor.accept_all(incoming, pending_max).try_filter_map(move |(accepted, ())| {
         // A connection without the required TLS is not from a coordinator of this cluster, and gets
         // no response.
         let connection = (!accepted.is_refused).then(|| {
             let control = Control::new(None);
-            let stranger = strangers.enter(&control, pending_max);
-            Guarded::new(accepted.stream, control, stranger)
+            let pending_connection = unauthenticated.enter(&control, pending_max);
+            Guarded::new(accepted.stream, control, pending_connection)
         });
         // A displaced connection must close before the next one takes a descriptor.
         tokio::task::yield_now().map(|()| Ok(connection))
@@ -75,8 +75,8 @@ async fn admit(request: axum::extract::Request, next: Next) -> axum::response::R
     if let Some(refusal) = content_type::refusal(request.headers()) {
         return refusal;
     }
-    if let Some(stranger) = request.extensions().get::<Arc<Stranger>>() {
-        stranger.is_known();
+    if let Some(pending_connection) = request.extensions().get::<Arc<PendingConnection>>() {
+        pending_connection.mark_authenticated();
     }
     next.run(request).await
 }

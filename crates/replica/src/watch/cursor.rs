@@ -23,7 +23,7 @@ use quorate_storage::View;
 
 use super::{
     frame::Frame,
-    group::Seat,
+    group::GroupHandle,
     walk::{Chunk, Walk},
 };
 
@@ -39,7 +39,7 @@ pub enum OnLoss {
 /// A subscriber's position in its stream.
 #[derive(Debug)]
 pub struct Cursor {
-    seat: Seat,
+    group_handle: GroupHandle,
     on_loss: OnLoss,
     phase: Phase,
 }
@@ -70,14 +70,14 @@ pub enum Step {
 
 impl Cursor {
     /// Creates a cursor that starts at revision `next`.
-    pub fn follow(seat: Seat, on_loss: OnLoss, next: Revision) -> Self {
-        Self { seat, on_loss, phase: Phase::Follow { next } }
+    pub fn follow(group_handle: GroupHandle, on_loss: OnLoss, next: Revision) -> Self {
+        Self { group_handle, on_loss, phase: Phase::Follow { next } }
     }
 
     /// Creates a cursor that starts with a snapshot of `view`.
-    pub fn snapshot(seat: Seat, on_loss: OnLoss, view: Arc<View>) -> Self {
-        let walk = Walk::new(seat.pin(view), &seat.lens().filter, false);
-        Self { seat, on_loss, phase: Phase::Walk(walk) }
+    pub fn snapshot(group_handle: GroupHandle, on_loss: OnLoss, view: Arc<View>) -> Self {
+        let walk = Walk::new(group_handle.pin(view), &group_handle.stream_filter().filter, false);
+        Self { group_handle, on_loss, phase: Phase::Walk(walk) }
     }
 
     /// Whether there is nothing to do until the revision is larger than this one.
@@ -108,19 +108,21 @@ impl Cursor {
     /// Advances the cursor by one step against `view`.
     pub(super) fn step(&mut self, view: &Arc<View>) -> Step {
         match &mut self.phase {
-            Phase::Walk(walk) => match walk.next(self.seat.lens(), self.seat.member()) {
-                Chunk::Part(frame) => Step::Send(frame),
-                Chunk::Nothing => Step::Again,
-                Chunk::Released => self.lose(view),
-                Chunk::Last(frame, revision) => {
-                    self.phase = Phase::Follow { next: revision.next() };
-                    Step::Send(frame)
+            Phase::Walk(walk) => {
+                match walk.next(self.group_handle.stream_filter(), self.group_handle.member()) {
+                    Chunk::Part(frame) => Step::Send(frame),
+                    Chunk::Nothing => Step::Again,
+                    Chunk::Released => self.lose(view),
+                    Chunk::Last(frame, revision) => {
+                        self.phase = Phase::Follow { next: revision.next() };
+                        Step::Send(frame)
+                    }
                 }
-            },
+            }
             Phase::Follow { next } if *next > view.state.revision() => Step::Idle,
             Phase::Follow { next } if *next < view.state.history().oldest() => self.lose(view),
             Phase::Follow { next } => {
-                let slice = self.seat.slice(*next, view);
+                let slice = self.group_handle.slice(*next, view);
                 *next = slice.through.next();
                 if planted(Mutation::WatchGap) && slice.frame.is_some() {
                     *next = next.next();
@@ -135,15 +137,16 @@ impl Cursor {
         let Phase::Follow { next } = &self.phase else { return None };
         let revision = Revision(next.get().saturating_sub(1));
         let notice = vec![EncodedEvent::progress(revision)];
-        Some(Frame::new(self.seat.member(), view, notice, Some(revision)))
+        Some(Frame::new(self.group_handle.member(), view, notice, Some(revision)))
     }
 
     fn lose(&mut self, view: &Arc<View>) -> Step {
         match self.on_loss {
             OnLoss::End => Step::Lost { oldest: view.state.history().oldest() },
             OnLoss::Resync => {
-                let pin = self.seat.pin(Arc::clone(view));
-                self.phase = Phase::Walk(Walk::new(pin, &self.seat.lens().filter, true));
+                let pin = self.group_handle.pin(Arc::clone(view));
+                self.phase =
+                    Phase::Walk(Walk::new(pin, &self.group_handle.stream_filter().filter, true));
                 match self.step(view) {
                     Step::Send(frame) => Step::Resync(frame),
                     step => step,

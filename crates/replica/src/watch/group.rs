@@ -1,4 +1,4 @@
-//! Shares encoded messages among subscribers with the same `Lens` (filter and options).
+//! Shares encoded messages among subscribers with the same `StreamFilter` (filter and options).
 //!
 //! Caught-up subscribers are all at the same revision, so one slice serves them all: the first
 //! encodes it, and the others reuse its bytes. Invariants: slices are cached only while a group has
@@ -23,7 +23,7 @@ use quorate_storage::View;
 
 use super::{
     pins::{Pin, Pins},
-    scan::{Lens, Slice, slice},
+    scan::{Slice, StreamFilter, slice},
 };
 
 const SLICES_MAX: usize = 4;
@@ -44,19 +44,19 @@ struct Inner {
 
 #[derive(Debug)]
 struct Group {
-    lens: Lens,
+    stream_filter: StreamFilter,
     shared: Mutex<Shared>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    seats: usize,
+    group_handles: usize,
     slices: VecDeque<Slice>,
 }
 
 /// A subscriber's membership in its group. Dropping it leaves the group.
 #[derive(Debug)]
-pub struct Seat {
+pub struct GroupHandle {
     groups: Groups,
     group: Arc<Group>,
 }
@@ -69,26 +69,26 @@ impl Groups {
     }
 
     /// Joins the group of subscribers with an equal lens, creating it if necessary.
-    pub fn join(&self, mut lens: Lens) -> Seat {
-        lens.filter.kinds.sort_unstable();
-        lens.filter.kinds.dedup();
+    pub fn join(&self, mut stream_filter: StreamFilter) -> GroupHandle {
+        stream_filter.filter.kinds.sort_unstable();
+        stream_filter.filter.kinds.dedup();
         let mut groups = self.0.groups.lock();
         let group = groups
-            .entry(name(&lens))
-            .or_insert_with(|| Arc::new(Group { lens, shared: Mutex::default() }));
-        group.shared.lock().seats += 1;
-        Seat { groups: self.clone(), group: Arc::clone(group) }
+            .entry(name(&stream_filter))
+            .or_insert_with(|| Arc::new(Group { stream_filter, shared: Mutex::default() }));
+        group.shared.lock().group_handles += 1;
+        GroupHandle { groups: self.clone(), group: Arc::clone(group) }
     }
 
     fn leave(&self, group: &Group) {
         let mut groups = self.0.groups.lock();
         let mut shared = group.shared.lock();
-        shared.seats -= 1;
-        if shared.seats <= 1 {
+        shared.group_handles -= 1;
+        if shared.group_handles <= 1 {
             self.forget(&mut shared);
         }
-        if shared.seats == 0 {
-            groups.remove(&name(&group.lens));
+        if shared.group_handles == 0 {
+            groups.remove(&name(&group.stream_filter));
         }
     }
 
@@ -102,7 +102,7 @@ impl Groups {
         let newer = shared.slices.back().is_none_or(|last| last.from < slice.from);
         let bytes = weight(slice);
         let room = self.0.kept_bytes.load(Ordering::Relaxed) + bytes <= KEPT_BYTES_MAX;
-        if shared.seats < 2 || !newer || !room {
+        if shared.group_handles < 2 || !newer || !room {
             return;
         }
         if shared.slices.len() == SLICES_MAX
@@ -120,10 +120,10 @@ impl Groups {
     }
 }
 
-impl Seat {
+impl GroupHandle {
     /// Returns this subscriber's filter and options.
-    pub(super) fn lens(&self) -> &Lens {
-        &self.group.lens
+    pub(super) fn stream_filter(&self) -> &StreamFilter {
+        &self.group.stream_filter
     }
 
     /// Pins the newest view for a snapshot.
@@ -143,7 +143,7 @@ impl Seat {
         if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from) {
             return slice.clone();
         }
-        let slice = slice(&self.group.lens, from, view, self.groups.0.member);
+        let slice = slice(&self.group.stream_filter, from, view, self.groups.0.member);
         self.groups.keep(&mut shared, &slice);
         if slice.frame.is_some() {
             self.groups.0.encoded.inc();
@@ -152,18 +152,18 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for GroupHandle {
     fn drop(&mut self) {
         self.groups.leave(&self.group);
     }
 }
 
 /// Returns a group key that is equal only for equal lenses.
-fn name(lens: &Lens) -> Vec<u8> {
-    let mut name = v1::WatchFilter::from(lens.filter.clone()).encode_to_vec();
-    name.push(u8::from(lens.with_previous));
-    name.extend(lens.event_bytes_max.to_be_bytes());
-    let viewer = lens.viewer.as_ref().map_or("", |viewer| viewer.as_str());
+fn name(stream_filter: &StreamFilter) -> Vec<u8> {
+    let mut name = v1::WatchFilter::from(stream_filter.filter.clone()).encode_to_vec();
+    name.push(u8::from(stream_filter.with_previous));
+    name.extend(stream_filter.event_bytes_max.to_be_bytes());
+    let viewer = stream_filter.viewer.as_ref().map_or("", |viewer| viewer.as_str());
     name.extend(viewer.bytes().chain(viewer.len().to_be_bytes()));
     name
 }

@@ -20,7 +20,7 @@ const SCANNED_MAX: usize = 8_192;
 
 /// A subscriber's filter and options, which determine what it receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lens {
+pub struct StreamFilter {
     /// Selects the changes.
     pub filter: Filter,
     /// Whether changes include the previous record.
@@ -31,7 +31,7 @@ pub struct Lens {
     pub viewer: Option<AccountName>,
 }
 
-impl Lens {
+impl StreamFilter {
     /// Creates the lens of a subscriber that accepts messages of `message_bytes_max` bytes, or of
     /// gRPC's default if that is larger.
     pub fn new(filter: Filter, with_previous: bool, message_bytes_max: usize) -> Self {
@@ -81,11 +81,16 @@ pub(super) struct Slice {
 }
 
 /// Builds the slice that starts at revision `from`, which must be in the view's history.
-pub(super) fn slice(lens: &Lens, from: Revision, view: &View, member: MemberId) -> Slice {
+pub(super) fn slice(
+    stream_filter: &StreamFilter,
+    from: Revision,
+    view: &View,
+    member: MemberId,
+) -> Slice {
     let (mut events, mut bytes, mut scanned) = (Vec::new(), 0, 0);
     let mut through = from;
     for event in view.state.history().from(from) {
-        if let Some(matching) = lens.see(event, &view.state) {
+        if let Some(matching) = stream_filter.see(event, &view.state) {
             let len = matching.encoded_len();
             if !events.is_empty() && bytes + len > FRAME_BYTES {
                 break;

@@ -10,7 +10,7 @@ use quorate_core::{Filter, Key, KeyRange, KeyedRecord, MemberId, Revision};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
-use super::{frame::Frame, pins::Pin, scan::Lens};
+use super::{frame::Frame, pins::Pin, scan::StreamFilter};
 
 /// Approximate size of a chunk, in bytes of keys and values. A larger record is sent alone.
 const CHUNK_BYTES: u64 = 128 << 10;
@@ -46,14 +46,14 @@ impl Walk {
     }
 
     /// The next chunk.
-    pub(super) fn next(&mut self, lens: &Lens, member: MemberId) -> Chunk {
+    pub(super) fn next(&mut self, stream_filter: &StreamFilter, member: MemberId) -> Chunk {
         let Some(view) = self.pin.view() else { return Chunk::Released };
         let revision = view.state.revision();
         let mut events = Vec::new();
         if std::mem::take(&mut self.resync) {
             events.push(EncodedEvent::resync(revision));
         }
-        let records = self.take(&view, lens);
+        let records = self.take(&view, stream_filter);
         if !records.is_empty() {
             events.push(EncodedEvent::snapshot(revision, &records));
         }
@@ -69,12 +69,12 @@ impl Walk {
     }
 
     /// Collects records up to the limits of a chunk, and removes the scanned part from the ranges.
-    fn take(&mut self, view: &View, lens: &Lens) -> Vec<KeyedRecord> {
+    fn take(&mut self, view: &View, stream_filter: &StreamFilter) -> Vec<KeyedRecord> {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         while let Some(range) = self.ranges.pop_front() {
             for (key, record) in view.state.range(&range) {
                 scanned += 1;
-                if lens.shows(key, &record.value, &view.state) {
+                if stream_filter.shows(key, &record.value, &view.state) {
                     bytes += key.bytes.len() as u64 + record.value.size();
                     if bytes > CHUNK_BYTES && !records.is_empty() {
                         self.ranges.push_front(from(&range, key.bytes.clone()));

@@ -21,7 +21,7 @@ use quorate_etcd_api::{
 use quorate_grpc::metrics::HasShedding;
 use quorate_grpc::{
     rpc::response_memory::Share,
-    service::{Context, connection_limit::OtherSide, is_serving, request_memory::Pool},
+    service::{Context, connection_limit::ConnectionContext, is_serving, request_memory::Pool},
 };
 use quorate_replica::config::EtcdLimits;
 use serde_json::json;
@@ -91,12 +91,14 @@ async fn dispatch(State(gateway): State<Arc<Gateway>>, request: Request, next: N
 impl Gateway {
     async fn serve(&self, request: Request) -> Result<Response, Status> {
         let (mut parts, body) = request.into_parts();
-        let other =
-            parts.extensions.get::<OtherSide>().ok_or_else(|| Status::internal("no connection"))?;
-        self.rules.check(&other.visitor, &parts.uri, &parts.headers)?;
+        let other = parts
+            .extensions
+            .get::<ConnectionContext>()
+            .ok_or_else(|| Status::internal("no connection"))?;
+        self.rules.check(&other.peer_identity, &parts.uri, &parts.headers)?;
         // A token is not verified yet, so the body counts against its connection.
         let (body, reservation) =
-            self.bodies.receive(body, &other.visitor.shown(None, None)).await?;
+            self.bodies.receive(body, &other.peer_identity.shown(None, None)).await?;
         let path = json::after_version(parts.uri.path()).unwrap_or_default();
         let method = Method::at(path).ok_or_else(|| unsupported(path))?;
         if parts.method != Verb::POST {

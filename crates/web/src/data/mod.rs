@@ -29,7 +29,7 @@ use quorate_core::Level;
 use quorate_grpc::{
     metrics::Shedding,
     rpc::response_memory::Share,
-    service::{connection_limit::OtherSide, request_memory::Pool},
+    service::{connection_limit::ConnectionContext, request_memory::Pool},
 };
 use quorate_json::messages::{Method, Methods, Part, from_query};
 use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
@@ -91,7 +91,7 @@ impl Gateway {
     /// Translates a request into a gRPC call, and its response into JSON.
     pub(super) async fn serve(
         &self,
-        other: OtherSide,
+        other: ConnectionContext,
         request: Request,
     ) -> Result<Response, Status> {
         let path = request.uri().path().trim_start_matches(PREFIX).to_owned();
@@ -101,14 +101,14 @@ impl Gateway {
         })?;
         let headers = request.headers().clone();
         // A token is not verified yet, so the body counts against its connection.
-        let sender = other.visitor.shown(None, None);
+        let sender = other.peer_identity.shown(None, None);
         let (mut asked, _reservation) = match *request.method() {
             Verb::POST => self.bodies.json(request, &sender).await?,
             Verb::GET if method.only_reads() => (query(request.uri())?, None),
             _ => return Ok(not_allowed(method)),
         };
         if path == "watch" {
-            go_on(&mut asked, &headers);
+            resume_from_last_event(&mut asked, &headers);
         }
         let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
         drop(asked);
@@ -134,7 +134,7 @@ impl Gateway {
         method: &Method,
         framed: Bytes,
         headers: &HeaderMap,
-        (other, share): (OtherSide, Share),
+        (other, share): (ConnectionContext, Share),
     ) -> Response {
         let mut request = Request::new(Body::from(framed));
         *request.method_mut() = Verb::POST;
@@ -182,7 +182,7 @@ fn query(uri: &Uri) -> Result<Value, Status> {
 }
 
 /// Rewrites a watch request to resume after the browser's `Last-Event-ID`.
-fn go_on(asked: &mut Value, headers: &HeaderMap) {
+fn resume_from_last_event(asked: &mut Value, headers: &HeaderMap) {
     let last = headers.get(LAST_EVENT).and_then(|id| id.to_str().ok());
     if let (Some(last), Value::Object(fields)) = (last, asked) {
         for start in ["now", "from_revision", "snapshot"] {

@@ -224,7 +224,7 @@ impl Ledger {
     }
 
     /// Returns whether any worker accepts partitions.
-    pub(super) fn has_takers(&self) -> bool {
+    pub(super) fn has_active_workers(&self) -> bool {
         !self.active.is_empty()
     }
 }

@@ -11,7 +11,7 @@ use quorate_core::{Command, Settings, State};
 use quorate_plan::Strategies;
 
 use self::ledger::Ledger;
-use super::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan, Tally};
+use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan};
 use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of grants in one command.
@@ -45,15 +45,15 @@ impl Controller for Assigner {
     fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
         let grants = self.ledger.as_mut().map(|ledger| ledger.grants(state)).unwrap_or_default();
         // Apply skips grants that are no longer valid.
-        let act = |grants: &[_]| Act {
+        let act = |grants: &[_]| Action {
             command: Command::AssignPartitions { grants: grants.to_vec() },
             reason: String::new(),
-            tally: Tally::Changes("granted"),
+            tally: ActionCount::Changes("granted"),
         };
         Ok(grants.chunks(self.batch.size(state.settings(), 1)).map(act).collect())
     }
 
-    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         self.batch.learn(command, outcome);
         Vec::new()
     }

@@ -300,7 +300,7 @@ proptest! {
         }
         settle(&mut state, &mut ledger, 1_000);
         let waits = owners(&state).contains_key("-");
-        prop_assert!(!waits || !ledger.has_takers());
+        prop_assert!(!waits || !ledger.has_active_workers());
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     activity::{ControllerName, HoldReason, MoveCause},
-    controller::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan},
+    controller::runner::{Action, Batch, Controller, Now, Outcome, Pace, Plan},
 };
 
 /// Maximum number of moves in one command.
@@ -71,7 +71,7 @@ impl Controller for JoinBalancer {
         Ok(batches.map(|moves| command(state, moves)).collect())
     }
 
-    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         if *outcome != Outcome::Refused(Reason::StalePlan) {
             self.batch.learn(command, outcome);
         }
@@ -83,7 +83,7 @@ impl Controller for JoinBalancer {
     }
 }
 
-fn command(state: &State, moves: &[Move]) -> Act {
+fn command(state: &State, moves: &[Move]) -> Action {
     let described = moves
         .iter()
         .take(DESCRIBED_MAX)
@@ -94,5 +94,5 @@ fn command(state: &State, moves: &[Move]) -> Act {
         Basis::of(state, workers.chain(moves.iter().map(|it| Key::partition(&it.partition))));
     let moves = moves.iter().map(|it| (it.partition.clone(), it.to.clone(), MoveCause::Balance));
     let act = act(&moves.collect::<Vec<_>>(), basis);
-    Act { reason: format!("{}; after a join: {described}", act.reason), ..act }
+    Action { reason: format!("{}; after a join: {described}", act.reason), ..act }
 }

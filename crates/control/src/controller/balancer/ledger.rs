@@ -30,7 +30,7 @@ pub(super) struct Ledger {
 struct Cohort {
     partitions: BTreeSet<PartitionId>,
     /// Whether the view currently marks them as in cooldown.
-    rests: bool,
+    in_cooldown: bool,
 }
 
 impl Ledger {
@@ -79,16 +79,16 @@ impl Ledger {
     /// place.
     pub(super) fn rest(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> u64 {
         let cooldown_ms = state.settings().balance_cooldown_ms;
-        let mut resting = 0;
+        let mut cooling_down = 0;
         let Self { view, grants, granted_at, .. } = self;
         grants.retain(|revision, cohort| {
             // A grant timestamped far in the future counts as old: the clock was wrong then.
             let granted_ms = timeline.time_ms(state, *revision);
-            let rests = now_ms.abs_diff(granted_ms) < cooldown_ms;
-            if std::mem::replace(&mut cohort.rests, rests) != rests {
-                cohort.partitions.iter().for_each(|id| view.rest(id, rests));
+            let in_cooldown = now_ms.abs_diff(granted_ms) < cooldown_ms;
+            if std::mem::replace(&mut cohort.in_cooldown, in_cooldown) != in_cooldown {
+                cohort.partitions.iter().for_each(|id| view.rest(id, in_cooldown));
             }
-            resting += if rests { cohort.partitions.len() as u64 } else { 0 };
+            cooling_down += if in_cooldown { cohort.partitions.len() as u64 } else { 0 };
             // Keep a cohort with a future timestamp: its cooldown applies when that time comes.
             let may_rest = now_ms < granted_ms.saturating_add(cooldown_ms);
             if !may_rest {
@@ -96,7 +96,7 @@ impl Ledger {
             }
             may_rest
         });
-        resting
+        cooling_down
     }
 
     /// Indexes a partition that the view has just read from the state.
@@ -110,7 +110,7 @@ impl Ledger {
             self.releasing.insert(id);
         } else if let Some(epoch) = partition.epoch {
             let cohort = self.grants.entry(epoch.revision).or_default();
-            if cohort.rests {
+            if cohort.in_cooldown {
                 self.view.rest(&id, true);
             }
             cohort.partitions.insert(id.clone());

@@ -29,7 +29,7 @@ pub(super) use self::join::JoinBalancer;
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
 use self::{joins::Joins, ledger::Ledger};
 use super::{
-    runner::{Act, Controller, Now, Outcome, Pace, Plan, Tally, held},
+    runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
     timeline::Timeline,
 };
 use crate::{
@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Maximum number of moves retried one by one after a limit rejects the whole batch.
-const SINGLY_MAX: usize = 8;
+const SINGLE_RETRIES_MAX: usize = 8;
 
 /// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
@@ -78,22 +78,22 @@ impl Controller for Balancer {
         self.joins.follow(state, now.unix_ms);
         let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
         unstable.append(&mut expected);
-        let MovePlan { moves, why, basis, resting } =
+        let MovePlan { moves, why, basis, cooling_down } =
             moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable)?;
-        let is_settled = moves.is_empty() && resting == 0 && unstable.is_empty();
+        let is_settled = moves.is_empty() && cooling_down == 0 && unstable.is_empty();
         self.settled = is_settled.then(|| state.revision());
         let planned = (!moves.is_empty()).then(|| act(&moves, basis));
-        let told = |act: Act| Act { reason: format!("{}; {why}", act.reason), ..act };
-        let acts = planned.map(told).into_iter().collect();
+        let reported = |act: Action| Action { reason: format!("{}; {why}", act.reason), ..act };
+        let acts = planned.map(reported).into_iter().collect();
         self.planned = moves;
         Ok(acts)
     }
 
-    fn learn(&mut self, state: &State, _: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, state: &State, _: &Command, outcome: &Outcome) -> Vec<Action> {
         let planned = std::mem::take(&mut self.planned);
         match outcome {
             Outcome::Refused(reason) if *reason != Reason::StalePlan => {
-                let singly = planned.iter().take(SINGLY_MAX).map(|one| {
+                let singly = planned.iter().take(SINGLE_RETRIES_MAX).map(|one| {
                     let keys = [Key::partition(&one.0), Key::worker(&one.1)];
                     act(std::slice::from_ref(one), Basis::of(state, keys))
                 });
@@ -104,12 +104,12 @@ impl Controller for Balancer {
     }
 }
 
-fn act(moves: &[PlannedMove], basis: Basis) -> Act {
+fn act(moves: &[PlannedMove], basis: Basis) -> Action {
     let targets = moves.iter().map(|(id, to, _)| (id.clone(), Some(to.clone()))).collect();
-    Act {
+    Action {
         command: Command::MovePartitions { moves: targets, basis },
         reason: reason(moves),
-        tally: Tally::Planned(moves.iter().map(|(.., cause)| (cause.as_str(), 1)).collect()),
+        tally: ActionCount::Planned(moves.iter().map(|(.., cause)| (cause.as_str(), 1)).collect()),
     }
 }
 

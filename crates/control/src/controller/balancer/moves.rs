@@ -38,7 +38,7 @@ pub struct MovePlan {
     /// The state that the moves were planned on.
     pub basis: Basis,
     /// Number of partitions held in place only by the cooldown. A later pass may move them.
-    pub(crate) resting: u64,
+    pub(crate) cooling_down: u64,
 }
 
 impl MovePlan {
@@ -47,20 +47,20 @@ impl MovePlan {
     pub fn of(plan: &Plan) -> Self {
         let first = plan.waves.first().into_iter().flatten();
         let owned = first.filter(|one| one.from.is_some());
-        let why = owned.clone().take(TOLD_MAX).map(|one| told(plan, one));
+        let why = owned.clone().take(DESCRIBED_MAX).map(|one| reported(plan, one));
         let why = why.collect::<Vec<_>>().join(", ");
         let moves = owned
             .clone()
             .filter_map(|one| Some((one.partition.clone(), one.to.clone(), cause(&one.reason)?)));
-        Self { moves: moves.collect(), why, basis: plan.basis.of_moves(owned), resting: 0 }
+        Self { moves: moves.collect(), why, basis: plan.basis.of_moves(owned), cooling_down: 0 }
     }
 }
 
 /// Maximum number of moves described in detail.
-const TOLD_MAX: usize = 4;
+const DESCRIBED_MAX: usize = 4;
 
 /// Formats a move as `net/0 from a (95%) to b (20%)`.
-fn told(plan: &Plan, one: &Move) -> String {
+fn reported(plan: &Plan, one: &Move) -> String {
     let worker = |name: &Name| {
         let standing = plan.before.workers.iter().find(|it| it.worker == *name);
         let load = standing.map(|it| format!(" ({}%)", it.load_ppm / 10_000));
@@ -102,14 +102,14 @@ pub(super) fn plan(
         }
     };
     let settings = state.settings();
-    let (partitions, under_way) = ledger.counts();
-    let left = policy(settings, partitions, under_way);
+    let (partitions, in_flight) = ledger.counts();
+    let left = policy(settings, partitions, in_flight);
     // Mandatory moves happen even when the budget is used up.
     let needed = || BalancePolicy { moves: MoveScope::Needed, ..BalancePolicy::of(settings) };
     let policy = left.unwrap_or_else(needed);
-    let resting = ledger.rest(state, timeline, now_ms);
+    let cooling_down = ledger.rest(state, timeline, now_ms);
     let plan = rebalance_without(ledger.view(), &policy, excluded);
-    let plan = MovePlan { resting, ..MovePlan::of(&plan) };
+    let plan = MovePlan { cooling_down, ..MovePlan::of(&plan) };
     if plan.moves.is_empty() && left.is_none() {
         return Err(HoldReason::UnderWay);
     }
@@ -126,11 +126,11 @@ pub fn plan_now(state: &State) -> Result<Plan, ClusterError> {
 
 /// Returns the policy with its move budget reduced by the in-flight moves, or `None` if no budget
 /// is left.
-fn policy(settings: &Settings, partitions: u64, under_way: u64) -> Option<BalancePolicy> {
+fn policy(settings: &Settings, partitions: u64, in_flight: u64) -> Option<BalancePolicy> {
     let full = BalancePolicy::of(settings);
     let of_all = |ppm: u32| partitions.saturating_mul(u64::from(ppm)) / WHOLE_PPM;
     let allowed = of_all(full.moved_ppm_max).max(1);
-    let left = allowed.checked_sub(under_way).filter(|left| *left > 0)?;
+    let left = allowed.checked_sub(in_flight).filter(|left| *left > 0)?;
     let share = |whole: u64| u32::try_from(whole.div_ceil(partitions.max(1))).unwrap_or(u32::MAX);
     let load = u64::from(full.moved_load_ppm_max).saturating_mul(left) / allowed;
     Some(BalancePolicy {

@@ -138,10 +138,10 @@ fn settings_hold_it_back() {
 fn what_was_granted_lately_stays() {
     let (state, _) = lopsided(10);
     let then = later(&state);
-    let resting = plan(&state, then - 1).unwrap();
-    assert_eq!((resting.moves.len(), resting.resting), (0, 10));
+    let cooling_down = plan(&state, then - 1).unwrap();
+    assert_eq!((cooling_down.moves.len(), cooling_down.cooling_down), (0, 10));
     let free = plan(&state, then).unwrap();
-    assert_eq!((free.moves.len(), free.resting), (1, 0));
+    assert_eq!((free.moves.len(), free.cooling_down), (1, 0));
     assert_eq!(free.moves[0].1, name("new"));
     assert_eq!(free.moves[0].2, MoveCause::Balance);
     // Granted by a clock that was far ahead: long ago, for all that is known.

@@ -15,7 +15,7 @@ use quorate_core::{Command, ConnectionAction, ConnectionStep, Event, Record, Set
 use quorate_plan::Strategies;
 
 use self::timers::Timers;
-use super::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan, Tally};
+use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan};
 use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of steps in one command. One command is sent per interval.
@@ -48,11 +48,11 @@ impl Controller for ConnectionManager {
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
         let steps = self.timers.due(now.elapsed_ms, self.batch.size(state.settings(), 1));
-        let (reason, tally) = (reason(&steps), Tally::Event(new_states));
-        Ok(vec![Act { command: Command::ManageConnections { steps }, reason, tally }])
+        let (reason, tally) = (reason(&steps), ActionCount::Event(new_states));
+        Ok(vec![Action { command: Command::ManageConnections { steps }, reason, tally }])
     }
 
-    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         self.batch.learn(command, outcome);
         Vec::new()
     }

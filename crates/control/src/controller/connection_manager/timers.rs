@@ -51,12 +51,12 @@ impl Timers {
                     }
                 }
             }
-            None => self.look_at_everything(state, now_ms),
+            None => self.rescan(state, now_ms),
         }
         self.seen = Some(state.revision());
     }
 
-    fn look_at_everything(&mut self, state: &State, now_ms: u64) {
+    fn rescan(&mut self, state: &State, now_ms: u64) {
         let known: Vec<ConnectionId> = self.waiting.keys().cloned().collect();
         let there = state.records_of(Kind::ConnectionStatus);
         let there = there.filter_map(|(key, _)| key.as_connection());

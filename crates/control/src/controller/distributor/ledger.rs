@@ -96,7 +96,7 @@ impl Ledger {
     }
 
     /// Marks a pool dirty again because a decision on it was not applied.
-    pub(super) fn look_again(&mut self, pool: &Name) {
+    pub(super) fn mark_dirty(&mut self, pool: &Name) {
         self.dirty.insert(pool.clone());
     }
 

@@ -34,7 +34,7 @@ use quorate_plan::Strategies;
 use quorate_replica::log;
 
 use self::{ledger::Ledger, requirements::Requirements, shares::Shares};
-use super::runner::{Act, Batch, Controller, Now, Outcome, Pace, Plan, Tally, items};
+use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan, items};
 use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of allocations, or partitions, in one command.
@@ -84,12 +84,13 @@ impl Controller for Distributor {
             return Ok(vec![end(ends)]);
         }
         let unmet = requirements.unmet(self.partitions.size(settings, CHANGES_OF_REQUIREMENT));
-        let mut acts: Vec<Act> = (!unmet.is_empty()).then(|| require(unmet)).into_iter().collect();
+        let mut acts: Vec<Action> =
+            (!unmet.is_empty()).then(|| require(unmet)).into_iter().collect();
         for pool in ledger.take_dirty(POOLS_MAX) {
             match shares::decide(state, &pool, now_ms) {
-                Ok(Shares { grants, grounds, revocations }) => {
+                Ok(Shares { grants, justification, revocations }) => {
                     let grants = grants.chunks(batch);
-                    acts.extend(grants.map(|ids| grant(&pool, ids, &grounds)));
+                    acts.extend(grants.map(|ids| grant(&pool, ids, &justification)));
                     acts.extend(revocations.chunks(batch).map(|some| revoke(&pool, some)));
                 }
                 Err(error) => log::error!(%error, %pool, "the state is inconsistent"),
@@ -98,7 +99,7 @@ impl Controller for Distributor {
         Ok(acts)
     }
 
-    fn learn(&mut self, state: &State, command: &Command, outcome: &Outcome) -> Vec<Act> {
+    fn learn(&mut self, state: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         let Some((ledger, requirements)) = &mut self.known else { return Vec::new() };
         let batch = match command {
             Command::RequireAllocations { .. } => &mut self.partitions,
@@ -116,10 +117,10 @@ impl Controller for Distributor {
             }
             (_, Outcome::Done(_)) => {}
             (Command::GrantAllocations { ids }, _) => {
-                ids.first().into_iter().for_each(|id| ledger.look_again(&id.pool));
+                ids.first().into_iter().for_each(|id| ledger.mark_dirty(&id.pool));
             }
             (Command::RevokeAllocations { revocations }, _) => {
-                revocations.first().into_iter().for_each(|it| ledger.look_again(&it.id.pool));
+                revocations.first().into_iter().for_each(|it| ledger.mark_dirty(&it.id.pool));
             }
             _ => {}
         }
@@ -139,31 +140,39 @@ fn time_ms(state: &State, now: Now) -> u64 {
     now.unix_ms.max(state.time_ms())
 }
 
-fn end(ends: Vec<GrantEnd>) -> Act {
+fn end(ends: Vec<GrantEnd>) -> Action {
     let idle = ends.iter().filter(|end| end.why == EndReason::Idle).count();
     let reason = format!("{} revoked and over, {idle} idle", ends.len() - idle);
-    Act { command: Command::EndAllocations { ends }, reason, tally: Tally::Changes("ended") }
+    Action {
+        command: Command::EndAllocations { ends },
+        reason,
+        tally: ActionCount::Changes("ended"),
+    }
 }
 
 /// Builds the command that makes apply update the required allocations of `partitions`.
-fn require(partitions: Vec<PartitionId>) -> Act {
+fn require(partitions: Vec<PartitionId>) -> Action {
     let networks: BTreeSet<&str> = partitions.iter().map(|id| id.network.as_str()).collect();
     let count = partitions.len();
     let reason = format!("requirements of {count} partitions of {}", first_of(&networks));
     let command = Command::RequireAllocations { partitions };
-    Act { command, reason, tally: Tally::Changes("required") }
+    Action { command, reason, tally: ActionCount::Changes("required") }
 }
 
-fn grant(pool: &Name, ids: &[AllocationId], grounds: &str) -> Act {
+fn grant(pool: &Name, ids: &[AllocationId], justification: &str) -> Action {
     let command = Command::GrantAllocations { ids: ids.to_vec() };
-    Act { command, reason: format!("pool {pool}: {grounds}"), tally: Tally::Changes("granted") }
+    Action {
+        command,
+        reason: format!("pool {pool}: {justification}"),
+        tally: ActionCount::Changes("granted"),
+    }
 }
 
-fn revoke(pool: &Name, revocations: &[Revocation]) -> Act {
+fn revoke(pool: &Name, revocations: &[Revocation]) -> Action {
     let tenants: BTreeSet<&str> = revocations.iter().map(|it| it.why.tenant.as_str()).collect();
     let reason = format!("pool {pool}: {} below guarantee", first_of(&tenants));
     let command = Command::RevokeAllocations { revocations: revocations.to_vec() };
-    Act { command, reason, tally: Tally::Changes("revoked") }
+    Action { command, reason, tally: ActionCount::Changes("revoked") }
 }
 
 /// Formats the first name and the number of others.

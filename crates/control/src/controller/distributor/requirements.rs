@@ -43,10 +43,10 @@ impl Requirements {
             refused: BTreeSet::new(),
         };
         for network in state.pools_named().flat_map(|pool| state.networks_of(pool)) {
-            all.look_at_network(state, network);
+            all.recheck_network(state, network);
         }
         for (_, record) in state.records_of(Kind::Allocation) {
-            required_by(Some(&record.value)).iter().for_each(|id| all.look_at(state, id));
+            required_by(Some(&record.value)).iter().for_each(|id| all.recheck(state, id));
         }
         all
     }
@@ -112,14 +112,14 @@ impl Requirements {
     ) {
         match key.kind {
             Kind::Partition => {
-                key.as_partition().iter().for_each(|id| self.look_at(state, id));
+                key.as_partition().iter().for_each(|id| self.recheck(state, id));
             }
             Kind::Network if source(before) != source(after) => {
-                key.id::<Network>().iter().for_each(|name| self.look_at_network(state, name));
+                key.id::<Network>().iter().for_each(|name| self.recheck_network(state, name));
             }
             Kind::Allocation => {
                 let ids = [before, after].map(required_by);
-                ids.into_iter().flatten().for_each(|id| self.look_at(state, id));
+                ids.into_iter().flatten().for_each(|id| self.recheck(state, id));
             }
             // The limit on changes per command may have changed.
             Kind::Setting => self.unmet.append(&mut self.refused),
@@ -127,14 +127,14 @@ impl Requirements {
         }
     }
 
-    fn look_at_network(&mut self, state: &State, network: &Name) {
+    fn recheck_network(&mut self, state: &State, network: &Name) {
         let range = KeyRange::in_network(Kind::Partition, network);
         for (key, _) in state.range(&range) {
-            key.as_partition().iter().for_each(|id| self.look_at(state, id));
+            key.as_partition().iter().for_each(|id| self.recheck(state, id));
         }
     }
 
-    fn look_at(&mut self, state: &State, id: &PartitionId) {
+    fn recheck(&mut self, state: &State, id: &PartitionId) {
         self.tried.retain(|_, tried| {
             tried.remove(id);
             !tried.is_empty()

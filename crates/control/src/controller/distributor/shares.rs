@@ -19,7 +19,7 @@ pub(super) struct Shares {
     /// The allocations to grant, in order.
     pub(super) grants: Vec<AllocationId>,
     /// Human-readable reason for the grants.
-    pub(super) grounds: String,
+    pub(super) justification: String,
     /// The grants to preempt.
     pub(super) revocations: Vec<Revocation>,
 }
@@ -114,13 +114,13 @@ fn decision(found: &[Found], plan: &AllocationPlan) -> Shares {
     });
     Shares {
         grants: plan.grants.iter().filter_map(|grant| id(grant.request.0)).collect(),
-        grounds: grounds(plan),
+        justification: justification(plan),
         revocations: revocations.collect(),
     }
 }
 
 /// Formats the number of grants per basis (guarantee or fair share).
-fn grounds(plan: &AllocationPlan) -> String {
+fn justification(plan: &AllocationPlan) -> String {
     let mut words = String::new();
     for (basis, ground) in
         [(GrantBasis::Guarantee, "within guarantees"), (GrantBasis::FairShare, "by fair share")]

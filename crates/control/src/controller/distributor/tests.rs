@@ -73,7 +73,7 @@ fn contention_ends_at_the_fair_shares() {
         ask(&mut state, session, "b", amount(3, 1));
     }
     let decision = decide(&state, &name("p"), NOW).unwrap();
-    assert_eq!(decision.grounds, "5 by fair share");
+    assert_eq!(decision.justification, "5 by fair share");
     run(&mut state, &Command::GrantAllocations { ids: decision.grants });
     assert_eq!((granted(&state, "a"), granted(&state, "b")), (3, 2));
     let decision = decide(&state, &name("p"), NOW).unwrap();
@@ -110,7 +110,10 @@ fn a_guarantee_is_made_good_by_asking_grants_back_until_their_grace_is_over() {
     ledger.follow(&state, NOW + 1_000);
     assert!(ledger.due(&state, NOW + 1_000, 10).is_empty());
     let decision = decide(&state, &name("p"), NOW + 1_000).unwrap();
-    assert_eq!((decision.grants, decision.grounds.as_str()), (vec![first], "1 within guarantees"));
+    assert_eq!(
+        (decision.grants, decision.justification.as_str()),
+        (vec![first], "1 within guarantees")
+    );
     assert_eq!(state.allocation(&all[2]).unwrap().state, AllocationState::Waiting);
 }
 

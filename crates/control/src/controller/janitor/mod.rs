@@ -17,7 +17,7 @@ use quorate_core::{
 };
 use quorate_plan::Strategies;
 
-use super::runner::{Act, Controller, Now, Pace, Plan, Tally};
+use super::runner::{Action, ActionCount, Controller, Now, Pace, Plan};
 
 use crate::activity::{ControllerName, HoldReason};
 
@@ -59,17 +59,17 @@ impl Controller for Janitor {
         let long = self.down.iter().filter(|(_, (since, _))| {
             after_ms > 0 && now.elapsed_ms.saturating_sub(*since) >= after_ms
         });
-        let removed = long.take(REMOVED_MAX).map(|(name, _)| Act {
+        let removed = long.take(REMOVED_MAX).map(|(name, _)| Action {
             command: Command::LeaveWorker { name: name.clone(), session: None },
             reason: format!("worker {name} has been down for more than {after_ms} ms"),
-            tally: Tally::Planned(vec![("worker", 1)]),
+            tally: ActionCount::Planned(vec![("worker", 1)]),
         });
         Ok(removed.chain(forget_targets(state, &workers)).collect())
     }
 }
 
 /// Clears partition targets that name a worker that no longer exists.
-fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Act> {
+fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Action> {
     let waiting = state.records_of(Kind::Partition).filter_map(|(key, record)| {
         let Record::Partition(partition) = &record.value else { return None };
         let gone = partition.target.as_ref().is_some_and(|target| !workers.contains(target));
@@ -82,9 +82,9 @@ fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Act> {
     let reason = format!("{first} was to go to a worker that is gone; so were {} more", count - 1);
     let basis = Basis::of(state, waiting.iter().map(Key::partition));
     let moves = waiting.into_iter().map(|id| (id, None)).collect();
-    Some(Act {
+    Some(Action {
         command: Command::MovePartitions { moves, basis },
         reason,
-        tally: Tally::Planned(vec![("target", count)]),
+        tally: ActionCount::Planned(vec![("target", count)]),
     })
 }

@@ -26,7 +26,7 @@ use quorate_replica::log;
 
 use self::sizes::{Size, free_workers, sizes};
 use super::{
-    runner::{Act, Controller, Now, Pace, Plan, Tally, held},
+    runner::{Action, ActionCount, Controller, Now, Pace, Plan, held},
     timeline::Timeline,
 };
 use crate::{
@@ -46,7 +46,7 @@ const CALM_TIMES: u64 = 6;
 pub(super) struct Partitioner {
     /// Number of consecutive passes in which every candidate was forbidden. The next pass tries
     /// other candidates.
-    in_vain: usize,
+    failed_passes: usize,
     /// Partitions measured as too large in the last pass. A split needs two passes in a row, so a
     /// brief spike causes none.
     large: BTreeSet<PartitionId>,
@@ -78,24 +78,24 @@ impl Controller for Partitioner {
     }
 
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan {
-        let networks = sizes(state, |name| !rests(state, &self.timeline, name, now.unix_ms));
+        let networks = sizes(state, |name| !in_cooldown(state, &self.timeline, name, now.unix_ms));
         let settings = state.settings();
         let splits = self.splits(state, &networks);
         let merges = networks
             .values()
             .flat_map(|sizes| pairs(settings, sizes, settings.merge_load_ppm_below));
         let merges: Vec<Wanted> = merges.chain(self.merges_back(state, &networks, now)).collect();
-        let splits = turned(splits, self.in_vain);
-        let merges = turned(merges, self.in_vain);
+        let splits = turned(splits, self.failed_passes);
+        let merges = turned(merges, self.failed_passes);
         let tried: Vec<_> = splits.take(TRIED_MAX).chain(merges.take(TRIED_MAX)).collect();
         let wanted = !tried.is_empty();
         let acts =
             tried.into_iter().filter_map(|(reshape, what, reason)| {
                 match plan_reshape_by_load(state, strategies, &reshape) {
-                    Ok(planned) => Some(Act {
+                    Ok(planned) => Some(Action {
                         command: planned.command,
                         reason,
-                        tally: Tally::Planned(vec![(what, 1)]),
+                        tally: ActionCount::Planned(vec![(what, 1)]),
                     }),
                     Err(rejection) => {
                         log::debug!(?reshape, %rejection, "it cannot be done");
@@ -103,8 +103,8 @@ impl Controller for Partitioner {
                     }
                 }
             });
-        let acts: Vec<Act> = acts.take(1).collect();
-        self.in_vain = if wanted && acts.is_empty() { self.in_vain + 1 } else { 0 };
+        let acts: Vec<Action> = acts.take(1).collect();
+        self.failed_passes = if wanted && acts.is_empty() { self.failed_passes + 1 } else { 0 };
         Ok(acts)
     }
 }
@@ -173,15 +173,15 @@ impl Partitioner {
 
 /// Rotates the candidates further after each failed pass, so that permanently forbidden ones do not
 /// starve the rest.
-fn turned<T>(mut all: Vec<T>, in_vain: usize) -> impl Iterator<Item = T> {
-    let by = (in_vain * TRIED_MAX) % all.len().max(1);
+fn turned<T>(mut all: Vec<T>, failed_passes: usize) -> impl Iterator<Item = T> {
+    let by = (failed_passes * TRIED_MAX) % all.len().max(1);
     all.rotate_left(by);
     all.into_iter()
 }
 
 /// Returns whether a network changed within the cooldown. A change timestamped far in the future
 /// counts as old: the clock was wrong then.
-fn rests(state: &State, timeline: &Timeline, name: &Name, unix_ms: u64) -> bool {
+fn in_cooldown(state: &State, timeline: &Timeline, name: &Name, unix_ms: u64) -> bool {
     let changed_ms = state.get(&Key::network(name)).map(|it| timeline.time_ms(state, it.modified));
     changed_ms.is_some_and(|at| unix_ms.abs_diff(at) < state.settings().split_cooldown_ms)
 }

@@ -175,14 +175,15 @@ fn the_cooldown_outlasts_the_history() {
     cluster.later();
     assert_eq!(cluster.look().len(), 1);
     let follower = Partitioner::default().reset(&cluster.state);
-    let rests =
-        |cluster: &Cluster| rests(&cluster.state, &follower.timeline, &name("net"), cluster.now_ms);
+    let in_cooldown = |cluster: &Cluster| {
+        in_cooldown(&cluster.state, &follower.timeline, &name("net"), cluster.now_ms)
+    };
     cluster.now_ms += COOLDOWN_MS - 1;
     cluster.report(0, 82);
-    assert!(rests(&cluster));
+    assert!(in_cooldown(&cluster));
     assert_eq!(cluster.look().len(), 0, "also after a restart");
     cluster.now_ms += 1;
-    assert!(!rests(&cluster));
+    assert!(!in_cooldown(&cluster));
 }
 
 #[test]

@@ -14,10 +14,10 @@ use quorate_plan::{
 
 use super::{
     observed::{Place, places},
-    room::{Room, sources},
+    room::{SpareCapacity, sources},
     targets::Targets,
 };
-use crate::controller::runner::{Act, Tally};
+use crate::controller::runner::{Action, ActionCount};
 
 /// Length limit for appending further processes' explanations to a command's reason.
 const REASON_BYTES_MAX: usize = 900;
@@ -36,21 +36,25 @@ pub struct ScalePlan {
 
 impl ScalePlan {
     /// Returns the action to propose, if any.
-    pub(super) fn act(&self) -> Option<Act> {
+    pub(super) fn act(&self) -> Option<Action> {
         let command = self.command.clone()?;
         let changed = || self.decisions.iter().filter(|it| it.wanted != it.parallelism);
         let up = changed().filter(|it| it.wanted > it.parallelism).count() as u64;
         let down = changed().count() as u64 - up;
         let mut reason = String::new();
-        for (said, it) in changed().enumerate() {
-            if said > 0 && reason.len() + it.why.len() > REASON_BYTES_MAX {
-                reason.push_str(&format!(". And {} more", changed().count() - said));
+        for (logged, it) in changed().enumerate() {
+            if logged > 0 && reason.len() + it.why.len() > REASON_BYTES_MAX {
+                reason.push_str(&format!(". And {} more", changed().count() - logged));
                 break;
             }
-            let between = if said > 0 { ". " } else { "" };
+            let between = if logged > 0 { ". " } else { "" };
             reason.push_str(&format!("{between}{}", it.why));
         }
-        Some(Act { command, reason, tally: Tally::Planned(vec![("up", up), ("down", down)]) })
+        Some(Action {
+            command,
+            reason,
+            tally: ActionCount::Planned(vec![("up", up), ("down", down)]),
+        })
     }
 }
 
@@ -82,7 +86,7 @@ pub fn plan_now(state: &State, name: &Name) -> Result<Option<ScalePlan>, String>
     let policy = ScalePolicy { down_stabilisation_ms: 0, ..policy(state.settings()) };
     let history = ScaleHistory::default();
     let nothing = || ScalePlan { decisions: Vec::new(), command: None, history: history.clone() };
-    let planned = plan(state, name, &policy, &history, 0, &mut Room::of(state))?;
+    let planned = plan(state, name, &policy, &history, 0, &mut SpareCapacity::of(state))?;
     Ok(Some(planned.unwrap_or_else(nothing)))
 }
 
@@ -93,7 +97,7 @@ pub(super) fn plan(
     policy: &ScalePolicy,
     history: &ScaleHistory,
     now_ms: u64,
-    room: &mut Room,
+    room: &mut SpareCapacity,
 ) -> Result<Option<ScalePlan>, String> {
     let Some(Record::Network(network)) = state.get(&Key::network(name)).map(|it| &it.value) else {
         return Ok(None);
@@ -170,7 +174,7 @@ fn fit(
     decision: &ScaleDecision,
     place: &Place,
     process: &Process,
-    room: &mut Room,
+    room: &mut SpareCapacity,
 ) -> ProcessScaling {
     let ScaleDecision { parallelism, mut wanted, .. } = *decision;
     let mut lacking = None;

@@ -31,7 +31,7 @@ pub use self::instances::{ScalePlan, plan_now};
 use self::instances::{plan, policy};
 pub(super) use self::observed::{load, throughput};
 use self::{
-    room::Room,
+    room::SpareCapacity,
     shards::{Pass, Resharder},
 };
 use super::runner::{Controller, Now, Pace, Plan, held};
@@ -56,7 +56,7 @@ impl Controller for Scaler {
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
         let policy = policy(state.settings());
-        let mut room = Room::of(state);
+        let mut room = SpareCapacity::of(state);
         let mut histories = BTreeMap::new();
         let mut acts = Vec::new();
         let mut resharders = std::mem::take(&mut self.resharders);

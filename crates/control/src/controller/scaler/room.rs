@@ -22,12 +22,12 @@ pub(super) enum Source {
 
 /// The resource that limits a scale-up, and the source that is short of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Lack {
+pub(super) struct Shortage {
     source: Source,
     pub(super) resource: Name,
 }
 
-impl fmt::Display for Lack {
+impl fmt::Display for Shortage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let resource = &self.resource;
         match &self.source {
@@ -45,9 +45,9 @@ type Left = BTreeMap<Name, i128>;
 
 /// Remaining capacity per source and resource.
 #[derive(Debug, Default)]
-pub(crate) struct Room(BTreeMap<Source, Left>);
+pub(crate) struct SpareCapacity(BTreeMap<Source, Left>);
 
-impl Room {
+impl SpareCapacity {
     /// Computes each worker's declared capacity minus the needs of its partitions, and what each
     /// pool can still grant.
     pub(crate) fn of(state: &State) -> Self {
@@ -85,7 +85,7 @@ impl Room {
         sources: &[Source],
         needs: &Resources,
         wanted: u32,
-    ) -> (u32, Option<Lack>) {
+    ) -> (u32, Option<Shortage>) {
         let (mut most, mut lacking) = (wanted, None);
         for source in sources {
             for (resource, need) in needs.iter().filter(|(_, need)| *need > 0) {
@@ -98,7 +98,7 @@ impl Room {
                 let fits = u32::try_from(fits).unwrap_or(u32::MAX);
                 if fits < most {
                     let (source, resource) = (source.clone(), resource.clone());
-                    (most, lacking) = (fits, Some(Lack { source, resource }));
+                    (most, lacking) = (fits, Some(Shortage { source, resource }));
                 }
             }
         }

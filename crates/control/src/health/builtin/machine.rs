@@ -11,13 +11,13 @@ use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope}
 /// Finds voters that respond to the leader but acknowledge no new entries although they are behind.
 /// Writes are then less replicated than they appear.
 #[derive(Default)]
-pub(super) struct StandsStill {
+pub(super) struct StalledVoter {
     /// The commit index and each voter's acknowledged index at the previous run.
     before: Mutex<(LogIndex, BTreeMap<MemberId, LogIndex>)>,
 }
 
 #[async_trait]
-impl HealthCheck for StandsStill {
+impl HealthCheck for StalledVoter {
     fn name(&self) -> Name {
         Name::new("member_stands_still").expect("the text is a valid name")
     }
@@ -25,10 +25,10 @@ impl HealthCheck for StandsStill {
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let Some(now) = context.progress.clone() else { return Ok(Findings::new()) };
         let (committed, before) = std::mem::replace(&mut *self.before.lock(), now.clone());
-        let stands_still = |(id, at): &(&MemberId, &LogIndex)| {
+        let stalled = |(id, at): &(&MemberId, &LogIndex)| {
             before.get(id) == Some(at) && **at < committed && !context.unheard.contains(id)
         };
-        let found = now.1.iter().filter(stands_still).map(|(id, at)| {
+        let found = now.1.iter().filter(stalled).map(|(id, at)| {
             let message = format!(
                 "voter {id} has acknowledged nothing after log entry {at}, but entry {} is \
                  committed: see its log",

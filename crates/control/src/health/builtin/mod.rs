@@ -53,7 +53,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
     let mut all: Vec<Arc<dyn HealthCheck>> = vec![
         Arc::new(OfState::new("member_unheard", members::unheard)),
         Arc::new(OfState::new(Redundancy::CHECK, members::fault_tolerance)),
-        Arc::new(machine::StandsStill::default()),
+        Arc::new(machine::StalledVoter::default()),
         Arc::new(machine::DiskSpace { data_dir: data_dir.to_owned() }),
         Arc::new(OfState::new("worker_down", worker::down)),
         Arc::new(OfState::new("worker_load", worker::load)),

@@ -67,7 +67,7 @@ pub(super) async fn run(coordinator: Coordinator, hook: Hook, stop: Cancellation
     let id = coordinator.cluster_id().to_string();
     let cluster = Arc::new(Cluster { name: hook.cluster_name.clone(), id });
     let follower =
-        Follower { activity: activity.clone(), cluster, queue, cursor: EventCursor::default() };
+        AlertQueuer { activity: activity.clone(), cluster, queue, cursor: EventCursor::default() };
     tokio::select! {
         biased;
         () = stop.cancelled() => {}
@@ -76,7 +76,7 @@ pub(super) async fn run(coordinator: Coordinator, hook: Hook, stop: Cancellation
     }
 }
 
-async fn follow(coordinator: Coordinator, mut follower: Follower) {
+async fn follow(coordinator: Coordinator, mut follower: AlertQueuer) {
     let mut applied = coordinator.applied();
     loop {
         applied.mark_unchanged();
@@ -88,14 +88,14 @@ async fn follow(coordinator: Coordinator, mut follower: Follower) {
 }
 
 /// Turns applied events into queued posts.
-struct Follower {
+struct AlertQueuer {
     activity: HealthActivity,
     cluster: Arc<Cluster>,
     queue: mpsc::Sender<Bytes>,
     cursor: EventCursor,
 }
 
-impl Follower {
+impl AlertQueuer {
     fn follow(&mut self, state: &State, leads: bool) {
         let events = self.cursor.of(state, leads);
         for body in events.flat_map(|event| bodies(&self.cluster, event)) {

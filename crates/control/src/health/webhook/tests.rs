@@ -39,10 +39,10 @@ fn cluster() -> Cluster {
     Cluster { name: "quorate".into(), id: "1".into() }
 }
 
-fn follower(capacity: usize) -> (Follower, mpsc::Receiver<Bytes>) {
+fn follower(capacity: usize) -> (AlertQueuer, mpsc::Receiver<Bytes>) {
     let (queue, waiting) = mpsc::channel(capacity);
     let (activity, cluster) = (HealthActivity::default(), Arc::new(cluster()));
-    let mut follower = Follower { activity, cluster, queue, cursor: EventCursor::default() };
+    let mut follower = AlertQueuer { activity, cluster, queue, cursor: EventCursor::default() };
     // It leads since before anything happened.
     follower.follow(&empty(), true);
     (follower, waiting)

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use quorate_replica::{
     overload::{FairQueue, Flow},
-    strangers::Control,
+    unauthenticated::Control,
 };
 
 const POOL_BYTES_MIN: usize = 8 << 20;

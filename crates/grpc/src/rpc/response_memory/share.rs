@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_proto::{ErrorDetails, Reason};
-use quorate_replica::{overload::Flow, strangers::Control};
+use quorate_replica::{overload::Flow, unauthenticated::Control};
 use tokio::{
     sync::OwnedSemaphorePermit,
     time::{Instant, sleep, timeout_at},

@@ -60,7 +60,7 @@ impl Members {
         let busy = |_| self.unavailable("another membership change is in progress");
         let _turn = self.turn.acquire().await.map_err(busy)?;
         loop {
-            let Some(now) = self.look().await? else { continue };
+            let Some(now) = self.read_committed().await? else { continue };
             let Some(member) = now.find(id) else {
                 let message = format!(
                     "member {id} has not been added yet: run `quorate member add {id} --peer \

@@ -24,7 +24,7 @@ pub(super) struct Objection {
     pub(super) rejection: Rejection,
     /// Whether the objection involves a member that this leader has never heard from. A new leader
     /// should wait and retry.
-    pub(super) hasty: bool,
+    pub(super) is_premature: bool,
 }
 
 /// Checks that a learner is reachable and has caught up enough to become a voter.
@@ -33,12 +33,12 @@ pub(super) fn promotable(
     id: MemberId,
     limit: Duration,
 ) -> Result<(), Objection> {
-    let hasty = never_heard(metrics, id.get());
+    let is_premature = never_heard(metrics, id.get());
     let refused = |message: String| {
         let mut rejection = Rejection::new(Reason::PreconditionFailed, message);
         rejection.field = "id".into();
         rejection.rule = "must be a learner that has caught up".into();
-        Err(Objection { rejection, hasty })
+        Err(Objection { rejection, is_premature })
     };
     if !in_contact(metrics, id.get(), limit) {
         return refused(format!("member {id} is unreachable from the leader"));
@@ -70,7 +70,7 @@ pub(super) fn removable(
     if alive.len() >= needed {
         return Ok(());
     }
-    let hasty = lost.iter().any(|voter| never_heard(metrics, *voter));
+    let is_premature = lost.iter().any(|voter| never_heard(metrics, *voter));
     let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
     let mut rejection = Rejection::new(
         Reason::PreconditionFailed,
@@ -84,5 +84,5 @@ pub(super) fn removable(
     );
     rejection.field = "id".into();
     rejection.rule = "the remaining reachable voters must form a quorum".into();
-    Err(Objection { rejection, hasty })
+    Err(Objection { rejection, is_premature })
 }

@@ -33,7 +33,7 @@ impl Members {
         let busy = |_| self.unavailable("another membership change is in progress");
         let _turn = self.turn.acquire().await.map_err(busy)?;
         loop {
-            let Some(now) = self.look().await? else { continue };
+            let Some(now) = self.read_committed().await? else { continue };
             check(&now.view.state, &request).map_err(|reason| self.unavailable(&reason))?;
             let used = members::all(now.members.membership(), &now.view.state);
             let id = used.last().map_or(0, |member| member.id.get()).checked_add(1);

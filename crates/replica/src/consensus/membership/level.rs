@@ -57,7 +57,7 @@ impl LevelKeeper {
             while self.members.published.load().state.level() < self.members.level_known {
                 tokio::time::sleep(self.interval).await;
                 if leading_term(&self.members.raft).is_some() {
-                    self.look().await;
+                    self.reconcile().await;
                 }
             }
         };
@@ -69,7 +69,7 @@ impl LevelKeeper {
     }
 
     /// Polls the members and raises the level, or logs which of them hold it back.
-    async fn look(&mut self) {
+    async fn reconcile(&mut self) {
         let known = self.ask().await;
         let in_force = self.members.published.load().state.level();
         let held_back = held_back(&known, in_force);
@@ -116,7 +116,7 @@ impl Members {
     /// the next poll.
     async fn raise(&self, known: &Known, to: Level) {
         let Ok(_turn) = self.turn.acquire().await else { return };
-        let Ok(Some(now)) = self.look().await else { return };
+        let Ok(Some(now)) = self.read_committed().await else { return };
         if !addresses(now.members.membership()).keys().eq(known.keys()) {
             return;
         }
@@ -139,12 +139,12 @@ fn addresses(members: &Membership) -> BTreeMap<MemberId, String> {
 /// Describes the members that support nothing above `in_force` or are unreachable. Empty if there
 /// are none.
 fn held_back(known: &Known, in_force: Level) -> String {
-    let said = known.iter().filter_map(|(id, level)| match level {
+    let logged = known.iter().filter_map(|(id, level)| match level {
         Some(level) if *level > in_force => None,
         Some(level) => Some(format!("member {id} supports feature level {level}")),
         None => Some(format!("member {id} is unreachable")),
     });
-    said.collect::<Vec<_>>().join(", ")
+    logged.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

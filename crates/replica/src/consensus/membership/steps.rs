@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Delay before rechecking a change that is in progress.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const RECHECK_AFTER: Duration = Duration::from_millis(20);
 
 /// The outcome of one step of a change.
 pub(super) enum Step {
@@ -77,7 +77,7 @@ impl Members {
         // By this time even a new leader has heard from every reachable member.
         let heard_by = Instant::now() + self.contact_max;
         while Instant::now() < deadline {
-            let Some(now) = self.look().await? else { continue };
+            let Some(now) = self.read_committed().await? else { continue };
             let step = match change {
                 MemberChange::Add { id, peer, client } => add(&now, *id, peer, client),
                 MemberChange::Promote { id } => self.promote(&now, *id, origin, heard_by).await?,
@@ -100,7 +100,7 @@ impl Members {
 
     /// Reads the committed state and membership linearizably. Returns `None` if a change was in
     /// progress, after waiting briefly for it or completing it; the caller then retries.
-    pub(super) async fn look(&self) -> Result<Option<Now>, Unanswered> {
+    pub(super) async fn read_committed(&self) -> Result<Option<Now>, Unanswered> {
         let index = self.reads.index_as_leader().await?;
         let mut applied = self.published.subscribe();
         if applied.wait_for(|applied| *applied >= index).await.is_err() {
@@ -112,7 +112,7 @@ impl Members {
             (metrics.membership_config.clone(), metrics.committed_membership_config.clone())
         };
         if members.log_id() != committed.log_id() {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RECHECK_AFTER).await;
             return Ok(None);
         }
         let view = self.published.load();
@@ -257,7 +257,7 @@ impl Members {
             }),
             Err(RaftError::APIError(error)) => {
                 log::debug!(%error, "another membership change is in progress");
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(RECHECK_AFTER).await;
                 Ok(false)
             }
         }
@@ -305,8 +305,8 @@ fn add(now: &Now, wanted: Option<MemberId>, peer: &str, client: &str) -> Step {
 
 /// Rejects the change, or retries if a new leader has not had time to hear from the members.
 async fn refuse(objection: conditions::Objection, heard_by: Instant) -> Step {
-    if objection.hasty && Instant::now() < heard_by {
-        tokio::time::sleep(LOOK_AGAIN).await;
+    if objection.is_premature && Instant::now() < heard_by {
+        tokio::time::sleep(RECHECK_AFTER).await;
         return Step::Again;
     }
     Step::Refused(objection.rejection)

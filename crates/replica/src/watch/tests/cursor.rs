@@ -4,7 +4,7 @@ use super::*;
 use crate::watch::scan::FRAME_BYTES;
 
 fn follow(groups: &Groups, filter: Filter, on_loss: OnLoss, next: u64) -> Cursor {
-    Cursor::follow(groups.join(lens(filter)), on_loss, Revision(next))
+    Cursor::follow(groups.join(stream_filter(filter)), on_loss, Revision(next))
 }
 
 fn received(cursor: &mut Cursor, log: &Log) -> Received {
@@ -22,14 +22,20 @@ fn follows_from_a_revision_without_gap_or_repeat() {
     let groups = groups();
     let mut cursor = follow(&groups, Filter::default(), OnLoss::End, 4);
     let first = received(&mut cursor, &log);
-    assert_eq!(first.told(), log.seen(&lens(Filter::default()), Revision(4), Revision(10)));
+    assert_eq!(
+        first.told(),
+        log.seen(&stream_filter(Filter::default()), Revision(4), Revision(10))
+    );
     assert_eq!(first.resume, Some(Revision(10)));
     assert_eq!(first.messages, 1, "what waits goes together");
     assert_eq!(cursor.step(&log.view()), Step::Idle);
 
     log.put("new", "v");
     let second = received(&mut cursor, &log);
-    assert_eq!(second.told(), log.seen(&lens(Filter::default()), Revision(11), Revision(11)));
+    assert_eq!(
+        second.told(),
+        log.seen(&stream_filter(Filter::default()), Revision(11), Revision(11))
+    );
 }
 
 #[test]
@@ -62,7 +68,7 @@ fn a_revision_is_never_split_and_a_message_is_bounded() {
     let groups = groups();
     let mut cursor = follow(&groups, Filter::default(), OnLoss::End, 1);
     let all = received(&mut cursor, &log);
-    assert_eq!(all.told(), log.seen(&lens(Filter::default()), Revision(1), Revision(23)));
+    assert_eq!(all.told(), log.seen(&stream_filter(Filter::default()), Revision(1), Revision(23)));
     assert!(all.told().iter().take(3).all(|told| told.changes.len() == 10));
     // Three alone, the others by threes: a fourth would not fit.
     assert_eq!(all.messages, 3 + 20_usize.div_ceil(3));
@@ -103,7 +109,7 @@ fn resync_is_announced_and_followed_by_a_snapshot_and_the_tail() {
     let WatchEvent::Snapshot { revision, records } = &all.events[1] else { panic!("{all:?}") };
     assert_eq!((*revision, records.len()), (at, 1));
     assert_eq!(all.events[2], WatchEvent::SnapshotEnd { revision: at });
-    assert_eq!(all.told(), log.seen(&lens(prefix("a")), Revision(5), Revision(5)));
+    assert_eq!(all.told(), log.seen(&stream_filter(prefix("a")), Revision(5), Revision(5)));
 }
 
 #[test]
@@ -114,8 +120,8 @@ fn a_snapshot_is_of_one_revision_whatever_is_written_meanwhile() {
         log.put(&format!("k{number:03}"), &value);
     }
     let groups = groups();
-    let seat = groups.join(lens(Filter::default()));
-    let mut cursor = Cursor::snapshot(seat, OnLoss::End, log.view());
+    let group_handle = groups.join(stream_filter(Filter::default()));
+    let mut cursor = Cursor::snapshot(group_handle, OnLoss::End, log.view());
     let mut all = Received::default();
     let mut steps = 0;
     while steps < 3 {
@@ -129,8 +135,11 @@ fn a_snapshot_is_of_one_revision_whatever_is_written_meanwhile() {
     assert_eq!(drain(&mut cursor, &log.view(), &mut all), None);
     let end = all.events.iter().position(|e| matches!(e, WatchEvent::SnapshotEnd { .. })).unwrap();
     let records: Vec<(Key, u64)> = all.events[..end].iter().flat_map(records).collect();
-    assert_eq!(records, log.records(&lens(Filter::default()), Revision(100)));
-    assert_eq!(all.told(), log.seen(&lens(Filter::default()), Revision(101), log.revision()));
+    assert_eq!(records, log.records(&stream_filter(Filter::default()), Revision(100)));
+    assert_eq!(
+        all.told(),
+        log.seen(&stream_filter(Filter::default()), Revision(101), log.revision())
+    );
 }
 
 pub(super) fn records(event: &WatchEvent) -> Vec<(Key, u64)> {
@@ -143,8 +152,8 @@ fn an_empty_snapshot_has_its_end_marker() {
     let groups = groups();
     let mut log = Log::new();
     log.put("b", "v");
-    let seat = groups.join(lens(prefix("a")));
-    let mut cursor = Cursor::snapshot(seat, OnLoss::End, log.view());
+    let group_handle = groups.join(stream_filter(prefix("a")));
+    let mut cursor = Cursor::snapshot(group_handle, OnLoss::End, log.view());
     let all = received(&mut cursor, &log);
     assert_eq!(all.events, [WatchEvent::SnapshotEnd { revision: Revision(1) }]);
     assert_eq!(all.resume, Some(Revision(1)));
@@ -181,11 +190,11 @@ fn previous_values_are_told_only_when_asked_for() {
     log.run(vec![delete("a")]);
     let groups = groups();
     for with_previous in [false, true] {
-        let lens = Lens::new(Filter::default(), with_previous, 0);
-        let seat = groups.join(lens.clone());
-        let mut cursor = Cursor::follow(seat, OnLoss::End, Revision(1));
+        let stream_filter = StreamFilter::new(Filter::default(), with_previous, 0);
+        let group_handle = groups.join(stream_filter.clone());
+        let mut cursor = Cursor::follow(group_handle, OnLoss::End, Revision(1));
         let all = received(&mut cursor, &log);
-        assert_eq!(all.told(), log.seen(&lens, Revision(1), Revision(3)));
+        assert_eq!(all.told(), log.seen(&stream_filter, Revision(1), Revision(3)));
         let previous: Vec<_> = all.told().iter().map(|told| told.changes[0].3).collect();
         let expected = if with_previous { [None, Some(1), Some(2)] } else { [None; 3] };
         assert_eq!(previous, expected);
@@ -210,7 +219,7 @@ fn an_installed_state_is_a_continuation_or_an_explicit_loss() {
     let installed = |log: &Log| Arc::new(View { installs: 1, ..(*log.view()).clone() });
     let mut all = Received::default();
     assert_eq!(drain(&mut reaches, &installed(&log), &mut all), None);
-    assert_eq!(all.told(), log.seen(&lens(Filter::default()), Revision(4), Revision(6)));
+    assert_eq!(all.told(), log.seen(&stream_filter(Filter::default()), Revision(4), Revision(6)));
 
     log.keep("history_bytes_max", 0);
     log.put("k", "v");
@@ -227,7 +236,7 @@ fn few_stalled_snapshots_keep_states_that_the_history_has_left_behind() {
     let (mut log, groups) = (Log::new(), groups());
     let start = |log: &mut Log, on_loss| {
         log.put("a", "v");
-        Cursor::snapshot(groups.join(lens(prefix("a"))), on_loss, log.view())
+        Cursor::snapshot(groups.join(stream_filter(prefix("a"))), on_loss, log.view())
     };
     let mut within_history = start(&mut log, OnLoss::End);
     let (mut ends, mut resyncs) = (start(&mut log, OnLoss::End), start(&mut log, OnLoss::Resync));

@@ -22,7 +22,7 @@ use super::{
     cursor::{Cursor, OnLoss, Step},
     frame::Frame,
     group::Groups,
-    scan::Lens,
+    scan::StreamFilter,
 };
 
 const MEMBER: MemberId = MemberId(1);
@@ -94,16 +94,17 @@ impl Log {
     }
 
     /// What a subscriber sees of the revisions in a range, the last one included.
-    fn seen(&self, lens: &Lens, from: Revision, through: Revision) -> Vec<Told> {
+    fn seen(&self, stream_filter: &StreamFilter, from: Revision, through: Revision) -> Vec<Told> {
         let events = self.events.iter().filter(|e| e.revision >= from && e.revision <= through);
-        events.filter_map(|event| Told::of(event, lens)).collect()
+        events.filter_map(|event| Told::of(event, stream_filter)).collect()
     }
 
     /// What a subscriber sees of the records at a revision.
-    fn records(&self, lens: &Lens, revision: Revision) -> Vec<(Key, u64)> {
+    fn records(&self, stream_filter: &StreamFilter, revision: Revision) -> Vec<(Key, u64)> {
         let state = &self.states[usize::try_from(revision.get()).unwrap()];
-        let matching =
-            state.records().filter(|(key, record)| lens.filter.matches_record(key, &record.value));
+        let matching = state
+            .records()
+            .filter(|(key, record)| stream_filter.filter.matches_record(key, &record.value));
         matching.map(|(key, record)| (key.clone(), record.modified.get())).collect()
     }
 }
@@ -127,12 +128,12 @@ struct Told {
 }
 
 impl Told {
-    fn of(event: &Event, lens: &Lens) -> Option<Self> {
-        let matching = event.changes.iter().filter(|change| lens.filter.matches(change));
+    fn of(event: &Event, stream_filter: &StreamFilter) -> Option<Self> {
+        let matching = event.changes.iter().filter(|change| stream_filter.filter.matches(change));
         let changes: Vec<_> = matching
             .map(|change| {
                 let current = change.current.as_ref().map(|record| record.modified.get());
-                let previous = change.previous.as_ref().filter(|_| lens.with_previous);
+                let previous = change.previous.as_ref().filter(|_| stream_filter.with_previous);
                 let previous = previous.map(|record| record.modified.get());
                 (change.key.clone(), change.created(), current, previous)
             })
@@ -170,12 +171,12 @@ impl Received {
     }
 
     /// The changes after the event at this place.
-    fn told_after(&self, at: usize) -> Vec<Told> {
+    fn reported_after(&self, at: usize) -> Vec<Told> {
         self.events[at..].iter().filter_map(told).collect()
     }
 
     fn told(&self) -> Vec<Told> {
-        self.told_after(0)
+        self.reported_after(0)
     }
 }
 
@@ -201,8 +202,8 @@ fn decode(frame: &Frame) -> v1::WatchResponse {
     prost::Message::decode(message).unwrap()
 }
 
-fn lens(filter: Filter) -> Lens {
-    Lens::new(filter, false, 0)
+fn stream_filter(filter: Filter) -> StreamFilter {
+    StreamFilter::new(filter, false, 0)
 }
 
 fn prefix(prefix: &str) -> Filter {

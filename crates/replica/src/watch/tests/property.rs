@@ -6,7 +6,7 @@ use proptest::{collection::vec, prelude::*};
 use super::{cursor::records, *};
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     /// Writes some entries in one transaction.
     Put(Vec<u8>),
     /// Deletes a range.
@@ -19,20 +19,20 @@ enum Act {
     Step { subscriber: usize, times: u8, behind: u8 },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     prop_oneof![
-        6 => vec(0..30_u8, 1..5).prop_map(Act::Put),
-        1 => (0..3_u8).prop_map(Act::Delete),
-        1 => (0..400_u16).prop_map(Act::Wait),
-        1 => (200..4_000_u16).prop_map(Act::Keep),
+        6 => vec(0..30_u8, 1..5).prop_map(Action::Put),
+        1 => (0..3_u8).prop_map(Action::Delete),
+        1 => (0..400_u16).prop_map(Action::Wait),
+        1 => (200..4_000_u16).prop_map(Action::Keep),
         6 => (0..6_usize, 1..6_u8, 0..3_u8)
-            .prop_map(|(subscriber, times, behind)| Act::Step { subscriber, times, behind }),
+            .prop_map(|(subscriber, times, behind)| Action::Step { subscriber, times, behind }),
     ]
 }
 
 /// A subscriber, and what it was sent.
 struct Subscriber {
-    lens: Lens,
+    stream_filter: StreamFilter,
     on_loss: OnLoss,
     start: Start,
     cursor: Cursor,
@@ -90,7 +90,7 @@ impl Subscriber {
                 (true, Some(end)) => {
                     let revision = marker(&events[end]).unwrap();
                     let told: Vec<_> = events[..end].iter().flat_map(records).collect();
-                    assert_eq!(told, log.records(&self.lens, revision));
+                    assert_eq!(told, log.records(&self.stream_filter, revision));
                     assert!(events[..end].iter().all(|event| event.revision() == revision));
                     revision.next()
                 }
@@ -115,7 +115,7 @@ impl Subscriber {
             } else {
                 through
             };
-            assert_eq!(told, log.seen(&self.lens, next, through));
+            assert_eq!(told, log.seen(&self.stream_filter, next, through));
             from = to;
         }
     }
@@ -133,28 +133,28 @@ fn subscribers(log: &Log, groups: &Groups) -> Vec<Subscriber> {
         (prefix("none"), OnLoss::End, Start::From(Revision(1))),
     ];
     let subscribe = |(filter, on_loss, start)| {
-        let lens = Lens::new(filter, on_loss == OnLoss::End, 0);
-        let seat = groups.join(lens.clone());
+        let stream_filter = StreamFilter::new(filter, on_loss == OnLoss::End, 0);
+        let group_handle = groups.join(stream_filter.clone());
         let cursor = match start {
-            Start::From(revision) => Cursor::follow(seat, on_loss, revision),
-            Start::Snapshot => Cursor::snapshot(seat, on_loss, log.view()),
+            Start::From(revision) => Cursor::follow(group_handle, on_loss, revision),
+            Start::Snapshot => Cursor::snapshot(group_handle, on_loss, log.view()),
         };
         let (received, lost, seen) = (Received::default(), None, log.revision());
-        Subscriber { lens, on_loss, start, cursor, received, lost, seen }
+        Subscriber { stream_filter, on_loss, start, cursor, received, lost, seen }
     };
     plans.into_iter().map(subscribe).collect()
 }
 
-fn run(log: &mut Log, act: &Act, subscribers: &mut [Subscriber]) {
+fn run(log: &mut Log, act: &Action, subscribers: &mut [Subscriber]) {
     match act {
-        Act::Put(keys) => {
+        Action::Put(keys) => {
             let operations = keys.iter().map(|key| put(&format!("k{key}"), "value")).collect();
             log.run(operations);
         }
-        Act::Delete(digit) => log.run(vec![delete(&format!("k{digit}"))]),
-        Act::Wait(ms) => log.time_ms += u64::from(*ms),
-        Act::Keep(bytes) => log.keep("history_bytes_max", (*bytes).into()),
-        Act::Step { subscriber, times, behind } => {
+        Action::Delete(digit) => log.run(vec![delete(&format!("k{digit}"))]),
+        Action::Wait(ms) => log.time_ms += u64::from(*ms),
+        Action::Keep(bytes) => log.keep("history_bytes_max", (*bytes).into()),
+        Action::Step { subscriber, times, behind } => {
             subscribers[*subscriber].step(log, *times, *behind);
         }
     }

@@ -3,10 +3,10 @@
 use quorate_core::{Filter, Revision};
 use quorate_proto::convert::WatchEvent;
 
-use super::{Log, Received, delete, groups, lens, put};
+use super::{Log, Received, delete, groups, put, stream_filter};
 use crate::watch::{
     cursor::{Cursor, OnLoss, Step},
-    scan::Lens,
+    scan::StreamFilter,
 };
 
 /// What clients accept unless told otherwise.
@@ -24,8 +24,8 @@ fn log() -> Log {
 }
 
 /// The message about the deletes, and its size.
-fn deletes(log: &Log, lens: Lens) -> (WatchEvent, usize) {
-    let mut cursor = Cursor::follow(groups().join(lens), OnLoss::End, Revision(6));
+fn deletes(log: &Log, stream_filter: StreamFilter) -> (WatchEvent, usize) {
+    let mut cursor = Cursor::follow(groups().join(stream_filter), OnLoss::End, Revision(6));
     let Step::Send(frame) = cursor.step(&log.view()) else { panic!("there is a revision") };
     let mut received = Received::default();
     received.take(&frame);
@@ -36,7 +36,7 @@ fn deletes(log: &Log, lens: Lens) -> (WatchEvent, usize) {
 fn a_revision_too_large_for_the_caller_goes_without_the_records_before() {
     let log = log();
     for (accepted, left_out) in [(0, true), (DEFAULT + MIB, true), (64 * MIB, false)] {
-        let (event, size) = deletes(&log, Lens::new(Filter::default(), true, accepted));
+        let (event, size) = deletes(&log, StreamFilter::new(Filter::default(), true, accepted));
         let WatchEvent::Changes { changes, previous_left_out, .. } = event else {
             panic!("{event:?}")
         };
@@ -45,7 +45,7 @@ fn a_revision_too_large_for_the_caller_goes_without_the_records_before() {
         assert!(changes.iter().all(|change| change.previous.is_none() == left_out));
         assert!(size <= accepted.max(DEFAULT), "{size}");
     }
-    let (event, _) = deletes(&log, lens(Filter::default()));
+    let (event, _) = deletes(&log, stream_filter(Filter::default()));
     assert!(matches!(event, WatchEvent::Changes { previous_left_out: false, .. }));
 }
 
@@ -59,9 +59,9 @@ fn what_fits_alone_is_not_put_together_with_others() {
     let large = (0..4).map(|number| put(&format!("l{number}"), &"x".repeat(MIB - 100)));
     log.run(large.collect());
     let (groups, view) = (groups(), log.view());
-    let lens = lens(Filter::default());
-    let follow = Cursor::follow(groups.join(lens.clone()), OnLoss::End, Revision(1));
-    let snapshot = Cursor::snapshot(groups.join(lens), OnLoss::End, view.clone());
+    let stream_filter = stream_filter(Filter::default());
+    let follow = Cursor::follow(groups.join(stream_filter.clone()), OnLoss::End, Revision(1));
+    let snapshot = Cursor::snapshot(groups.join(stream_filter), OnLoss::End, view.clone());
     for mut cursor in [follow, snapshot] {
         loop {
             match cursor.step(&view) {

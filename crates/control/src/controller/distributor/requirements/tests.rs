@@ -105,8 +105,8 @@ fn following_finds_what_looking_does() {
             basis: Default::default(),
         })
     };
-    type Act<'a> = (&'a str, Box<dyn Fn(&mut State) + 'a>, usize);
-    let acts: Vec<Act<'_>> = vec![
+    type Action<'a> = (&'a str, Box<dyn Fn(&mut State) + 'a>, usize);
+    let acts: Vec<Action<'_>> = vec![
         ("a network comes", Box::new(|it| network(it, "n", 4, Some("p"))), 4),
         ("another pool", Box::new(|it| network(it, "n", 4, Some("q"))), 4),
         ("more partitions", Box::new(|it| network(it, "n", 6, Some("q"))), 2),
@@ -122,8 +122,8 @@ fn following_finds_what_looking_does() {
         requirements.follow(&state);
         let found: BTreeSet<_> = requirements.unmet(100).into_iter().collect();
         assert_eq!(found.len(), unmet, "{what}: {found:?}");
-        let looked = Requirements::of(&state);
-        assert_eq!(requirements, looked, "{what}");
+        let record_pass = Requirements::of(&state);
+        assert_eq!(requirements, record_pass, "{what}");
         assert_eq!(settle(&mut state, &mut requirements, 100).1, u32::try_from(unmet).unwrap());
     }
     assert_eq!(state.pool_use(&name("p")), None);

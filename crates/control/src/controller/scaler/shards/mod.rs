@@ -21,11 +21,11 @@ use quorate_core::{
 use self::decision::{Demand, History};
 use super::{
     observed::{Place, places},
-    room::{Room, Source},
+    room::{Source, SpareCapacity},
     targets::Targets,
 };
 use crate::{
-    controller::runner::{Act, Tally},
+    controller::runner::{Action, ActionCount},
     network::{plan_reshard, stored_options},
 };
 
@@ -38,13 +38,13 @@ pub(super) struct Pass<'a> {
     pub(super) state: &'a State,
     pub(super) name: &'a Name,
     pub(super) spec: &'a NetworkSpec,
-    pub(super) room: &'a Room,
+    pub(super) room: &'a SpareCapacity,
     pub(super) now_ms: u64,
 }
 
 impl Resharder {
     /// Reshards at most one process.
-    pub(super) fn plan(&mut self, pass: &Pass<'_>) -> Result<Option<Act>, String> {
+    pub(super) fn plan(&mut self, pass: &Pass<'_>) -> Result<Option<Action>, String> {
         let Ok(options) = stored_options(pass.state, pass.name) else { return Ok(None) };
         let option = |id: &Name| options.processes.get(id).map(|it| it.shards).unwrap_or_default();
         self.0.retain(|id, _| option(id) == ShardCount::Auto);
@@ -72,10 +72,10 @@ impl Resharder {
         counts.insert(id.clone(), wanted);
         let command = plan_reshard(pass.state, pass.name, &counts)
             .map_err(|rejection| format!("process {id} cannot get {wanted} shards: {rejection}"))?;
-        Ok(command.map(|command| Act {
+        Ok(command.map(|command| Action {
             command,
             reason: format!("{id} {count} -> {wanted} shards: {why}"),
-            tally: Tally::Planned(vec![(if wanted > count { "up" } else { "down" }, 1)]),
+            tally: ActionCount::Planned(vec![(if wanted > count { "up" } else { "down" }, 1)]),
         }))
     }
 }

@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// Interval between reconcile passes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time without a leader before unreachable members are logged, and the interval between such
 /// warnings.
 const SAY_AFTER: Duration = Duration::from_secs(10);
@@ -98,11 +98,11 @@ pub(crate) struct AddressKeeper {
     parts: AddressParts,
     search: Search,
     /// This member's address, as last logged to differ from the recorded one.
-    told: Option<MemberAddress>,
+    reported: Option<MemberAddress>,
     /// Whether this process was verified to respond at its recorded address.
     reached: bool,
     /// When to log the unreachable members next. `None`: there is a leader.
-    say_at: Option<Instant>,
+    warn_at: Option<Instant>,
 }
 
 impl AddressKeeper {
@@ -111,17 +111,17 @@ impl AddressKeeper {
             transport: parts.transport.clone(),
             me: members.me,
             cluster: members.cluster,
-            patience: members.contact_max,
+            call_timeout: members.contact_max,
         };
-        Self { members, parts, search, told: None, reached: false, say_at: None }
+        Self { members, parts, search, reported: None, reached: false, warn_at: None }
     }
 
     /// Runs until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let looking = async {
             loop {
-                self.look().await;
-                self.members.ticker.every(LOOK_EVERY).await;
+                self.reconcile().await;
+                self.members.ticker.every(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -131,7 +131,7 @@ impl AddressKeeper {
         }
     }
 
-    async fn look(&mut self) {
+    async fn reconcile(&mut self) {
         let recorded = self.recorded();
         for (id, address) in &recorded {
             self.parts.directory.record(*id, &address.peer);
@@ -140,7 +140,7 @@ impl AddressKeeper {
         let silent = self.silent(&recorded);
         let finding = futures::future::join_all(silent.iter().map(|id| self.find(*id, &recorded)));
         tokio::join!(biased; finding, self.notify(&silent));
-        self.say_who_is_missing(&recorded).await;
+        self.warn_unreachable(&recorded).await;
         self.announce(&recorded).await;
         if leading_term(&self.members.raft).is_some() {
             self.correct(&recorded).await;
@@ -196,22 +196,22 @@ impl AddressKeeper {
             return;
         }
         let places = silent.iter().filter_map(|id| Some((*id, self.parts.directory.address(*id)?)));
-        let told = places.map(|(id, address)| self.search.notify(id, address, &logged));
-        futures::future::join_all(told).await;
+        let reported = places.map(|(id, address)| self.search.notify(id, address, &logged));
+        futures::future::join_all(reported).await;
     }
 
     /// After a long time without a leader, logs the unreachable members and what to do if they
     /// moved.
-    async fn say_who_is_missing(&mut self, recorded: &Recorded) {
+    async fn warn_unreachable(&mut self, recorded: &Recorded) {
         if self.members.contact.leader().is_some() {
-            self.say_at = None;
+            self.warn_at = None;
             return;
         }
         let now = Instant::now();
-        if *self.say_at.get_or_insert(now + SAY_AFTER) > now {
+        if *self.warn_at.get_or_insert(now + SAY_AFTER) > now {
             return;
         }
-        self.say_at = Some(now + SAY_AGAIN);
+        self.warn_at = Some(now + SAY_AGAIN);
         let others = recorded.keys().filter(|id| **id != self.members.me);
         let (directory, search) = (&self.parts.directory, &self.search);
         let asked = others.map(|id| async move {
@@ -247,15 +247,15 @@ impl AddressKeeper {
         let me = self.members.me;
         let Some(known) = recorded.get(&me) else { return };
         let Some(own) = self.own(known).await else {
-            self.told = None;
+            self.reported = None;
             return;
         };
-        if self.told.as_ref() != Some(&own) {
+        if self.reported.as_ref() != Some(&own) {
             log::warn!(
                 member = %me, address = %own, recorded = %known,
                 "this member's address differs from the recorded one; the leader will update it"
             );
-            self.told = Some(own.clone());
+            self.reported = Some(own.clone());
         }
         self.parts.announced.put(me, own.clone());
         let places = recorded.keys().filter(|id| **id != me);
@@ -267,8 +267,9 @@ impl AddressKeeper {
                 places.push((MemberId(0), address.clone()));
             }
         }
-        let told = places.into_iter().map(|(id, address)| self.search.announce(id, address, &own));
-        futures::future::join_all(told).await;
+        let reported =
+            places.into_iter().map(|(id, address)| self.search.announce(id, address, &own));
+        futures::future::join_all(reported).await;
     }
 
     /// Returns this member's address, if it differs from the recorded one.
@@ -295,7 +296,7 @@ impl AddressKeeper {
         let mut proven = BTreeMap::new();
         for (id, address) in self.parts.announced.all() {
             if let Some(known) = recorded.get(&id).filter(|known| **known != address)
-                && self.search.is_there(id, &address, known).await
+                && self.search.has_contact(id, &address, known).await
             {
                 proven.insert(id.get(), address);
             }
@@ -304,7 +305,7 @@ impl AddressKeeper {
             return;
         }
         let Ok(_turn) = self.members.turn.acquire().await else { return };
-        let Ok(Some(now)) = self.members.look().await else { return };
+        let Ok(Some(now)) = self.members.read_committed().await else { return };
         let membership = now.members.membership();
         proven.retain(|id, address| membership.get_node(id).is_some_and(|known| known != address));
         if proven.is_empty() {

@@ -20,7 +20,7 @@ pub(super) struct Search {
     pub(super) me: MemberId,
     pub(super) cluster: ClusterId,
     /// Timeout of each probe.
-    pub(super) patience: Duration,
+    pub(super) call_timeout: Duration,
 }
 
 impl Search {
@@ -64,12 +64,12 @@ impl Search {
         notice.membership = Some(wire::to_membership(logged.membership()));
         let peer = self.transport.peer(id, &address, Lane::Control);
         // Sent again while the member is silent. Older releases do not serve this call.
-        drop(tokio::time::timeout(self.patience, peer.notify(notice)).await);
+        drop(tokio::time::timeout(self.call_timeout, peer.notify(notice)).await);
     }
 
     /// Whether a member responds at its announced address, and no second process runs with its data
     /// at the recorded one.
-    pub(super) async fn is_there(
+    pub(super) async fn has_contact(
         &self,
         id: MemberId,
         says: &MemberAddress,
@@ -100,9 +100,9 @@ impl Search {
         let peer = self.transport.peer(id, address, Lane::Control);
         let (from, to, cluster_id) = (self.me.get(), id.get(), self.cluster.get());
         let request = v1::IdentifyRequest { from, to, cluster_id, sender, with_vitals: false };
-        let answer = tokio::time::timeout(self.patience, peer.identify(request)).await;
+        let answer = tokio::time::timeout(self.call_timeout, peer.identify(request)).await;
         let answer = answer
-            .map_err(|_| format!("no response within {:?}", self.patience))?
+            .map_err(|_| format!("no response within {:?}", self.call_timeout))?
             .map_err(|it| it.message)?;
         let is_expected = answer.member_id == to && answer.cluster_id == cluster_id;
         is_expected.then_some(answer.process).ok_or_else(|| "another coordinator responds".into())

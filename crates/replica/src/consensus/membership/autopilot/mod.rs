@@ -99,7 +99,7 @@ impl Autopilot {
         let members = self.members.clone();
         let Ok(_turn) = members.turn.acquire().await else { return Ok(()) };
         // This also completes a joint consensus that a former leader left.
-        let Some(now) = members.look().await? else { return Ok(()) };
+        let Some(now) = members.read_committed().await? else { return Ok(()) };
         if now.members.log_id() != membership.log_id() {
             return Ok(());
         }

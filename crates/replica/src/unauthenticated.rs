@@ -32,21 +32,21 @@ pub struct Control {
 
 /// The unauthenticated connections of a listener. A clone is another handle.
 #[derive(Debug, Clone, Default)]
-pub struct Strangers(Arc<Mutex<Open>>);
+pub struct UnauthenticatedConnections(Arc<Mutex<Open>>);
 
 #[derive(Debug, Default)]
 struct Open {
     arrived: u64,
     /// By order of arrival.
-    strangers: BTreeMap<u64, Arc<Control>>,
+    unauthenticated: BTreeMap<u64, Arc<Control>>,
 }
 
 /// Counts a connection as unauthenticated, until it is authenticated or this is dropped.
 #[derive(Debug)]
-pub struct Stranger {
+pub struct PendingConnection {
     number: u64,
-    among: Strangers,
-    is_known: AtomicBool,
+    among: UnauthenticatedConnections,
+    mark_authenticated: AtomicBool,
 }
 
 /// A connection with a [`Control`], and what it holds while it is open.
@@ -66,7 +66,7 @@ pub trait ConnectionInfo {
     fn info(&self) -> Self::Info;
 }
 
-impl ConnectionInfo for Arc<Stranger> {
+impl ConnectionInfo for Arc<PendingConnection> {
     type Info = Self;
 
     fn info(&self) -> Self {
@@ -115,41 +115,45 @@ impl Control {
     }
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// Adds a connection, and closes the oldest ones beyond `max`.
-    pub fn enter(&self, control: &Arc<Control>, max: usize) -> Arc<Stranger> {
+    pub fn enter(&self, control: &Arc<Control>, max: usize) -> Arc<PendingConnection> {
         let mut open = self.0.lock();
-        while open.strangers.len() >= max
-            && let Some((_, oldest)) = open.strangers.pop_first()
+        while open.unauthenticated.len() >= max
+            && let Some((_, oldest)) = open.unauthenticated.pop_first()
         {
             oldest.close();
         }
         open.arrived += 1;
         let number = open.arrived;
-        open.strangers.insert(number, control.clone());
-        Arc::new(Stranger { number, among: self.clone(), is_known: AtomicBool::new(false) })
+        open.unauthenticated.insert(number, control.clone());
+        Arc::new(PendingConnection {
+            number,
+            among: self.clone(),
+            mark_authenticated: AtomicBool::new(false),
+        })
     }
 
     /// Returns the number of unauthenticated connections.
     pub fn count(&self) -> usize {
-        self.0.lock().strangers.len()
+        self.0.lock().unauthenticated.len()
     }
 }
 
-impl Stranger {
+impl PendingConnection {
     /// Marks the connection as authenticated: newer ones no longer displace it.
-    pub fn is_known(&self) {
-        if !self.is_known.swap(true, Ordering::Relaxed) {
+    pub fn mark_authenticated(&self) {
+        if !self.mark_authenticated.swap(true, Ordering::Relaxed) {
             self.leave();
         }
     }
 
     fn leave(&self) {
-        self.among.0.lock().strangers.remove(&self.number);
+        self.among.0.lock().unauthenticated.remove(&self.number);
     }
 }
 
-impl Drop for Stranger {
+impl Drop for PendingConnection {
     fn drop(&mut self) {
         self.leave();
     }
@@ -225,16 +229,16 @@ mod tests {
 
     #[tokio::test]
     async fn of_too_many_the_oldest_is_closed_unless_it_is_known() {
-        let strangers = Strangers::default();
+        let unauthenticated = UnauthenticatedConnections::default();
         let (mut others, mut connections) = (Vec::new(), Vec::new());
         let mut connect = || {
             let ((here, there), control) = (tokio::io::duplex(8), Control::new(None));
-            let stranger = strangers.enter(&control, 2);
+            let pending_connection = unauthenticated.enter(&control, 2);
             others.push(there);
-            connections.push(Guarded::new(here, control, stranger.clone()));
-            stranger
+            connections.push(Guarded::new(here, control, pending_connection.clone()));
+            pending_connection
         };
-        connect().is_known();
+        connect().mark_authenticated();
         connect();
         connect();
         connect();
@@ -243,9 +247,9 @@ mod tests {
             read.push(connection.read_u8().now_or_never().map(|end| end.unwrap_err().kind()));
         }
         assert_eq!(read, [None, Some(io::ErrorKind::ConnectionAborted), None, None]);
-        assert_eq!(strangers.count(), 2);
+        assert_eq!(unauthenticated.count(), 2);
         drop(connections);
-        assert_eq!(strangers.count(), 0);
+        assert_eq!(unauthenticated.count(), 0);
     }
 
     #[tokio::test]

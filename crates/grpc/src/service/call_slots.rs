@@ -15,16 +15,16 @@ use tonic::{Code, Status};
 
 /// How long a call waits for a slot. Unary calls are short and streams never end, so waiting longer
 /// does not help.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The call slots of one connection. Clones share them.
 #[derive(Debug, Clone)]
-pub struct CallPlaces {
+pub struct CallSlots {
     places: Arc<Semaphore>,
     max: u32,
 }
 
-impl CallPlaces {
+impl CallSlots {
     /// Creates slots for `max` concurrent calls.
     pub(crate) fn new(max: u32) -> Self {
         let places = usize::try_from(max).unwrap_or(Semaphore::MAX_PERMITS);
@@ -45,7 +45,7 @@ impl CallPlaces {
         if let Ok(place) = self.places.clone().try_acquire_owned() {
             return Ok(place);
         }
-        let until = deadline.min(Instant::now() + PATIENCE);
+        let until = deadline.min(Instant::now() + TIMEOUT);
         match timeout_at(until, self.places.clone().acquire_owned()).await {
             Ok(Ok(place)) => Ok(place),
             _ => Err(self.full()),

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The local identity, which serves the `Identify` and `Prepare` requests.
-pub(crate) struct Introduction {
+pub(crate) struct LocalIdentity {
     me: MemberId,
     cluster: Cluster,
     members_hash: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Introduction {
     waits_for: Mutex<String>,
 }
 
-impl Introduction {
+impl LocalIdentity {
     /// `draw` generates random numbers, for the cluster id and the process id.
     pub(crate) fn new(
         me: MemberId,
@@ -75,8 +75,8 @@ impl Introduction {
     }
 
     /// Returns the peer addresses at which this member asks to join. Empty for an initial member.
-    pub(super) fn entrances(&self) -> Vec<String> {
-        self.cluster.entrances(self.me)
+    pub(super) fn join_addresses(&self) -> Vec<String> {
+        self.cluster.join_addresses(self.me)
     }
 
     pub(super) fn cluster_name(&self) -> &str {
@@ -114,7 +114,7 @@ impl Introduction {
     pub(super) fn check(&self, found: NodeIdentity) -> Result<NodeIdentity, BootstrapError> {
         if found.member_id == self.me && found.cluster_name == self.cluster.name.as_str() {
             if !self.storage.has_data()
-                && self.entrances().is_empty()
+                && self.join_addresses().is_empty()
                 && found.members_hash != self.members_hash
             {
                 return Err(BootstrapError::Foreign {

@@ -5,7 +5,7 @@
 //! host name (DNS rebinding).
 
 use axum::http::{HeaderMap, Uri, uri::Authority};
-use quorate_grpc::identity::Visitor;
+use quorate_grpc::identity::PeerIdentity;
 use quorate_proto::{ErrorDetails, Reason};
 use tonic::Status;
 
@@ -27,12 +27,13 @@ impl Rules {
     /// Fails with a status that gives the reason and the remedy.
     pub(super) fn check(
         &self,
-        visitor: &Visitor,
+        peer_identity: &PeerIdentity,
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Result<(), Status> {
-        let is_known = !visitor.gate.is_open || visitor.account().is_some();
-        if !is_known && !self.is_local && !self.is_open {
+        let mark_authenticated =
+            !peer_identity.auth_policy.is_open || peer_identity.account().is_some();
+        if !mark_authenticated && !self.is_local && !self.is_open {
             return Err(refused(
                 "this address serves only metrics and probes: enable TLS (docs/security.md), or \
                  set listen.http_data = true if only trusted machines reach it",
@@ -42,7 +43,7 @@ impl Rules {
         let host = uri.authority().map(Authority::as_str).or_else(|| text(headers, "host"));
         let host = host.unwrap_or_default();
         // With TLS, the browser has compared the name with the certificate.
-        if !visitor.is_secured && !self.is_own(host) {
+        if !peer_identity.is_secured && !self.is_own(host) {
             return Err(refused(&format!(
                 "this coordinator is not known as {host:?}: use its address, or add the name to listen.http_names"
             )));
@@ -53,7 +54,7 @@ impl Rules {
             return Err(refused("cross-site requests are refused"));
         }
         match headers.get("origin").map(|origin| origin.to_str().unwrap_or_default()) {
-            Some(origin) if !self.is_same_origin(origin, host, visitor, headers) => {
+            Some(origin) if !self.is_same_origin(origin, host, peer_identity, headers) => {
                 Err(refused(&format!(
                     "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
                      set X-Forwarded-Proto (docs/http.md)"
@@ -71,7 +72,7 @@ impl Rules {
         &self,
         origin: &str,
         host: &str,
-        visitor: &Visitor,
+        peer_identity: &PeerIdentity,
         headers: &HeaderMap,
     ) -> bool {
         let Some((scheme, authority)) = origin.split_once("://") else { return false };
@@ -83,7 +84,7 @@ impl Rules {
         }
         // Each proxy of a chain appends its value.
         let forwarded = |name: &str| Some(text(headers, name)?.split(',').next()?.trim());
-        let own_scheme = if visitor.is_secured { "https" } else { "http" };
+        let own_scheme = if peer_identity.is_secured { "https" } else { "http" };
         let default_port = if scheme == "https" { ":443" } else { ":80" };
         let is_it = |host: &str| {
             host.strip_suffix(default_port).unwrap_or(host).eq_ignore_ascii_case(authority)
@@ -121,18 +122,18 @@ mod tests {
     use axum::http::header;
 
     use super::*;
-    use quorate_replica::security::Gate;
+    use quorate_replica::security::AuthPolicy;
 
     fn check(
         rules: &Rules,
         is_secured: bool,
         headers: &[(header::HeaderName, &str)],
     ) -> Result<(), String> {
-        let gate = Gate { is_open: !is_secured, ..Gate::open() };
-        let visitor = Visitor { holder: None, is_secured, gate, from: None };
+        let auth_policy = AuthPolicy { is_open: !is_secured, ..AuthPolicy::open() };
+        let peer_identity = PeerIdentity { holder: None, is_secured, auth_policy, from: None };
         let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
         rules
-            .check(&visitor, &Uri::default(), &headers.collect())
+            .check(&peer_identity, &Uri::default(), &headers.collect())
             .map_err(|status| status.message().to_owned())
     }
 
