@@ -155,13 +155,13 @@ impl Node {
         server.validate().map_err(|error| StartError::Config(error.to_string()))?;
         let config = if server.seeds.is_some() { server.config } else { followed(server.config)? };
         server.config = memory::fit_buffers(config, server.memory_bytes);
-        let reported = server.clone();
+        let copy = server.clone();
         let (security, environment) = blocking(move || {
-            let security = Security::open(&reported).map_err(security_error)?;
+            let security = Security::open(&copy).map_err(security_error)?;
             if let Some(exposure) = security.exposure() {
                 tracing::warn!("{exposure}");
             }
-            let environment = Environment::of_secured(&reported.config, &security, reported.etcd)?;
+            let environment = Environment::of_secured(&copy.config, &security, copy.etcd)?;
             Ok((security, environment))
         })
         .await?;

@@ -57,7 +57,7 @@ impl Networks {
     ) -> Result<Applied, Status> {
         let (view, _) = self.writer.basis(sender, &[of_network(Right::Admin, &name)]).await?;
         let (coordinator, deadline) = (self.writer.coordinator(), sender.caller.deadline);
-        let call_timeout =
+        let wait_until =
             Instant::now() + deadline.saturating_duration_since(Instant::now()) * 4 / 5;
         // A retry takes the route of its first attempt.
         let was_pending =
@@ -98,8 +98,7 @@ impl Networks {
             (Route::Pending(_), None) => unreachable!("a pending definition is planned"),
         };
         drop(view);
-        self.await_switch(&name, accepted, expected, (waits.then_some(call_timeout), deadline))
-            .await
+        self.await_switch(&name, accepted, expected, (waits.then_some(wait_until), deadline)).await
     }
 
     async fn await_switch(
@@ -107,21 +106,21 @@ impl Networks {
         name: &Name,
         accepted: Revision,
         Expected { outcome, numbers, options_changed }: Expected,
-        (call_timeout, deadline): (Option<Instant>, Instant),
+        (wait_until, deadline): (Option<Instant>, Instant),
     ) -> Result<Applied, Status> {
         let coordinator = self.writer.coordinator();
         // The command may have been committed through another member.
         let freshness = Freshness::AtLeast(accepted);
-        let view = coordinator.read(freshness, call_timeout.unwrap_or(deadline)).await;
+        let view = coordinator.read(freshness, wait_until.unwrap_or(deadline)).await;
         let (mut applied, mut is_pending) = (coordinator.applied(), true);
         while view.is_ok() {
             is_pending = find(&coordinator.view().state, pending_key(name))
                 .is_some_and(|it| it.modified <= accepted);
-            let Some(call_timeout) = call_timeout.filter(|it| is_pending && Instant::now() < *it)
+            let Some(wait_until) = wait_until.filter(|it| is_pending && Instant::now() < *it)
             else {
                 break;
             };
-            if matches!(timeout_at(call_timeout, applied.changed()).await, Ok(Err(_))) {
+            if matches!(timeout_at(wait_until, applied.changed()).await, Ok(Err(_))) {
                 break;
             }
         }

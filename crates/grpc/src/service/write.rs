@@ -108,19 +108,19 @@ impl Writer {
         path: &str,
         sender: &Sender,
     ) -> Result<(Header, TransactionReply), Status> {
-        let reported =
+        let to_status =
             |rejection: Rejection| Status::from(ErrorDetails::from(rejection.seen_from(path)));
         if transaction.validate(self.coordinator.view().state.settings()).is_err() {
             // The local settings may be stale, so recheck against the latest.
             let view = self.newest(sender).await?;
             // A retry gets its original response, whatever the settings are now.
             if sender.kept(&view.state).is_none() {
-                transaction.validate(view.state.settings()).map_err(reported)?;
+                transaction.validate(view.state.settings()).map_err(to_status)?;
             }
         }
         let committed = self.propose(Command::Transaction(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
-        match committed.outcome.result.map_err(reported)? {
+        match committed.outcome.result.map_err(to_status)? {
             Reply::Transaction(reply) => Ok((header, reply)),
             reply => Err(wrong_reply(&reply)),
         }

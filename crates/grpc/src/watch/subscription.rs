@@ -94,8 +94,8 @@ impl Subscription {
 
     /// Steps the cursor against the newest view, unless it has caught up with `reported`, the revision
     /// of the last tick. An error holds the size of a message that must wait for memory.
-    fn step(&mut self, reported: Revision) -> Result<Step, usize> {
-        if self.cursor.waits_beyond(reported) {
+    fn step(&mut self, announced: Revision) -> Result<Step, usize> {
+        if self.cursor.waits_beyond(announced) {
             return Ok(Step::Idle);
         }
         let view = self.permit.0.coordinator.view();

@@ -43,11 +43,11 @@ impl JoinClient {
         transport: &Arc<dyn Transport>,
         call_timeout: Duration,
     ) -> Self {
-        let tls = |address: String| {
+        let candidate = |address: String| {
             let peer = transport.peer(ANYBODY, &address, Lane::Control);
             (address, peer)
         };
-        let join_peers = local_identity.join_addresses().into_iter().map(tls).collect();
+        let join_peers = local_identity.join_addresses().into_iter().map(candidate).collect();
         Self { local_identity, join_peers, call_timeout }
     }
 
@@ -71,11 +71,11 @@ impl JoinClient {
         enough: impl Fn(&v1::Admission) -> bool,
     ) -> Result<v1::Admission, BootstrapError> {
         let me = self.local_identity.me();
-        let mut logged = tokio::time::Instant::now();
+        let mut logged_at = tokio::time::Instant::now();
         loop {
             let mut why = "no member is reachable".to_owned();
-            for (address, tls) in &self.join_peers {
-                match self.ask(tls.as_ref(), cluster).await {
+            for (address, candidate) in &self.join_peers {
+                match self.ask(candidate.as_ref(), cluster).await {
                     Ok(Answer::Admission(admission)) if enough(&admission) => return Ok(admission),
                     Ok(Answer::Admission(_)) => {}
                     Ok(Answer::Refusal(refusal)) => {
@@ -86,15 +86,15 @@ impl JoinClient {
                 }
             }
             self.local_identity.wait_for(format!("admission to the cluster: {why}"));
-            if logged.elapsed() >= SAY_AGAIN {
-                logged = tokio::time::Instant::now();
+            if logged_at.elapsed() >= SAY_AGAIN {
+                logged_at = tokio::time::Instant::now();
                 log::info!(member = %me, why, "waiting to be admitted to the cluster");
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
 
-    async fn ask(&self, tls: &dyn Peer, cluster: ClusterId) -> Result<Answer, String> {
+    async fn ask(&self, candidate: &dyn Peer, cluster: ClusterId) -> Result<Answer, String> {
         let request = v1::JoinRequest {
             member_id: self.local_identity.me().get(),
             cluster_id: cluster.get(),
@@ -102,7 +102,7 @@ impl JoinClient {
             passed_on: false,
             level: Some(self.local_identity.level()),
         };
-        match tokio::time::timeout(self.call_timeout, tls.join(request)).await {
+        match tokio::time::timeout(self.call_timeout, candidate.join(request)).await {
             Ok(Ok(answer)) => answer.result.ok_or_else(|| "empty response".to_owned()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("no response in time".to_owned()),

@@ -268,25 +268,25 @@ impl<'a> Peers<'a> {
     }
 
     async fn wait_until_all_are_new(&self) -> Result<(), BootstrapError> {
-        let mut logged = LogThrottle::default();
+        let mut throttle = LogThrottle::default();
         loop {
             let answers = self.ask().await?;
             let silent: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
             if silent.is_empty() {
                 return Ok(());
             }
-            logged.waiting(self.local_identity, &silent);
+            throttle.waiting(self.local_identity, &silent);
             tokio::time::sleep(ASK_AGAIN).await;
         }
     }
 
     async fn wait_for_proposal(&self) -> Result<NodeIdentity, BootstrapError> {
         let mut recorded = self.local_identity.recorded();
-        let mut logged = LogThrottle::default();
+        let mut throttle = LogThrottle::default();
         loop {
             let answers = self.ask().await?;
             let silent: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
-            logged.waiting(self.local_identity, &silent);
+            throttle.waiting(self.local_identity, &silent);
             let proposal = recorded.wait_for(Option::is_some);
             if let Ok(Ok(identity)) = tokio::time::timeout(ASK_AGAIN, proposal).await
                 && let Some(identity) = identity.clone()
@@ -300,7 +300,7 @@ impl<'a> Peers<'a> {
         let me = self.local_identity.me();
         for (peer, handle) in &self.handles {
             let peer = *peer;
-            let mut logged = LogThrottle::default();
+            let mut throttle = LogThrottle::default();
             loop {
                 let request = v1::PrepareRequest {
                     from: me.get(),
@@ -315,7 +315,7 @@ impl<'a> Peers<'a> {
                         let reason = answer.message;
                         return Err(BootstrapError::Mismatch { me, peer, reason });
                     }
-                    Err(error) => logged.waiting(self.local_identity, &[&(peer, Err(error))]),
+                    Err(error) => throttle.waiting(self.local_identity, &[&(peer, Err(error))]),
                 }
                 tokio::time::sleep(ASK_AGAIN).await;
             }

@@ -83,8 +83,8 @@ impl Controller for Balancer {
         let is_settled = moves.is_empty() && cooling_down == 0 && unstable.is_empty();
         self.settled = is_settled.then(|| state.revision());
         let planned = (!moves.is_empty()).then(|| act(&moves, basis));
-        let reported = |act: Action| Action { reason: format!("{}; {why}", act.reason), ..act };
-        let acts = planned.map(reported).into_iter().collect();
+        let with_cause = |act: Action| Action { reason: format!("{}; {why}", act.reason), ..act };
+        let acts = planned.map(with_cause).into_iter().collect();
         self.planned = moves;
         Ok(acts)
     }

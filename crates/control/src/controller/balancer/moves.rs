@@ -47,7 +47,7 @@ impl MovePlan {
     pub fn of(plan: &Plan) -> Self {
         let first = plan.waves.first().into_iter().flatten();
         let owned = first.filter(|one| one.from.is_some());
-        let why = owned.clone().take(DESCRIBED_MAX).map(|one| reported(plan, one));
+        let why = owned.clone().take(DESCRIBED_MAX).map(|one| describe_move(plan, one));
         let why = why.collect::<Vec<_>>().join(", ");
         let moves = owned
             .clone()
@@ -60,7 +60,7 @@ impl MovePlan {
 const DESCRIBED_MAX: usize = 4;
 
 /// Formats a move as `net/0 from a (95%) to b (20%)`.
-fn reported(plan: &Plan, one: &Move) -> String {
+fn describe_move(plan: &Plan, one: &Move) -> String {
     let worker = |name: &Name| {
         let standing = plan.before.workers.iter().find(|it| it.worker == *name);
         let load = standing.map(|it| format!(" ({}%)", it.load_ppm / 10_000));

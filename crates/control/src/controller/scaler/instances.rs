@@ -42,12 +42,12 @@ impl ScalePlan {
         let up = changed().filter(|it| it.wanted > it.parallelism).count() as u64;
         let down = changed().count() as u64 - up;
         let mut reason = String::new();
-        for (logged, it) in changed().enumerate() {
-            if logged > 0 && reason.len() + it.why.len() > REASON_BYTES_MAX {
-                reason.push_str(&format!(". And {} more", changed().count() - logged));
+        for (index, it) in changed().enumerate() {
+            if index > 0 && reason.len() + it.why.len() > REASON_BYTES_MAX {
+                reason.push_str(&format!(". And {} more", changed().count() - index));
                 break;
             }
-            let between = if logged > 0 { ". " } else { "" };
+            let between = if index > 0 { ". " } else { "" };
             reason.push_str(&format!("{between}{}", it.why));
         }
         Some(Action {

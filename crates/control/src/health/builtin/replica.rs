@@ -102,8 +102,8 @@ pub(super) fn compare(marks: &BTreeMap<MemberId, Vec<Mark>>, members: usize) -> 
             for id in ids {
                 let message = format!(
                     "after log entry {index} {}, {}",
-                    logged(state, &[*id].into()),
-                    logged(most, right)
+                    describe_hash(state, &[*id].into()),
+                    describe_hash(most, right)
                 );
                 compared.found.insert(id.to_string(), finding(state.0, message));
                 wrong.insert(*id);
@@ -114,7 +114,8 @@ pub(super) fn compare(marks: &BTreeMap<MemberId, Vec<Mark>>, members: usize) -> 
     for (index, mut states) in by_index {
         without(&mut states, &wrong);
         if states.len() > 1 && states.values().all(|ids| 2 * ids.len() <= members) {
-            let all: Vec<String> = states.iter().map(|(state, ids)| logged(state, ids)).collect();
+            let all: Vec<String> =
+                states.iter().map(|(state, ids)| describe_hash(state, ids)).collect();
             let message = format!(
                 "after log entry {index} {}: there is no majority for any of these states",
                 all.join(", ")
@@ -150,7 +151,7 @@ fn finding(revision: Revision, message: String) -> Finding {
 }
 
 /// Formats a state as `members 1, 2 have state 00000000000000ab at revision 7`.
-fn logged((revision, hash): &(Revision, u64), ids: &BTreeSet<MemberId>) -> String {
+fn describe_hash((revision, hash): &(Revision, u64), ids: &BTreeSet<MemberId>) -> String {
     let all: Vec<String> = ids.iter().map(ToString::to_string).collect();
     let who = match ids.len() {
         1 => format!("member {} has", all[0]),

@@ -69,15 +69,15 @@ pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
     let owners =
         state.all_in::<Partition>(name).filter_map(|(_, it)| Some(&it.owner.as_ref()?.worker));
     for worker in owners.collect::<BTreeSet<_>>() {
-        let logged = find(state, format!("{}{worker}", confirmations_prefix(name)));
-        let logged = logged.map_or(&[][..], |it| &it.entry.value);
+        let confirmation = find(state, format!("{}{worker}", confirmations_prefix(name)));
+        let confirmation = confirmation.map_or(&[][..], |it| &it.entry.value);
         // Owners without components do not use the worker library, and have no messages.
-        if logged == order.as_bytes()
+        if confirmation == order.as_bytes()
             || !state.worker(worker).is_some_and(|it| names_components(&it.labels))
         {
             continue;
         }
-        let task = match logged.strip_prefix(b"draining ").and_then(two_numbers) {
+        let task = match confirmation.strip_prefix(b"draining ").and_then(two_numbers) {
             _ if !drains => "stop the network".to_owned(),
             Some((count @ 2.., _)) => format!("finish {count} messages in flight"),
             _ => "finish the messages in flight".to_owned(),

@@ -139,12 +139,12 @@ fn addresses(members: &Membership) -> BTreeMap<MemberId, String> {
 /// Describes the members that support nothing above `in_force` or are unreachable. Empty if there
 /// are none.
 fn held_back(known: &Known, in_force: Level) -> String {
-    let logged = known.iter().filter_map(|(id, level)| match level {
+    let reasons = known.iter().filter_map(|(id, level)| match level {
         Some(level) if *level > in_force => None,
         Some(level) => Some(format!("member {id} supports feature level {level}")),
         None => Some(format!("member {id} is unreachable")),
     });
-    logged.collect::<Vec<_>>().join(", ")
+    reasons.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

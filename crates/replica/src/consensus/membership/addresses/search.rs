@@ -159,8 +159,8 @@ mod tests {
                 |(id, peer): &(u64, &str)| ((*id > 0).then_some(MemberId(*id)), (*peer).to_owned());
             rows.iter().map(row).collect()
         };
-        let find = |id, now, said: Option<&str>, rows: &[(u64, &str)]| {
-            places(MemberId(id), now, said.map(str::to_owned), &recorded, &listed(rows))
+        let find = |id, now, claimed: Option<&str>, rows: &[(u64, &str)]| {
+            places(MemberId(id), now, claimed.map(str::to_owned), &recorded, &listed(rows))
         };
         let same = [(1, "a:1"), (2, "a:2"), (3, "a:3")];
         assert_eq!(find(2, "a:2", None, &same), [""; 0], "nothing has changed");
