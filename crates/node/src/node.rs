@@ -38,6 +38,7 @@ mod seeded;
 
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
+use futures::future::BoxFuture;
 use internal::Sockets;
 use quorate_control::{
     Control,
@@ -81,6 +82,10 @@ struct Addresses {
     peer: SocketAddr,
     metrics: SocketAddr,
 }
+
+/// What a node starts from. The steps of a start are boxed: a future is compiled in the crate that
+/// polls or boxes it, and that should not be the embedder's.
+type Prepared = (ServerConfig, Security, Environment);
 
 impl Addresses {
     /// A socket that is absent has the address 0.0.0.0:0.
@@ -141,40 +146,50 @@ impl Node {
         listeners: Listeners,
         change: impl FnOnce(Environment) -> Environment,
     ) -> Result<Self, StartError> {
+        let (server, security, environment) = Self::prepare(server).await?;
         let (services, waits_for) = (Handle::current(), watch::Sender::default());
-        Self::serve_sockets(server, listeners.into(), services, waits_for, change).await
+        let prepared = (server, security, change(environment));
+        Self::serve_sockets(prepared, listeners.into(), services, waits_for).await
     }
 
-    async fn serve_sockets(
-        mut server: ServerConfig,
+    /// Completes the configuration, and opens the certificates and the disk.
+    fn prepare(mut server: ServerConfig) -> BoxFuture<'static, Result<Prepared, StartError>> {
+        Box::pin(async move {
+            server.validate().map_err(|error| StartError::Config(error.to_string()))?;
+            let config =
+                if server.seeds.is_some() { server.config } else { followed(server.config)? };
+            server.config = memory::fit_buffers(config, server.memory_bytes);
+            let copy = server.clone();
+            let (security, environment) = blocking(move || {
+                let security = Security::open(&copy).map_err(security_error)?;
+                if let Some(exposure) = security.exposure() {
+                    tracing::warn!("{exposure}");
+                }
+                let environment = Environment::of_secured(&copy.config, &security, copy.etcd)?;
+                Ok((security, environment))
+            })
+            .await?;
+            Ok((server, security, environment))
+        })
+    }
+
+    fn serve_sockets(
+        (server, security, environment): Prepared,
         sockets: Sockets,
         services: Handle,
         waits_for: watch::Sender<String>,
-        change: impl FnOnce(Environment) -> Environment,
-    ) -> Result<Self, StartError> {
-        server.validate().map_err(|error| StartError::Config(error.to_string()))?;
-        let config = if server.seeds.is_some() { server.config } else { followed(server.config)? };
-        server.config = memory::fit_buffers(config, server.memory_bytes);
-        let copy = server.clone();
-        let (security, environment) = blocking(move || {
-            let security = Security::open(&copy).map_err(security_error)?;
-            if let Some(exposure) = security.exposure() {
-                tracing::warn!("{exposure}");
-            }
-            let environment = Environment::of_secured(&copy.config, &security, copy.etcd)?;
-            Ok((security, environment))
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let replica = match &server.seeds {
+                Some(seeds) => {
+                    let (server, security, sockets) = (&server, &security, &sockets);
+                    let start = seeded::Start { server, security, sockets, waits_for: &waits_for };
+                    start.discover(seeds, environment).await?
+                }
+                None => open(server.config.clone(), environment).await?,
+            };
+            Self::start_replica(replica, server, security, sockets, services).await
         })
-        .await?;
-        let environment = change(environment);
-        let replica = match &server.seeds {
-            Some(seeds) => {
-                let (server, security, sockets) = (&server, &security, &sockets);
-                let start = seeded::Start { server, security, sockets, waits_for: &waits_for };
-                start.discover(seeds, environment).await?
-            }
-            None => open(server.config.clone(), environment).await?,
-        };
-        Self::start_replica(replica, server, security, sockets, services).await
     }
 
     /// Like [`Node::start_on`], with a custom environment: your own strategies or health checks,
@@ -187,10 +202,20 @@ impl Node {
         listeners: Listeners,
         environment: Environment,
     ) -> Result<Self, StartError> {
-        let config = memory::fit_buffers(followed(config)?, None);
-        let replica = open(config.clone(), environment).await?;
-        let (security, services) = (Security::default(), Handle::current());
-        Self::start_replica(replica, config.into(), security, listeners.into(), services).await
+        Self::start_plain(config, listeners, environment).await
+    }
+
+    fn start_plain(
+        config: Config,
+        listeners: Listeners,
+        environment: Environment,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let config = memory::fit_buffers(followed(config)?, None);
+            let replica = open(config.clone(), environment).await?;
+            let (security, services) = (Security::default(), Handle::current());
+            Self::start_replica(replica, config.into(), security, listeners.into(), services).await
+        })
     }
 
     async fn start_replica(
@@ -309,20 +334,26 @@ impl Node {
     /// Stops gracefully: transfers this member's vote and leadership, ends streams, finishes calls
     /// in flight, and closes the storage.
     pub async fn shutdown(self) {
-        let member = self.replica.member_id();
-        tracing::info!(%member, "stopping");
-        self.replica.inner.leave().await;
-        self.stop_clients.cancel();
-        let finished = futures::future::join_all(self.servers);
-        let stopped = async {
-            self.replica.shutdown().await;
-            self.stop_peers.cancel();
-        };
-        let (_, ended) = tokio::join!(stopped, tokio::time::timeout(GRACE, finished));
-        if ended.is_err() {
-            tracing::warn!(%member, "some connections did not close in time");
-        }
-        tracing::info!(%member, "stopped");
+        self.stop().await;
+    }
+
+    fn stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let member = self.replica.member_id();
+            tracing::info!(%member, "stopping");
+            self.replica.inner.leave().await;
+            self.stop_clients.cancel();
+            let finished = futures::future::join_all(self.servers);
+            let stopped = async {
+                self.replica.shutdown().await;
+                self.stop_peers.cancel();
+            };
+            let (_, ended) = tokio::join!(stopped, tokio::time::timeout(GRACE, finished));
+            if ended.is_err() {
+                tracing::warn!(%member, "some connections did not close in time");
+            }
+            tracing::info!(%member, "stopped");
+        })
     }
 }
 

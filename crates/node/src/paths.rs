@@ -10,6 +10,13 @@ pub mod clock {
 
 pub mod config {
     //! The configuration of a coordinator: its sections, defaults, file, environment variables and rules.
+    //!
+    //! ```
+    //! use quorate_node::{config::{Cluster, Config, ServerConfig}, core::MemberId};
+    //!
+    //! let plain = ServerConfig::from(Config::new(MemberId(1), "data/node1", Cluster::default()));
+    //! assert!(plain.security.files().is_none());
+    //! ```
 
     pub use quorate_replica::config::{
         Advertise, Cluster, Config, ConfigError, Health, Http, InitialSettings, Limits, Listen,
@@ -42,6 +49,29 @@ pub mod coordinator {
 
 pub mod health {
     //! Health checks, which the leader runs and turns into alerts. Add your own with [`HealthCheck`].
+    //!
+    //! ```
+    //! use quorate_node::{
+    //!     core::{Name, Severity},
+    //!     health::{Finding, Findings, HealthCheck, HealthContext},
+    //! };
+    //!
+    //! /// There must be a worker.
+    //! struct SomeWorker;
+    //!
+    //! #[async_trait::async_trait]
+    //! impl HealthCheck for SomeWorker {
+    //!     fn name(&self) -> Name {
+    //!         Name::new("some_worker").expect("a valid name")
+    //!     }
+    //!
+    //!     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+    //!         let none = (context.state().workers() == 0)
+    //!             .then(|| ("workers".into(), Finding::new(Severity::Warning, "there is none")));
+    //!         Ok(none.into_iter().collect())
+    //!     }
+    //! }
+    //! ```
 
     #[expect(deprecated, reason = "released paths")]
     pub use quorate_control::compat::{CheckSeen, HealthSeen, Told, WebhookSeen};

@@ -465,11 +465,13 @@ impl Replica {
     }
 
     /// Transfers this member's vote and leadership, before a graceful [`Replica::shutdown`].
-    pub async fn leave(&self) {
-        if let Some(lifecycle) = self.lifecycle.get() {
-            let has_failed = self.fatal.borrow().is_some();
-            lifecycle.leave(has_failed).await;
-        }
+    pub fn leave(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(lifecycle) = self.lifecycle.get() {
+                let has_failed = self.fatal.borrow().is_some();
+                lifecycle.leave(has_failed).await;
+            }
+        })
     }
 
     /// Makes this coordinator fail with the result of `watching`, if there is one.

@@ -24,6 +24,7 @@ use std::{
     sync::Arc,
 };
 
+use futures::future::BoxFuture;
 use quorate_core::{
     ClusterId, Command, Identity, Kind, MemberId, RestoreEpoch, Revision, Stamp, State,
     Transaction, apply, internal::etcd::with_raised_revision,
@@ -179,7 +180,17 @@ impl NewCluster {
     }
 
     /// Writes these members into vacant directories. None is committed before all are staged.
-    async fn restore(&self, members: &[(MemberId, &Path)]) -> Result<Restored, RestoreFailure> {
+    fn restore<'a>(
+        &'a self,
+        members: &'a [(MemberId, &Path)],
+    ) -> BoxFuture<'a, Result<Restored, RestoreFailure>> {
+        Box::pin(self.write_directories(members))
+    }
+
+    async fn write_directories(
+        &self,
+        members: &[(MemberId, &Path)],
+    ) -> Result<Restored, RestoreFailure> {
         let failed = |&(member, dir): &(MemberId, &Path), source, written: &[PathBuf]| {
             RestoreFailure::Write { member, dir: dir.to_owned(), source, written: written.to_vec() }
         };

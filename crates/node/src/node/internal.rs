@@ -52,7 +52,7 @@ pub async fn serve(
     services: Handle,
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
-    Node::serve_sockets(server, sockets, services, waits_for, |environment| environment).await
+    Node::serve_sockets(Node::prepare(server).await?, sockets, services, waits_for).await
 }
 
 /// The node's gRPC client services. A call through them has the identity of this process, which

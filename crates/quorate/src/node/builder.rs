@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use quorate_client::{ClientConfig, internal::Embedding, security::Security};
 use quorate_core::Name;
 use quorate_node::{
@@ -148,22 +149,29 @@ impl NodeBuilder {
     /// # Errors
     /// Fails with [`Error::Start`], which gives the cause.
     pub async fn start(self) -> Result<Node, Error> {
-        let cores = std::thread::available_parallelism().map_or(2, usize::from);
-        let threads = Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX))?;
-        // A single dedicated thread: calls cannot delay it, and a heartbeat wakes no second thread.
-        let consensus = Threads::start(1, Some(JOIN_MAX))?;
-        let (waiting, waits_for) = watch::channel("the data directory".to_owned());
-        let limit = self.start_timeout;
-        let started = timeout(limit, async {
-            let serving = self.serve(threads.handle().clone(), waiting.clone());
-            let serving = consensus.handle().spawn(serving);
-            let (coordinator, security) = serving.await.map_err(failed)??;
-            let node = assemble(coordinator, security, threads, consensus)?;
-            wait_until_ready(&node, &waiting).await?;
-            Ok(node)
-        });
-        started.await.unwrap_or_else(|_| {
-            Err(failed(format!("after {limit:?}, still waiting for {}", *waits_for.borrow())))
+        self.start_boxed().await
+    }
+
+    /// Boxed, so that the start is compiled in this crate and not with every edit of the host's.
+    fn start_boxed(self) -> BoxFuture<'static, Result<Node, Error>> {
+        Box::pin(async move {
+            let cores = std::thread::available_parallelism().map_or(2, usize::from);
+            let threads = Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX))?;
+            // A single dedicated thread: calls cannot delay it, and a heartbeat wakes no second thread.
+            let consensus = Threads::start(1, Some(JOIN_MAX))?;
+            let (waiting, waits_for) = watch::channel("the data directory".to_owned());
+            let limit = self.start_timeout;
+            let started = timeout(limit, async {
+                let serving = self.serve(threads.handle().clone(), waiting.clone());
+                let serving = consensus.handle().spawn(serving);
+                let (coordinator, security) = serving.await.map_err(failed)??;
+                let node = assemble(coordinator, security, threads, consensus)?;
+                wait_until_ready(&node, &waiting).await?;
+                Ok(node)
+            });
+            started.await.unwrap_or_else(|_| {
+                Err(failed(format!("after {limit:?}, still waiting for {}", *waits_for.borrow())))
+            })
         })
     }
 

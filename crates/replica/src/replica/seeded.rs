@@ -5,6 +5,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use quorate_core::{
     Level, MemberId, Revision,
     internal::{SettingTable, setting_table},
@@ -80,23 +81,28 @@ impl Applicant {
     /// # Errors
     /// Fails if this coordinator cannot become a member; the storage is then closed. After
     /// [`BootstrapError::Removed`], start again with an empty disk.
-    pub async fn discover(self, waits_for: &watch::Sender<String>) -> Result<Replica, StartError> {
-        let Self { mut config, environment, storage, discovery } = self;
-        let member = match discovery.run(waits_for).await {
-            Ok(member) => member,
-            Err(error) => {
-                storage.close().await;
-                return Err(error.into());
-            }
-        };
-        let own = member.context.own.borrow().clone();
-        config.node.id = member.identity.member_id;
-        (config.advertise.peer, config.advertise.client) = (own.peer, own.client);
-        // These addresses are searched for members that have moved.
-        config.cluster.join = member.context.seeds.distinct();
-        let mut replica = Replica::over(storage, config, environment);
-        replica.seeded = Some(member);
-        Ok(replica)
+    pub fn discover(
+        self,
+        waits_for: &watch::Sender<String>,
+    ) -> BoxFuture<'_, Result<Replica, StartError>> {
+        Box::pin(async move {
+            let Self { mut config, environment, storage, discovery } = self;
+            let member = match discovery.run(waits_for).await {
+                Ok(member) => member,
+                Err(error) => {
+                    storage.close().await;
+                    return Err(error.into());
+                }
+            };
+            let own = member.context.own.borrow().clone();
+            config.node.id = member.identity.member_id;
+            (config.advertise.peer, config.advertise.client) = (own.peer, own.client);
+            // These addresses are searched for members that have moved.
+            config.cluster.join = member.context.seeds.distinct();
+            let mut replica = Replica::over(storage, config, environment);
+            replica.seeded = Some(member);
+            Ok(replica)
+        })
     }
 
     /// Returns the storage metrics.

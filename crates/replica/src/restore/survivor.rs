@@ -8,6 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use futures::future::BoxFuture;
 use quorate_core::{ClusterId, MemberId, Revision};
 use quorate_proto::v1;
 use quorate_storage::{
@@ -120,28 +121,31 @@ impl Survivor {
     ///
     /// # Errors
     /// [`SurvivorError::Security`].
-    pub async fn running_members(
-        &self,
-        server: Option<&ServerConfig>,
-    ) -> Result<Vec<RunningMember>, SurvivorError> {
-        let security = server.map(Security::open).transpose()?.unwrap_or_default();
-        let raft = server.map_or_else(config::Raft::default, |it| it.config.raft.clone());
-        let transport = &GrpcTransport::secured(Timing::of(raft.election_max()), &security);
-        let (from, cluster_id) =
-            (self.identity().member_id.get(), self.identity().cluster_id.get());
-        let (timeout, peers) = (raft.call_max(), self.contents.membership.nodes());
-        let asked = peers.filter(|(id, _)| **id != from).map(|(id, address)| async move {
-            let peer = transport.peer(MemberId(*id), &address.peer, Lane::Control);
-            let request = v1::IdentifyRequest { from, cluster_id, ..Default::default() };
-            let found = tokio::time::timeout(timeout, peer.identify(request)).await.ok()?.ok()?;
-            (found.cluster_id == cluster_id || found.removed_sender).then(|| RunningMember {
-                id: MemberId(found.member_id),
-                address: address.peer.clone(),
-                cluster: ClusterId(found.cluster_id),
-                revision: Revision(found.marks.last().map_or(0, |mark| mark.revision)),
-            })
-        });
-        Ok(futures::future::join_all(asked).await.into_iter().flatten().collect())
+    pub fn running_members<'a>(
+        &'a self,
+        server: Option<&'a ServerConfig>,
+    ) -> BoxFuture<'a, Result<Vec<RunningMember>, SurvivorError>> {
+        Box::pin(async move {
+            let security = server.map(Security::open).transpose()?.unwrap_or_default();
+            let raft = server.map_or_else(config::Raft::default, |it| it.config.raft.clone());
+            let transport = &GrpcTransport::secured(Timing::of(raft.election_max()), &security);
+            let (from, cluster_id) =
+                (self.identity().member_id.get(), self.identity().cluster_id.get());
+            let (timeout, peers) = (raft.call_max(), self.contents.membership.nodes());
+            let asked = peers.filter(|(id, _)| **id != from).map(|(id, address)| async move {
+                let peer = transport.peer(MemberId(*id), &address.peer, Lane::Control);
+                let request = v1::IdentifyRequest { from, cluster_id, ..Default::default() };
+                let found =
+                    tokio::time::timeout(timeout, peer.identify(request)).await.ok()?.ok()?;
+                (found.cluster_id == cluster_id || found.removed_sender).then(|| RunningMember {
+                    id: MemberId(found.member_id),
+                    address: address.peer.clone(),
+                    cluster: ClusterId(found.cluster_id),
+                    revision: Revision(found.marks.last().map_or(0, |mark| mark.revision)),
+                })
+            });
+            Ok(futures::future::join_all(asked).await.into_iter().flatten().collect())
+        })
     }
 
     /// Whether the cluster would have a quorum if this member restarted and joined the `running`

@@ -176,7 +176,7 @@ impl Incarnation {
     pub(super) async fn run(
         &mut self,
         ownership: &mut Ownership,
-        mut end: Pin<&mut (impl Future<Output = ()> + Send)>,
+        mut end: Pin<&mut (dyn Future<Output = ()> + Send)>,
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) -> Result<bool, Error> {
         let mut denials = Denials::default();

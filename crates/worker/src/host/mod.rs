@@ -25,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use quorate_client::{
     Client, Error, OwnershipEvent, Reason, SessionOptions, WorkerProfile, internal::Successor,
     security::Security,
@@ -48,6 +49,9 @@ use crate::{
     metrics::WorkerMetrics,
     process::Watchdog,
 };
+
+type End<'a> = std::pin::Pin<&'a mut (dyn Future<Output = ()> + Send)>;
+type Emit<'a> = &'a mut (dyn FnMut(WorkerEvent) + Send);
 
 /// Delay before registration is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -207,6 +211,15 @@ impl Worker {
         end: impl Future<Output = ()> + Send,
         mut emit: impl FnMut(WorkerEvent) + Send,
     ) -> Result<(), WorkerError> {
+        self.run_boxed(std::pin::pin!(end), &mut emit).await
+    }
+
+    /// Not generic, and boxed, so that a worker is compiled in this crate and not in each caller's.
+    fn run_boxed<'a>(self, end: End<'a>, emit: Emit<'a>) -> BoxFuture<'a, Result<(), WorkerError>> {
+        Box::pin(self.serve(end, emit))
+    }
+
+    async fn serve(self, mut end: End<'_>, mut emit: Emit<'_>) -> Result<(), WorkerError> {
         let Self { mut client, name, options, components } = self;
         let watchdog =
             Watchdog::of_program(options.aborts_when_stuck).map_err(WorkerError::Thread)?;
@@ -218,7 +231,6 @@ impl Worker {
         let profile = profile(&options, &components, bound, &acceptor);
         let own = |it: &Client| it.own_partitions(&name, profile.clone(), options.session.clone());
         let mut ownership = own(&client);
-        let mut end = std::pin::pin!(end);
         // A name is free once its last session has ended, which may be that of this worker's
         // previous run.
         let mut refused_since = None;
