@@ -42,7 +42,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a command waits for an answer, there.
 const ANSWER_TIMEOUT: &str = "30s";
 /// What documents start a whole cluster with.
-const DEV: [&str; 2] = ["cargo run --release --bin quorate -- dev", "quorate dev"];
+const DEV: [&str; 2] = ["cargo run --bin quorate -- dev", "quorate dev"];
 /// What is run instead.
 const DEV_RUN: &str = "quorate dev --base-port 0";
 /// What documents start a coordinator with.
