@@ -61,7 +61,7 @@ fn the_readme_names_every_page() -> Result<()> {
 #[test]
 fn the_architecture_names_files_that_there_are() -> Result<()> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md"))?;
-    let folders = ["", "crates", "crates/node/src"].map(|folder| root().join(folder));
+    let folders = ["", "crates"].map(|folder| root().join(folder));
     let mut looked_at = 0;
     for line in text.lines().filter(|line| !line.starts_with("```")) {
         let code = line.split('`').skip(1).step_by(2);

@@ -27,9 +27,7 @@ impl Target {
         let mut at = 0;
         while at < PREFIXES.len() {
             let (from, to) = PREFIXES[at];
-            if let Some((name, path)) = module.as_bytes().split_at_checked(from.len())
-                && name.eq_ignore_ascii_case(from.as_bytes())
-            {
+            if let Some(path) = strip_prefix(module.as_bytes(), from.as_bytes()) {
                 target.push(to.as_bytes());
                 rest = path;
             }
@@ -53,6 +51,14 @@ impl Target {
             Ok(text) => text,
             Err(_) => unreachable!(),
         }
+    }
+}
+
+const fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
+    match (text, prefix) {
+        (_, []) => Some(text),
+        ([one, text @ ..], [other, prefix @ ..]) if *one == *other => strip_prefix(text, prefix),
+        _ => None,
     }
 }
 

@@ -70,7 +70,7 @@ pub struct Expiry {
 
 impl AuthPolicy {
     /// Returns a policy that allows everything.
-    pub(crate) fn open() -> Self {
+    pub fn open() -> Self {
         Self { is_open: true, admin: None, naming: Naming::Auto, published: Arc::default() }
     }
 

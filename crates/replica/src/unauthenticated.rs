@@ -104,7 +104,8 @@ impl Control {
         self.written_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn wrote(&self, bytes: usize) {
+    /// Counts bytes that the socket has accepted.
+    pub fn wrote(&self, bytes: usize) {
         self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 

@@ -32,6 +32,18 @@ pub(crate) fn crate_name(library: &Crate) -> &str {
     &library.paths[&library.root].path[0]
 }
 
+/// The crates that have no API of their own. Their items count only as `quorate_node` exports them.
+const INTERNAL: [&str; 3] = ["quorate_control", "quorate_grpc", "quorate_replica"];
+
+/// The released crate in whose snapshot the items of a crate are listed.
+pub(crate) fn home(name: &str) -> &str {
+    if INTERNAL.contains(&name) { "quorate_node" } else { name }
+}
+
+pub(crate) fn is_internal(library: &Crate) -> bool {
+    INTERNAL.contains(&crate_name(library))
+}
+
 pub(crate) fn find(libraries: &[Crate]) -> Exports {
     let mut walk = Walk::default();
     let mut exports = Exports::default();
@@ -49,12 +61,13 @@ pub(crate) fn find(libraries: &[Crate]) -> Exports {
             }
         }
     }
-    for library in libraries {
+    for library in libraries.iter().filter(|library| !is_internal(library)) {
         walk.visit(library, library.root, crate_name(library));
     }
     for (definition, public) in walk.found {
         let name = definition.last().map(String::as_str);
-        let at_home = public.iter().filter(|path| path.split("::").next() == Some(&definition[0]));
+        let at_home =
+            public.iter().filter(|path| path.split("::").next() == Some(home(&definition[0])));
         let best = at_home.min_by_key(|path| (path.rsplit("::").next() != name, path.len()));
         let primary = best.cloned().unwrap_or_else(|| paths::shorten(definition));
         exports.all.insert(definition.join("::"), primary.clone());

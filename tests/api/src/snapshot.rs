@@ -38,13 +38,38 @@ pub(crate) fn list(files: &[String]) -> Result<BTreeMap<String, String>> {
     });
     let libraries: Vec<Crate> = libraries.collect::<Result<_>>()?;
     let exports = exports::find(&libraries);
-    let snapshots = files.iter().zip(&libraries).map(|(file, library)| {
-        Ok((exports::crate_name(library).to_owned(), render(file, library, &exports)?))
-    });
-    snapshots.collect()
+    let mut snapshots = BTreeMap::<String, BTreeSet<String>>::new();
+    for (file, library) in files.iter().zip(&libraries) {
+        let mut lines = render(file, library, &exports)?;
+        if exports::is_internal(library) {
+            lines.retain(|line| is_exported(line));
+        }
+        snapshots
+            .entry(exports::home(exports::crate_name(library)).into())
+            .or_default()
+            .extend(lines);
+    }
+    Ok(snapshots.into_iter().map(|(name, lines)| (name, sorted(lines))).collect())
 }
 
-fn render(file: &str, library: &Crate, exports: &Exports) -> Result<String> {
+/// The item that a line is about.
+fn subject(line: &str) -> Option<&str> {
+    let target = line.split_once(" for ").and_then(|(_, target)| paths::first_item(target));
+    target.or_else(|| paths::first_item(line))
+}
+
+/// Whether a line of an internal crate is about an item that a released crate exports.
+fn is_exported(line: &str) -> bool {
+    subject(line).is_some_and(|path| path.starts_with("quorate_node::"))
+}
+
+fn sorted(lines: BTreeSet<String>) -> String {
+    let mut lines = Vec::from_iter(lines);
+    lines.sort_by_cached_key(|line| subject(line).map(str::to_owned));
+    lines.join("\n") + "\n"
+}
+
+fn render(file: &str, library: &Crate, exports: &Exports) -> Result<BTreeSet<String>> {
     let api = public_api::Builder::from_rustdoc_json(file)
         .omit_blanket_impls(true)
         .sorted(false)
@@ -62,7 +87,10 @@ fn render(file: &str, library: &Crate, exports: &Exports) -> Result<String> {
         lines.extend(closed_members(library, item, &line));
         let alias = line.strip_prefix("pub type ").and_then(|rest| rest.split_once(" = "));
         if let Some((name, target)) = simple_impl(&line) {
-            traits.entry(target.to_owned()).or_default().insert(name.to_owned());
+            // Users cannot import a trait of an internal crate, so they cannot call its methods.
+            if !name.contains("::_::") || !exports::is_internal(library) {
+                traits.entry(target.to_owned()).or_default().insert(name.to_owned());
+            }
         } else if alias.is_none_or(|(name, target)| name != target) {
             lines.insert(line);
         }
@@ -75,12 +103,7 @@ fn render(file: &str, library: &Crate, exports: &Exports) -> Result<String> {
             lines.insert(format!("pub use {primary} as {path}"));
         }
     }
-    let mut lines = Vec::from_iter(lines);
-    lines.sort_by_cached_key(|line| {
-        let target = line.split_once(" for ").and_then(|(_, target)| paths::first_item(target));
-        target.or_else(|| paths::first_item(line)).map(str::to_owned)
-    });
-    Ok(lines.join("\n") + "\n")
+    Ok(lines)
 }
 
 /// The traits and the type of an `impl` line whose traits have no generics.

@@ -1,7 +1,7 @@
 //! The layout rules of the project, checked by machine rather than by reviewers.
 //!
 //! Owns what ARCHITECTURE.md and the style rules promise about the shape of the sources: which
-//! crate may depend on which, and which module of `node` on which, how every file begins, how long files and functions get, that the
+//! crate may depend on which, and which module of the coordinator on which, how every file begins, how long files and functions get, that the
 //! gRPC interface is commented and that a dependency says why it is there. One test per rule; each
 //! prints every violation at once. Must not know what any of the crates does.
 
@@ -36,7 +36,7 @@ fn crates_depend_only_along_the_edges_of_the_architecture() {
 }
 
 #[test]
-fn the_modules_of_node_use_each_other_in_one_direction() {
+fn the_modules_of_the_coordinator_use_each_other_in_one_direction() {
     report("order of modules", &modules::violations(&root()));
 }
 

@@ -74,8 +74,14 @@ pub(crate) fn members(root: &Path) -> Vec<String> {
 const PLANTED: &str = "mutations";
 
 /// Who may have that feature. None of them is released but through a crate that is not here.
-const MAY_PLANT: &[&str] =
-    &["quorate-core", "quorate-storage", "quorate-node", "quorate-worker", "quorate-testkit"];
+const MAY_PLANT: &[&str] = &[
+    "quorate-core",
+    "quorate-storage",
+    "quorate-replica",
+    "quorate-node",
+    "quorate-worker",
+    "quorate-testkit",
+];
 
 /// Faults can be planted only where the command line of cargo says so: no other feature (so no
 /// `default`) turns that on, no dependency does, and no other crate passes it on.

@@ -1,6 +1,6 @@
-//! In which order the modules of `node` use each other.
+//! In which order the modules of the coordinator's crates, and those of `consensus`, use each other.
 //!
-//! The table in the docs of `crates/node/src/lib.rs` is the only list: each module may use those above it.
+//! The table in the docs of each parent module is the only list: each module may use those above it.
 //! Works on tokens, so that a path inside a macro counts and one in a comment does not.
 
 use std::{collections::BTreeSet, path::Path};
@@ -10,26 +10,36 @@ use syn::Item;
 
 use crate::sources::{self, Source};
 
-/// The sources whose order is held.
-const FOLDER: &str = "crates/node/src";
+/// The files that have such a table.
+const PARENTS: [&str; 5] = [
+    "crates/replica/src/lib.rs",
+    "crates/replica/src/consensus/mod.rs",
+    "crates/control/src/lib.rs",
+    "crates/grpc/src/lib.rs",
+    "crates/node/src/lib.rs",
+];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {
-    let sources = sources::load(root, &[FOLDER]);
-    let library = sources.iter().find(|source| source.path == Path::new(FOLDER).join("lib.rs"));
-    let library = library.expect("node is a library");
+    PARENTS.iter().flat_map(|parent| below(root, Path::new(parent))).collect()
+}
+
+fn below(root: &Path, parent: &Path) -> Vec<String> {
+    let folder = parent.parent().expect("a file is in a folder");
+    let sources = sources::load(root, &[folder.to_str().expect("the names above are text")]);
+    let library = sources.iter().find(|source| source.path == parent).expect("the parent exists");
     let order = order(&library.text);
-    assert!(!order.is_empty(), "the docs of {FOLDER}/lib.rs have no table of modules");
+    assert!(!order.is_empty(), "the docs of {} have no table of modules", parent.display());
     let mut found = unlisted(library, &order);
     for source in sources.iter().filter(|source| source.path != library.path) {
-        found.extend(against(source, &order));
+        found.extend(against(source, folder, &order));
     }
     found
 }
 
-/// The rows "//! | `module` | ... |", from the lowest to the highest.
+/// The rows "//! | `module`, `module` | ... |", from the lowest to the highest.
 fn order(text: &str) -> Vec<String> {
-    let rows = text.lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once('`'));
-    rows.map(|(module, _)| module.to_owned()).collect()
+    let cells = text.lines().filter_map(|line| line.strip_prefix("//! |")?.split('|').next());
+    cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }
 
 /// Modules without a row, and rows without a module.
@@ -41,22 +51,26 @@ fn unlisted(library: &Source, order: &[String]) -> Vec<String> {
     let (modules, listed): (BTreeSet<_>, BTreeSet<_>) =
         (modules.collect(), order.iter().cloned().collect());
     let wrong = modules.symmetric_difference(&listed);
-    wrong.map(|name| format!("{FOLDER}/lib.rs: `{name}` is a module or a row, not both")).collect()
+    let path = library.path.display();
+    wrong.map(|name| format!("{path}: `{name}` is a module or a row, not both")).collect()
 }
 
 /// What a file uses that is not above its own module.
-fn against(source: &Source, order: &[String]) -> Vec<String> {
+fn against(source: &Source, folder: &Path, order: &[String]) -> Vec<String> {
     let place = |name: &str| order.iter().position(|module| module == name);
-    let module = module_path(&source.path);
+    let module = module_path(&source.path, folder);
     let Some(own) = module.first().and_then(|name| place(name)) else {
-        return vec![format!("{}: its module has no row in lib.rs", source.path.display())];
+        return vec![format!("{}: its module has no row", source.path.display())];
     };
-    let mut uses = Uses { found: Vec::new() };
+    let parent = folder.file_name().filter(|name| *name != "src").and_then(|name| name.to_str());
+    let mut uses = Uses { parent, found: Vec::new() };
     uses.walk(source.text.parse().expect("syn has parsed this file"), module.len());
     let wrong = uses.found.into_iter().filter_map(|(line, used)| {
         let what = match place(&used) {
             Some(place) if place <= own => return None,
             Some(_) => format!("`{}` uses `{used}`, which comes after it", order[own]),
+            // An item of the parent module itself.
+            None if parent.is_some() => return None,
             None => format!("`{}` uses crate::{used}: name the module that has it", order[own]),
         };
         Some(format!("{}:{line}: {what}", source.path.display()))
@@ -65,18 +79,20 @@ fn against(source: &Source, order: &[String]) -> Vec<String> {
 }
 
 /// `controller/balancer/mod.rs` is the module `controller::balancer`.
-fn module_path(path: &Path) -> Vec<String> {
-    let inside = path.strip_prefix(FOLDER).expect("a source of node").with_extension("");
+fn module_path(path: &Path, folder: &Path) -> Vec<String> {
+    let inside = path.strip_prefix(folder).expect("a source in the folder").with_extension("");
     let parts = inside.iter().map(|part| part.to_string_lossy().into_owned());
     parts.filter(|part| part != "mod").collect()
 }
 
-/// The first names after the root of the crate in all paths, each with its line.
-struct Uses {
+/// The first names after the parent module in all paths, each with its line.
+struct Uses<'a> {
+    /// Its name. None: it is the root of the crate.
+    parent: Option<&'a str>,
     found: Vec<(usize, String)>,
 }
 
-impl Uses {
+impl Uses<'_> {
     /// `depth`: how many modules the tokens are in.
     fn walk(&mut self, stream: TokenStream, depth: usize) {
         let tokens: Vec<TokenTree> = stream.into_iter().collect();
@@ -90,7 +106,9 @@ impl Uses {
                     at += 3;
                     continue;
                 }
-                [TokenTree::Ident(word), ..] if word == "crate" => self.root(&tokens[at + 1..]),
+                [TokenTree::Ident(word), ..] if word == self.parent.unwrap_or("crate") => {
+                    self.root(&tokens[at + 1..]);
+                }
                 [TokenTree::Ident(word), ..] if word == "super" => {
                     // `super::super::`: one name and two colons each.
                     let climbs = tokens[at..].iter().step_by(3);
@@ -135,11 +153,13 @@ mod tests {
 
     use super::*;
 
+    const FOLDER: &str = "crates/node/src";
+
     fn found(file: &str, text: &str) -> Vec<String> {
         let order = ["low", "middle", "high"].map(str::to_owned);
         let (path, text) = (PathBuf::from(FOLDER).join(file), text.to_owned());
         let file = syn::parse_file(&text).unwrap();
-        against(&Source { path, text, file, test_only: false }, &order)
+        against(&Source { path, text, file, test_only: false }, Path::new(FOLDER), &order)
     }
 
     #[test]

@@ -19,8 +19,23 @@ const FUNCTION_LINES_MAX: usize = 70;
 const FOLDERS: &[&str] = &["crates", "tests", "jepsen"];
 const FORBIDDEN_MACROS: &[&str] = &["todo", "unimplemented", "dbg"];
 /// Crates that leave system calls to `platform`.
-const PORTABLE: &[&str] =
-    &["client", "core", "http", "json", "node", "plan", "proto", "quorate", "storage", "tls"];
+const PORTABLE: &[&str] = &[
+    "client",
+    "control",
+    "core",
+    "etcd-server",
+    "grpc",
+    "http",
+    "json",
+    "node",
+    "plan",
+    "proto",
+    "quorate",
+    "replica",
+    "storage",
+    "tls",
+    "web",
+];
 /// Crates and modules that lead to Linux-only calls.
 const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
 const SYSTEM_PATHS: &[&str] = &["/proc/", "/sys/"];

@@ -14,28 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A periodic check whose findings raise alerts.
 ///
-/// ```
-/// use quorate_node::{
-///     core::{Name, Severity},
-///     health::{Finding, Findings, HealthCheck, HealthContext},
-/// };
-///
-/// /// There must be a worker.
-/// struct SomeWorker;
-///
-/// #[async_trait::async_trait]
-/// impl HealthCheck for SomeWorker {
-///     fn name(&self) -> Name {
-///         Name::new("some_worker").expect("a valid name")
-///     }
-///
-///     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
-///         let none = (context.state().workers() == 0)
-///             .then(|| ("workers".into(), Finding::new(Severity::Warning, "there is none")));
-///         Ok(none.into_iter().collect())
-///     }
-/// }
-/// ```
+/// The module `quorate_node::health` has an example.
 #[async_trait]
 pub trait HealthCheck: Send + Sync {
     /// Returns the check's unique name, which is part of its alert ids.

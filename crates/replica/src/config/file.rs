@@ -82,11 +82,11 @@ struct FileListen {
     peer: Option<SocketAddr>,
     #[serde(default, deserialize_with = "address")]
     metrics: Option<SocketAddr>,
-    #[serde(default, deserialize_with = "yes_or_no")]
+    #[serde(default, deserialize_with = "bool_or_string")]
     http_data: bool,
     #[serde(default, deserialize_with = "names")]
     http_names: Vec<String>,
-    #[serde(default, deserialize_with = "yes_or_no")]
+    #[serde(default, deserialize_with = "bool_or_string")]
     etcd: bool,
 }
 

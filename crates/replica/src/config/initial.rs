@@ -134,6 +134,12 @@ fn names(section: &str) -> String {
     if of_section.is_empty() { "there is none".to_owned() } else { of_section.join(", ") }
 }
 
+/// Returns the command that writes the settings of a new cluster whose configuration sets none.
+#[must_use]
+pub fn default_settings_command() -> Option<Command> {
+    InitialSettings::default().of_new_cluster().command()
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_core::{

@@ -30,7 +30,7 @@ use std::{
 use quorate_core::{MemberId, text_file};
 
 pub use http::Http;
-pub use initial::InitialSettings;
+pub use initial::{InitialSettings, default_settings_command};
 pub use listeners::Listeners;
 pub use reserved::ReservedPort;
 pub use section::{

@@ -12,13 +12,6 @@ use super::{
 };
 
 /// Everything that `quorate serve` reads from its file.
-///
-/// ```
-/// use quorate_node::{config::{Cluster, Config, ServerConfig}, core::MemberId};
-///
-/// let plain = ServerConfig::from(Config::new(MemberId(1), "data/node1", Cluster::default()));
-/// assert!(plain.security.files().is_none());
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerConfig {

@@ -72,8 +72,23 @@
 //! had acknowledged the log (`readmission`), and stops if it holds less (`confirmed`).
 //!
 //! Within this crate, openraft's types belong in this module and the startup code, though
-//! `coordinator` and `session` also use the Raft handle. `docs/consensus.md` lists the openraft
+//! `store` and `session` also use the Raft handle. `docs/consensus.md` lists the openraft
 //! faults that this module guards against.
+//!
+//! # Modules
+//!
+//! Each module uses only those before it. A test in `tests/tests/layout` enforces the order.
+//!
+//! | modules | layer |
+//! | --- | --- |
+//! | `raft_config`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
+//! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
+//! | `pace`, `append_guard`, `install`, `network` | replication |
+//! | `heartbeat`, `heartbeat_ack`, `compaction` | heartbeats and the size of the log |
+//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `reads` | writes and reads |
+//! | `transfer`, `membership`, `clock_keeper`, `removal`, `notices` | members, and the leader's clock |
+//! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
+//! | `peer`, `readmission` | the peer service, and when it may start |
 
 pub(crate) mod acknowledgements;
 mod append_guard;

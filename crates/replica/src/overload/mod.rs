@@ -28,7 +28,7 @@ pub use fair_queue::FairQueue;
 /// The value is a hash that is the same on every member. Callers whose hashes collide count as one
 /// flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Flow(pub(crate) u32);
+pub struct Flow(pub u32);
 
 impl Flow {
     /// The commands of the coordinator itself, and those forwarded by a release without flows.

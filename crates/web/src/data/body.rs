@@ -79,6 +79,7 @@ impl Bodies {
 
 #[cfg(test)]
 mod tests {
+    use quorate_grpc::metrics::HasShedding;
     use std::convert::Infallible;
 
     use tonic::Code;
@@ -89,7 +90,7 @@ mod tests {
     #[tokio::test]
     async fn bodies_share_memory_whether_or_not_they_announce_their_length() {
         let bytes_max = 8 << 20;
-        let bodies = Bodies { memory: Pool::new(bytes_max, &Metrics::new().shedding), bytes_max };
+        let bodies = Bodies { memory: Pool::new(bytes_max, Metrics::new().shedding()), bytes_max };
         let receive = async |body| bodies.receive(body, &Identity::default()).await;
         let chunked = |mebibytes| {
             let pieces = std::iter::repeat_n(vec![b' '; 1 << 20], mebibytes);

@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn an_event_source_is_stopped_only_by_permanent_errors() {
         let status = |accept: &str, error: Status| {
-            let request = http::Request::get("/v1/watch").header(header::ACCEPT, accept);
+            let request = axum::http::Request::get("/v1/watch").header(header::ACCEPT, accept);
             refusal_for(&request.body(Body::empty()).unwrap())(&error).status().as_u16()
         };
         assert_eq!(status(EVENT_STREAM, Status::unavailable("no quorum")), 200);

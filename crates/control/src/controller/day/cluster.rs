@@ -9,7 +9,7 @@ use quorate_core::{
     fixtures::{empty_state, name},
 };
 use quorate_plan::Strategies;
-use quorate_replica::config::InitialSettings;
+use quorate_replica::config::default_settings_command;
 
 use super::{
     flow::{Done, Flow, Power, STAGES},
@@ -49,7 +49,7 @@ impl Cluster {
     /// Creates a cluster of three workers, with a network in one partition.
     pub(super) fn new() -> Self {
         let mut state = empty_state();
-        let settings = InitialSettings::default().of_new_cluster().command();
+        let settings = default_settings_command();
         let mut run = |command: Command| {
             apply(&mut state, stamp(0), &command).outcome.result.expect("it is accepted")
         };

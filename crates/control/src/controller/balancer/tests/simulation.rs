@@ -10,7 +10,7 @@ use quorate_core::{
     fixtures::{chain, empty_state, name, put},
 };
 use quorate_plan::Strategies;
-use quorate_replica::config::InitialSettings;
+use quorate_replica::config::default_settings_command;
 
 use crate::controller::{
     assigner::Assigner,
@@ -63,7 +63,7 @@ impl Simulation {
             asked_ms: BTreeMap::new(),
             moves: 0,
         };
-        simulation.apply(InitialSettings::default().of_new_cluster().command().unwrap());
+        simulation.apply(default_settings_command().unwrap());
         simulation.apply(Command::RaiseLevel { to: Level::NEWEST });
         networks.into_iter().for_each(|it| _ = simulation.apply(Command::ApplyNetwork(it)));
         simulation
