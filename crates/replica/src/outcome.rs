@@ -1,6 +1,6 @@
 //! The caller-facing types of reads and writes: read consistency, write results and errors.
 //!
-//! Plain values that all higher modules may use. Public as part of [`crate::coordinator`].
+//! Plain values that all higher modules may use. Public as part of `quorate_node::coordinator`.
 
 use std::time::Duration;
 

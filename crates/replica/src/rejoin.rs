@@ -2,7 +2,7 @@
 //! directory.
 //!
 //! `quorate member rejoin` writes the file into the directory that replaces the archived one, and
-//! [`crate::Node::start`] applies it. So the configuration file, which still names the lost member,
+//! `Node::start` applies it. So the configuration file, which still names the lost member,
 //! need not change.
 
 use std::{fs, io, io::Write, path::Path};

@@ -26,7 +26,7 @@ const PREFIX_BYTES: usize = 5;
 #[derive(Clone)]
 struct Framed(Arc<Mutex<Option<Body>>>);
 
-/// Returns a handler's response that streams `messages`. It is empty until [`unwrap`] is applied to
+/// Returns a handler's response that streams `messages`. It is empty until `unwrap` is applied to
 /// it.
 pub fn respond<M: Message + 'static>(
     messages: impl Stream<Item = Result<M, Status>> + Send + 'static,

@@ -1,6 +1,6 @@
 //! The audit log: each connection's account, logged once, and denied calls.
 //!
-//! Invariant: at most [`LINES_MAX`] lines of each kind are logged per second, whatever the call
+//! Invariant: at most `LINES_MAX` lines of each kind are logged per second, whatever the call
 //! rate. The next line reports how many were suppressed.
 
 use std::{

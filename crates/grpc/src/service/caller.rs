@@ -52,7 +52,7 @@ impl Caller {
     /// Builds the response to a read, which may be large. `build` runs again if the response had to wait for memory.
     ///
     /// # Errors
-    /// See [`Share::fit`].
+    /// See `Share::fit`.
     pub fn fit<M: Message, F: Future<Output = Result<M, Status>>>(
         &self,
         build: impl FnMut() -> F,

@@ -115,7 +115,7 @@ impl Reader {
         Ok(view)
     }
 
-    /// Like [`Reader::view`], without the permission check, so it also serves a caller whose
+    /// Like `Reader::view`, without the permission check, so it also serves a caller whose
     /// account does not exist.
     pub async fn unchecked_view(
         &self,

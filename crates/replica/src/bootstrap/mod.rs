@@ -12,7 +12,7 @@
 //! id. A member without a record that finds a peer with one does not participate: its data was
 //! lost, and perhaps a vote with it. So wiped disks never form a second cluster, however many there
 //! are. A coordinator that is not an initial member never forms a cluster; it joins one
-//! ([`admission`]).
+//! (`admission`).
 
 mod admission;
 pub(crate) mod former_clusters;

@@ -1,7 +1,7 @@
 //! Estimates what a request costs, before it is admitted.
 //!
 //! The unit is the work of replicating one byte. Ranges are probed in the local state, up to
-//! [`PROBED_MAX`] records per request; a request that touches more gets the maximum cost. The
+//! `PROBED_MAX` records per request; a request that touches more gets the maximum cost. The
 //! estimate only schedules work: the limits that decide outcomes are enforced by apply.
 
 use quorate_core::{

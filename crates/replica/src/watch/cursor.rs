@@ -85,7 +85,7 @@ impl Cursor {
         matches!(&self.phase, Phase::Follow { next } if *next > revision)
     }
 
-    /// Like [`Self::step`], but advances only if the message's size `fits`.
+    /// Like `Self::step`, but advances only if the message's size `fits`.
     ///
     /// # Errors
     /// Fails with the size of a message that does not fit. The cursor has not moved.

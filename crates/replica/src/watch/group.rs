@@ -2,7 +2,7 @@
 //!
 //! Caught-up subscribers are all at the same revision, so one slice serves them all: the first
 //! encodes it, and the others reuse its bytes. Invariants: slices are cached only while a group has
-//! several subscribers, at most [`SLICES_MAX`] per group and [`KEPT_BYTES_MAX`] over all groups. A
+//! several subscribers, at most `SLICES_MAX` per group and `KEPT_BYTES_MAX` over all groups. A
 //! slice depends only on the lens, the history and the roles of the lens's viewer, so it does not
 //! matter which subscriber encoded it.
 

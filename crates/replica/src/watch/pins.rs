@@ -2,7 +2,7 @@
 //!
 //! A state whose later changes are still in the history shares most of its memory with the current
 //! one. An outdated state can become a full copy, and its subscriber cannot continue from it
-//! anyway. So when a snapshot begins, only the newest [`OUTDATED_MAX`] outdated states are kept;
+//! anyway. So when a snapshot begins, only the newest `OUTDATED_MAX` outdated states are kept;
 //! the subscribers of the others lose their position.
 
 use std::{collections::BTreeMap, sync::Arc};

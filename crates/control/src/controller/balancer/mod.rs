@@ -9,7 +9,7 @@
 //! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
 //! until workers, partitions, connections, settings or loads change.
 //!
-//! Joining workers are handled by [`JoinBalancer`], and get no partitions here until they are due.
+//! Joining workers are handled by `JoinBalancer`, and get no partitions here until they are due.
 
 mod join;
 mod joins;
