@@ -46,6 +46,12 @@ impl PeerIdentity {
         Self { holder, is_secured: accepted.stream.is_tls(), auth_policy, from }
     }
 
+    /// Returns the identity of a peer that presented no certificate.
+    #[must_use]
+    pub fn without_certificate(is_secured: bool, auth_policy: AuthPolicy) -> Self {
+        Self { holder: None, is_secured, auth_policy, from: None }
+    }
+
     /// Returns the account that the client certificate names.
     pub fn account(&self) -> Option<AccountName> {
         self.auth_policy.account(self.holder.as_ref()?)

@@ -53,7 +53,8 @@ impl Mailbox {
         }
         let wakes =
             eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(io::Error::from)?;
-        let mailbox = Arc::new(Self { wakes, has_run: Arc::default(), completed: Mutex::default() });
+        let mailbox =
+            Arc::new(Self { wakes, has_run: Arc::default(), completed: Mutex::default() });
         let drain = Drain(mailbox.clone());
         event_loop.call_method1(intern!(py, "add_reader"), (mailbox.wakes.as_raw_fd(), drain))?;
         let of = PyWeakrefReference::new(event_loop)?.unbind();

@@ -14,7 +14,7 @@ use crate::{
     error::CallError,
     face::CallAdapter,
     fork::reseed_after_fork,
-    locks::{HeldLock, Leader, Held},
+    locks::{Held, HeldLock, Leader},
     network::{AppliedNetwork, Caller},
     record::{Record, Scan},
     runtime::{InRuntime, runtime},

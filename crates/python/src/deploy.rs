@@ -63,7 +63,10 @@ async fn finish(
     let report = |what: &str| tracing::info!("the change of network {name} waits for {what}");
     match await_switch(client, definition, applied, report).await? {
         Waited::Failed(why) => {
-            return Err(CallError::new("Rejected", format!("network {name} was not changed: {why}")));
+            return Err(CallError::new(
+                "Rejected",
+                format!("network {name} was not changed: {why}"),
+            ));
         }
         Waited::Stalled(what) => tracing::warn!(
             "the change of network {name} stays pending, and waits for {what}; `apply_network(network, force=True)` switches \

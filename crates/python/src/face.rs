@@ -89,8 +89,8 @@ pub(crate) fn wait<T: Send + 'static>(
     let runtime = runtime()?;
     let mut work = Box::pin(work);
     loop {
-        let polled =
-            py.detach(|| runtime.block_on(async { timeout(SIGNAL_CHECK_INTERVAL, &mut work).await }));
+        let polled = py
+            .detach(|| runtime.block_on(async { timeout(SIGNAL_CHECK_INTERVAL, &mut work).await }));
         match polled {
             Ok(result) => return Ok(result),
             Err(_) => py.check_signals()?,

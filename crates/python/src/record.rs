@@ -195,8 +195,9 @@ pub(crate) fn read_token(text: &str) -> Result<ResumeToken, CallError> {
     let mut parts = text.split('-');
     let mut part = |radix| u64::from_str_radix(parts.next()?, radix).ok();
     let read = (|| Some((part(16)?, part(10)?, part(10)?)))();
-    let (cluster_id, restore_epoch, revision) = read
-        .ok_or_else(|| CallError::new("Rejected", format!("{text:?} is not a valid change token")))?;
+    let (cluster_id, restore_epoch, revision) = read.ok_or_else(|| {
+        CallError::new("Rejected", format!("{text:?} is not a valid change token"))
+    })?;
     Ok(ResumeToken {
         cluster_id: ClusterId(cluster_id),
         restore_epoch: RestoreEpoch(restore_epoch),

@@ -74,28 +74,33 @@ macro_rules! log_target {
 /// Like `tracing::debug`, with the released target.
 #[macro_export]
 macro_rules! log_debug {
-    ($($event:tt)+) => { ::tracing::debug!(target: $crate::log_target!(), $($event)+) };
+    ($($event:tt)+) => { $crate::log::tracing::debug!(target: $crate::log::target!(), $($event)+) };
 }
 
 /// Like `tracing::info`, with the released target.
 #[macro_export]
 macro_rules! log_info {
-    ($($event:tt)+) => { ::tracing::info!(target: $crate::log_target!(), $($event)+) };
+    ($($event:tt)+) => { $crate::log::tracing::info!(target: $crate::log::target!(), $($event)+) };
 }
 
 /// Like `tracing::warn`, with the released target.
 #[macro_export]
 macro_rules! log_warn {
-    ($($event:tt)+) => { ::tracing::warn!(target: $crate::log_target!(), $($event)+) };
+    ($($event:tt)+) => { $crate::log::tracing::warn!(target: $crate::log::target!(), $($event)+) };
 }
 
 /// Like `tracing::error`, with the released target.
 #[macro_export]
 macro_rules! log_error {
-    ($($event:tt)+) => { ::tracing::error!(target: $crate::log_target!(), $($event)+) };
+    ($($event:tt)+) => { $crate::log::tracing::error!(target: $crate::log::target!(), $($event)+) };
 }
 
-pub use {log_debug as debug, log_error as error, log_info as info, log_warn as warn};
+#[doc(hidden)]
+pub use tracing;
+pub use {
+    log_debug as debug, log_error as error, log_info as info, log_target as target,
+    log_warn as warn,
+};
 
 #[cfg(test)]
 mod tests {

@@ -46,7 +46,7 @@ struct Open {
 pub struct PendingConnection {
     number: u64,
     among: UnauthenticatedConnections,
-    mark_authenticated: AtomicBool,
+    is_authenticated: AtomicBool,
 }
 
 /// A connection with a [`Control`], and what it holds while it is open.
@@ -131,7 +131,7 @@ impl UnauthenticatedConnections {
         Arc::new(PendingConnection {
             number,
             among: self.clone(),
-            mark_authenticated: AtomicBool::new(false),
+            is_authenticated: AtomicBool::new(false),
         })
     }
 
@@ -144,7 +144,7 @@ impl UnauthenticatedConnections {
 impl PendingConnection {
     /// Marks the connection as authenticated: newer ones no longer displace it.
     pub fn mark_authenticated(&self) {
-        if !self.mark_authenticated.swap(true, Ordering::Relaxed) {
+        if !self.is_authenticated.swap(true, Ordering::Relaxed) {
             self.leave();
         }
     }

@@ -31,9 +31,9 @@ impl Rules {
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Result<(), Status> {
-        let mark_authenticated =
+        let is_authenticated =
             !peer_identity.auth_policy.is_open || peer_identity.account().is_some();
-        if !mark_authenticated && !self.is_local && !self.is_open {
+        if !is_authenticated && !self.is_local && !self.is_open {
             return Err(refused(
                 "this address serves only metrics and probes: enable TLS (docs/security.md), or \
                  set listen.http_data = true if only trusted machines reach it",
@@ -129,8 +129,9 @@ mod tests {
         is_secured: bool,
         headers: &[(header::HeaderName, &str)],
     ) -> Result<(), String> {
-        let auth_policy = AuthPolicy { is_open: !is_secured, ..AuthPolicy::open() };
-        let peer_identity = PeerIdentity { holder: None, is_secured, auth_policy, from: None };
+        let mut auth_policy = AuthPolicy::open();
+        auth_policy.is_open = !is_secured;
+        let peer_identity = PeerIdentity::without_certificate(is_secured, auth_policy);
         let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap()));
         rules
             .check(&peer_identity, &Uri::default(), &headers.collect())

@@ -110,13 +110,7 @@ pub fn routes_with(
         vitals,
         shutdown: shutdown.clone(),
     };
-    let sessions = Sessions {
-        coordinator: coordinator.clone(),
-        reader: reader.clone(),
-        writer: writer.clone(),
-        metrics: metrics.sessions.clone(),
-        shutdown: shutdown.clone(),
-    };
+    let sessions = session_service(context, reader.clone(), writer.clone());
     let response_bytes_max = limits.response_bytes_max;
     let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
     let networks = Networks { reader: reader.clone(), writer: writer.clone() };
@@ -157,6 +151,16 @@ pub fn routes_with(
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
     Routes::from(router.merge(etcd)).prepare()
+}
+
+fn session_service(context: &Context, reader: Reader, writer: Writer) -> Sessions {
+    Sessions {
+        coordinator: context.coordinator.clone(),
+        reader,
+        writer,
+        metrics: context.metrics.sessions.clone(),
+        shutdown: context.shutdown.clone(),
+    }
 }
 
 fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {

@@ -156,8 +156,9 @@ impl Worker {
             worker.run(stop.cancelled(), |event| drop(events.send(event))).await
         });
         let running = InRuntime::new(AbortOnDropHandle::new(running));
-        let next =
-            |mut receiver: mpsc::UnboundedReceiver<_>| async { Some((receiver.recv().await?, receiver)) };
+        let next = |mut receiver: mpsc::UnboundedReceiver<_>| async {
+            Some((receiver.recv().await?, receiver))
+        };
         while let Some((event, rest)) = wait(py, next(receiver))? {
             receiver = rest;
             tell.call1(py, describe_event(event))?;

@@ -123,7 +123,7 @@ mod tests {
         wrap_hook();
         let fault = catch_panic::<()>("open", || panic!("in a call")).unwrap_err().to_string();
         assert!(fault.starts_with("sled panicked in open: in a call ("), "{fault}");
-        assert!(fault.contains("fence.rs:"), "{fault}");
+        assert!(fault.contains("panics.rs:"), "{fault}");
         let outside = thread::spawn(|| panic!("outside")).join();
         assert!(outside.is_err());
         assert_eq!(catch_panic("get", || Ok(1)).unwrap(), 1);
