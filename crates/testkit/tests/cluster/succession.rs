@@ -200,6 +200,8 @@ async fn leadership_is_not_handed_to_who_cannot_take_it() {
     cluster.converge(10 * SECOND).await.unwrap();
 
     cluster.slow_disk(target, SECOND).unwrap();
+    // The target lags before the transfer is requested.
+    write(&cluster, others[1]).await;
     let writing = async {
         loop {
             write(&cluster, others[1]).await;
