@@ -307,9 +307,20 @@ async fn ten_changes_of_leader_break_nothing() {
     let before = one.read(Freshness::Linearizable, deadline()).await.unwrap().state.revision();
     for round in 0..10 {
         let to = cluster.node(round % 3 + 1).coordinator();
-        one.transfer_leader(Some(to.member_id()), deadline()).await.ok();
-        until(to, |_| to.status().role == Role::Leader).await;
-        looked_twice(to).await;
+        // On a busy machine, a transfer can fail and a new leader can be deposed.
+        let leading = async {
+            loop {
+                one.transfer_leader(Some(to.member_id()), deadline()).await.ok();
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::select! {
+            () = leading => {}
+            () = async {
+                until(to, |_| to.status().role == Role::Leader).await;
+                looked_twice(to).await;
+            } => {}
+        }
     }
     let view = one.read(Freshness::Linearizable, deadline()).await.unwrap();
     assert_eq!(view.state.revision(), before, "nothing has changed");
@@ -329,7 +340,9 @@ async fn looked_twice(coordinator: &Coordinator) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looked).await.expect("it looks in time");
+    let is_in_time = tokio::time::timeout(PATIENCE, looked).await.is_ok();
+    let manager = coordinator.activity().counts(ControllerName::ConnectionManager);
+    assert!(is_in_time, "{:?} after {since} looks: {manager:?}", coordinator.status().role);
 }
 
 /// Waits until the connection manager here has come by five times, held back or not.

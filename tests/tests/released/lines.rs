@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
+use quorate_tests::upgrade::worker::eventually;
 
 use crate::{
     Release,
@@ -66,7 +67,19 @@ fn released_message_commands_do_what_they_did() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let member = start()?;
         let worker = member.worker("w1")?;
-        let broken = replay(&member, &release.read(LIST)?, Compare::Types)?;
+        let list = release.read(LIST)?;
+        let (before, rest) = list.split_at(list.find("$ network top").unwrap_or(list.len()));
+        let mut broken = replay(&member, before, Compare::Types)?;
+        // Workers report their problems once a second.
+        eventually(|| {
+            let top = member.succeed("network top lines --once")?.stdout;
+            ensure!(
+                top.contains("messages fail") || !rest.contains("messages fail"),
+                "no problem yet: {top}"
+            );
+            Ok(())
+        })?;
+        broken.extend(replay(&member, rest, Compare::Types)?);
         check(*release, "message commands", "restore the exit code and the JSON fields.", broken);
         worker.stop()?;
     }

@@ -208,9 +208,18 @@ fn an_unread_pipeline_stays_within_memory_and_blocks_no_other_heavy_read() {
     let requests =
         stream::iter([v1::PipelineRequest { calls: calls.collect() }]).chain(stream::pending());
     let client = || StoreServiceClient::new(member.channel(member.client));
-    let _unread = member.runtime.block_on(client().pipeline(requests)).unwrap();
-    member.assert_outlasts_stalled_readers();
-    eventually("a heavy read", || member.runtime.block_on(client().range(range.clone())).ok());
+    let unread = member.runtime.block_on(client().pipeline(requests)).unwrap();
+    eventually("responses pile up", || {
+        let metrics = ["quorate_response_memory_bytes", "quorate_slow_readers_disconnected_total"];
+        metrics.iter().any(|name| member.metric(name) > 0).then_some(())
+    });
+    // How many responses are built before the stream stalls depends on scheduling. The reader is
+    // disconnected early only if they fill the pool.
+    for _ in 0..3 {
+        eventually("a heavy read", || member.runtime.block_on(client().range(range.clone())).ok());
+        member.assert_within_memory();
+    }
+    drop(unread);
     member.assert_frees_all_memory();
 }
 

@@ -4,8 +4,10 @@
 //! One of those may be connected to both. If it is connected in both directions to such a voter, and
 //! to every voter that the leader may be serving, it asks the leader for a transfer.
 //!
-//! So a takeover cuts no voter off, and with stable links takeovers converge. Links may also flap,
-//! so the pause after a takeover doubles each time.
+//! So a takeover cuts no voter off, with one exception: if the candidate and the voters that it
+//! gains are a quorum, it takes over even if it loses fewer others. With stable links each takeover
+//! serves more voters, so takeovers converge. Links may also flap, so the pause after a takeover
+//! doubles each time.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -81,8 +83,7 @@ impl Takeover {
         stop.run_until_cancelled(watching).await;
     }
 
-    /// Returns the voters that remain cut off from the leader, if this member would serve one of
-    /// them and all the others.
+    /// Returns the voters that remain cut off from the leader, if this member should take over.
     async fn lasting_gain(&self) -> Option<Vec<MemberId>> {
         let limit = self.members.contact_max;
         let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
@@ -94,8 +95,11 @@ impl Takeover {
         let (reached, cut_off) =
             tokio::join!(reachable(&self.members, |_| true, Direction::Both), self.next_window());
         let voters: Vec<u64> = self.members.raft.voter_ids().collect();
-        let is_better = cut_off.iter().any(|id| reached.contains(&id.get()))
-            && voters.iter().all(|id| reached.contains(id) || cut_off.contains(&MemberId(*id)));
+        let gained = cut_off.iter().filter(|id| reached.contains(&id.get())).count();
+        let is_lost = |id: &&u64| !reached.contains(id) && !cut_off.contains(&MemberId(**id));
+        let lost = voters.iter().filter(is_lost).count();
+        let is_quorum = gained + 1 > voters.len() / 2;
+        let is_better = gained > lost && (lost == 0 || is_quorum);
         let may_lead = voters.contains(&self.members.me.get());
         // Several voters may reach all. They take turns, since concurrent transfers split the vote.
         let is_rival =
