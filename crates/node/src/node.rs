@@ -41,7 +41,6 @@ pub use fault::Fault;
 use futures::future::BoxFuture;
 use internal::Sockets;
 use quorate_control::{
-    Control,
     coordinator::{Coordinator, HasStore},
     health::{Checks, ChecksExt},
 };
@@ -219,7 +218,7 @@ impl Node {
     }
 
     async fn start_replica(
-        replica: Replica,
+        mut replica: Replica,
         server: ServerConfig,
         security: Security,
         listeners: Sockets,
@@ -231,11 +230,10 @@ impl Node {
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
         let config = replica.inner.config().clone();
-        let replica = Arc::new(Replica {
-            inner: replica.inner.with_silence(silence_ms_max),
-            control: Control { webhook_request, ..replica.control },
-            services: Some(services.clone()),
-        });
+        replica.inner.set_silence(silence_ms_max);
+        replica.control.webhook_request = webhook_request;
+        replica.services = Some(services.clone());
+        let replica = Arc::new(replica);
         let peers = security.of_peers().map_err(security_error)?;
         let (storage, tasks) = (replica.storage_metrics(), replica.inner.tasks().clone());
         let routes = server::routes(replica.peer(), stop_peers.clone());

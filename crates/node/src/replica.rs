@@ -156,3 +156,10 @@ impl Replica {
         self.inner.member_id()
     }
 }
+
+impl Drop for Replica {
+    /// Ends the tasks of a replica that was not shut down.
+    fn drop(&mut self) {
+        self.inner.stop_token().cancel();
+    }
+}

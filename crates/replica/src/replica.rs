@@ -181,9 +181,8 @@ impl Replica {
     }
 
     /// Applies `raft.silence_ms_max`, if it is set.
-    pub fn with_silence(mut self, silence_ms_max: Option<u64>) -> Self {
+    pub fn set_silence(&mut self, silence_ms_max: Option<u64>) {
         self.silence_max = silence_ms_max.map_or(self.silence_max, Duration::from_millis);
-        self
     }
 
     /// Returns the service that peers call. Serve it before calling [`Replica::join`].

@@ -64,7 +64,7 @@ pub(crate) fn find(libraries: &[Crate]) -> Exports {
     for library in libraries.iter().filter(|library| !is_internal(library)) {
         walk.visit(library, library.root, crate_name(library));
     }
-    for (definition, public) in walk.found {
+    for (definition, public) in std::mem::take(&mut walk.found) {
         let name = definition.last().map(String::as_str);
         let at_home =
             public.iter().filter(|path| path.split("::").next() == Some(home(&definition[0])));
@@ -73,8 +73,17 @@ pub(crate) fn find(libraries: &[Crate]) -> Exports {
         exports.all.insert(definition.join("::"), primary.clone());
         exports.public.extend(public.into_iter().map(|path| (path, primary.clone())));
     }
-    for (definition, path) in walk.renames {
+    for (definition, path) in std::mem::take(&mut walk.renames) {
         exports.all.insert(definition, exports.public[&path].clone());
+    }
+    // Signatures in an internal crate use that crate's own public paths.
+    for library in libraries.iter().filter(|library| is_internal(library)) {
+        walk.visit(library, library.root, crate_name(library));
+    }
+    for (definition, internal) in walk.found {
+        if let Some(primary) = exports.all.get(&definition.join("::")).cloned() {
+            exports.all.extend(internal.into_iter().map(|path| (path, primary.clone())));
+        }
     }
     exports.all.extend(exports.public.clone());
     exports
