@@ -192,7 +192,7 @@ impl Monitor {
         let mut findings = match found {
             Ok(findings) => findings,
             Err(error) => {
-                log::warn!(check = %name, error, "a health check timed out");
+                log::warn!(check = %name, error, "a health check failed");
                 activity.checked(&name, None, took);
                 return Verdict::default();
             }
