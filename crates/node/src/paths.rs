@@ -8,23 +8,6 @@ pub mod clock {
     pub use quorate_replica::clock::{Clock, SystemClock};
 }
 
-pub mod config {
-    //! The configuration of a coordinator: its sections, defaults, file, environment variables and rules.
-    //!
-    //! ```
-    //! use quorate_node::{config::{Cluster, Config, ServerConfig}, core::MemberId};
-    //!
-    //! let plain = ServerConfig::from(Config::new(MemberId(1), "data/node1", Cluster::default()));
-    //! assert!(plain.security.files().is_none());
-    //! ```
-
-    pub use quorate_replica::config::{
-        Advertise, Cluster, Config, ConfigError, Health, Http, InitialSettings, Limits, Listen,
-        Listeners, Log, LogFormat, Member, Metrics, NameSource, Node, Problem, Raft, ReservedPort,
-        Security, SecurityMode, Seeds, ServerConfig, Storage,
-    };
-}
-
 pub mod controller {
     //! Counters of the leader's controllers.
 

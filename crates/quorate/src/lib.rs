@@ -56,7 +56,7 @@ pub use self::{
 #[cfg(feature = "coordinator-core")]
 pub use node::{Node, NodeBuilder};
 #[cfg(feature = "coordinator-core")]
-pub use quorate_node::config;
+pub use quorate_node_core::config;
 
 pub mod store {
     //! The types that the store's calls take and return. [`Client`](crate::Client) dereferences to

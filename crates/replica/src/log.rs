@@ -4,10 +4,11 @@
 //! module path, which begins with the name of the internal crate. These macros replace that name.
 
 /// The beginning of a module path, and the beginning of its target.
-const PREFIXES: [(&str, &str); 5] = [
+const PREFIXES: [(&str, &str); 6] = [
     ("quorate_replica", "quorate_node"),
     ("quorate_control", "quorate_node"),
     ("quorate_grpc", "quorate_node"),
+    ("quorate_node_core", "quorate_node"),
     ("quorate_web", "quorate_node::http"),
     ("quorate_etcd_server", "quorate_node::service::etcd"),
 ];

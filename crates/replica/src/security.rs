@@ -11,7 +11,7 @@ use std::{
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::AccountName;
 use quorate_storage::Published;
-use quorate_tls::{
+use quorate_tls_core::{
     Acceptor, Certificate, Connector, Mode, TlsError,
     internal::{Holder, Members, Naming},
 };

@@ -32,16 +32,20 @@ pub(crate) fn crate_name(library: &Crate) -> &str {
     &library.paths[&library.root].path[0]
 }
 
-/// The crates that have no API of their own. Their items count only as `quorate_node` exports them.
-const INTERNAL: [&str; 3] = ["quorate_control", "quorate_grpc", "quorate_replica"];
-
 /// The released crate in whose snapshot the items of a crate are listed.
 pub(crate) fn home(name: &str) -> &str {
-    if INTERNAL.contains(&name) { "quorate_node" } else { name }
+    match name {
+        "quorate_control" | "quorate_grpc" | "quorate_node_core" | "quorate_replica" => {
+            "quorate_node"
+        }
+        "quorate_tls_core" => "quorate_tls",
+        released => released,
+    }
 }
 
+/// Whether a crate has no API of its own. Its items count only as its [`home`] exports them.
 pub(crate) fn is_internal(library: &Crate) -> bool {
-    INTERNAL.contains(&crate_name(library))
+    home(crate_name(library)) != crate_name(library)
 }
 
 pub(crate) fn find(libraries: &[Crate]) -> Exports {

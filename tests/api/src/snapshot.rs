@@ -60,7 +60,8 @@ fn subject(line: &str) -> Option<&str> {
 
 /// Whether a line of an internal crate is about an item that a released crate exports.
 fn is_exported(line: &str) -> bool {
-    subject(line).is_some_and(|path| path.starts_with("quorate_node::"))
+    subject(line)
+        .is_some_and(|path| path.starts_with("quorate_node::") || path.starts_with("quorate_tls::"))
 }
 
 fn sorted(lines: BTreeSet<String>) -> String {

@@ -78,6 +78,7 @@ const MAY_PLANT: &[&str] = &[
     "quorate-core",
     "quorate-storage",
     "quorate-replica",
+    "quorate-node-core",
     "quorate-node",
     "quorate-worker",
     "quorate-testkit",

@@ -28,12 +28,14 @@ const PORTABLE: &[&str] = &[
     "http",
     "json",
     "node",
+    "node-core",
     "plan",
     "proto",
     "quorate",
     "replica",
     "storage",
     "tls",
+    "tls-core",
     "web",
 ];
 /// Crates and modules that lead to Linux-only calls.

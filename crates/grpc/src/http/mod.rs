@@ -24,7 +24,7 @@ use futures::future::BoxFuture;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, Need, Right};
 use quorate_replica::{log, security::AuthPolicy};
-use quorate_tls::Acceptor;
+use quorate_tls_core::Acceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};

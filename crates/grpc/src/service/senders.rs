@@ -14,7 +14,7 @@ use quorate_proto::{
     v1::{self, sender_service_server::SenderService},
 };
 use quorate_replica::security::{AuthPolicy, Security};
-use quorate_tls::Acceptor;
+use quorate_tls_core::Acceptor;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::read::Reader;

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use quorate_client::{ClientConfig, internal::Embedding, security::Security};
 use quorate_core::Name;
-use quorate_node::{
+use quorate_node_core::{
     config::{SecurityMode, ServerConfig},
     internal::{self, Sockets},
 };
@@ -180,7 +180,7 @@ impl NodeBuilder {
         self,
         services: Handle,
         waiting: watch::Sender<String>,
-    ) -> Result<(quorate_node::Node, Security), Error> {
+    ) -> Result<(quorate_node_core::Node, Security), Error> {
         let name =
             Name::new(&self.name).map_err(|error| failed(format!("cluster name: {error}")))?;
         let mut server = ServerConfig::seeded(name, self.data_dir, self.seeds);
@@ -221,7 +221,7 @@ async fn bind(address: &str) -> Result<TcpListener, Error> {
 }
 
 fn assemble(
-    coordinator: quorate_node::Node,
+    coordinator: quorate_node_core::Node,
     security: Security,
     threads: Threads,
     consensus: Threads,

@@ -29,7 +29,7 @@ pub struct Node {
 }
 
 struct Running {
-    coordinator: quorate_node::Node,
+    coordinator: quorate_node_core::Node,
     /// The gRPC routes. The client holds only a weak reference.
     routes: Arc<Routes>,
     /// The runtime for calls, controllers and the client's background tasks.
@@ -91,7 +91,7 @@ impl Node {
         drop(wait.await);
     }
 
-    fn coordinator(&self) -> &quorate_node::Node {
+    fn coordinator(&self) -> &quorate_node_core::Node {
         &self.running.as_ref().expect("a node that can be borrowed is running").coordinator
     }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::AccountName;
-use quorate_tls::{
+use quorate_tls_core::{
     Files, Mode, TlsError,
     internal::{Members, Naming},
 };

@@ -16,7 +16,7 @@ use quorate_storage::{
     backup::Origin,
     internal::{Contents, DataDir, holds_member, read_contents},
 };
-use quorate_tls::TlsError;
+use quorate_tls_core::TlsError;
 
 use super::{Choice, NewCluster, Restored, identity, internal::Numbering, stated_address};
 use crate::{

@@ -19,7 +19,7 @@ use quorate_core::MemberId;
 use quorate_proto::v1::{
     self, forward_service_client::ForwardServiceClient, raft_service_client::RaftServiceClient,
 };
-use quorate_tls::Connector;
+use quorate_tls_core::Connector;
 use tonic::{
     Code, Request, Status,
     transport::{Channel, Endpoint},

@@ -13,7 +13,7 @@ use quorate_client::{
     Client, Error, OwnedPartition, Ownership, OwnershipEvent, Reason, WatchEvent,
 };
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
-use quorate_tls::Acceptor;
+use quorate_tls_core::Acceptor;
 use tokio::{
     net::TcpListener,
     sync::mpsc,

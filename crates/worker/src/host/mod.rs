@@ -34,7 +34,7 @@ use quorate_core::{
     Name, PartitionId, Resources,
     component::{COMPONENT_VALUE, component_label},
 };
-use quorate_tls::{Acceptor, Mode, TlsError};
+use quorate_tls_core::{Acceptor, Mode, TlsError};
 use tokio::{net::TcpListener, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 

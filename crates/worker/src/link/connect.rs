@@ -7,7 +7,7 @@ use futures::stream;
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_client::senders;
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
-use quorate_tls::{Connector, Expected};
+use quorate_tls_core::{Connector, Expected};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue, transport::Endpoint};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_proto::v1;
-use quorate_tls::Certificates;
+use quorate_tls_core::Certificates;
 
 pub(crate) use self::{
     authorize::Authorizer,

@@ -12,7 +12,7 @@ use quorate_client::{
 };
 use quorate_core::{AccountName, Role, Token};
 use quorate_node::config::{self, SecurityMode};
-use quorate_tls::{Authority, Purpose, Secret};
+use quorate_tls_core::{Authority, Purpose, Secret};
 
 use crate::{Cluster, name, rig::until};
 

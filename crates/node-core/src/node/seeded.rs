@@ -7,7 +7,7 @@ use std::{path::Path, sync::Arc};
 use quorate_replica::{
     bootstrap::BootstrapError,
     config::{Seeds, ServerConfig, ServerConfigExt},
-    memory,
+    log, memory,
     security::Security,
     tasks::Tasks,
     transport::{seed, server},
@@ -43,7 +43,7 @@ impl Start<'_> {
             let applicant = self.open(seeds.clone(), environment.clone()).await?;
             match self.serve_during_discovery(applicant).await {
                 Err(StartError::Bootstrap(BootstrapError::Removed { me, message })) => {
-                    tracing::warn!(member = %me, reason = message, "this member was removed");
+                    log::warn!(member = %me, reason = message, "this member was removed");
                     let config = self.server.config.clone();
                     environment.disk = blocking(move || {
                         begin_archive(&config.node.data_dir)?;
@@ -102,7 +102,7 @@ impl Start<'_> {
 fn archive(dir: &Path) -> Result<(), StartError> {
     if let Some(archive) = finish_archive(dir, &[])? {
         let archive = archive.display();
-        tracing::warn!(%archive, "archived the removed member's data");
+        log::warn!(%archive, "archived the removed member's data");
     }
     Ok(())
 }

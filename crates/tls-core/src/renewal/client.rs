@@ -89,7 +89,7 @@ impl Monitor {
             }
         };
         let peer = self.address;
-        tracing::info!(%peer, reason, "an open connection still uses the previous certificate");
+        tracing::info!(target: "quorate_tls::renewal::client", %peer, reason, "an open connection still uses the previous certificate");
     }
 
     async fn renew(&mut self, credentials: &Arc<Credentials>) -> Result<(), Failure> {

@@ -20,7 +20,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quorate_plan::Strategies;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
-use quorate_tls::Acceptor;
+use quorate_tls_core::Acceptor;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Router};
@@ -47,7 +47,7 @@ use quorate_control::{
 use quorate_replica::{
     clock::SystemClock,
     config::{Config, Listeners, ServerConfig, ServerConfigExt},
-    memory, rejoin,
+    log, memory, rejoin,
     security::Security,
     tasks::Tasks,
     transport::{
@@ -162,7 +162,7 @@ impl Node {
             let (security, environment) = blocking(move || {
                 let security = Security::open(&copy).map_err(security_error)?;
                 if let Some(exposure) = security.exposure() {
-                    tracing::warn!("{exposure}");
+                    log::warn!("{exposure}");
                 }
                 let environment = Environment::of_secured(&copy.config, &security, copy.etcd)?;
                 Ok((security, environment))
@@ -265,7 +265,7 @@ impl Node {
         tokio::spawn(
             stop_clients.clone().run_until_cancelled_owned(security.clone().reload_periodically()),
         );
-        tracing::info!(
+        log::info!(
             member = %config.node.id,
             cluster = %coordinator.cluster_id(),
             client = %addresses.client,
@@ -338,7 +338,7 @@ impl Node {
     fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let member = self.replica.member_id();
-            tracing::info!(%member, "stopping");
+            log::info!(%member, "stopping");
             self.replica.inner.leave().await;
             self.stop_clients.cancel();
             let finished = futures::future::join_all(self.servers);
@@ -348,9 +348,9 @@ impl Node {
             };
             let (_, ended) = tokio::join!(stopped, tokio::time::timeout(GRACE, finished));
             if ended.is_err() {
-                tracing::warn!(%member, "some connections did not close in time");
+                log::warn!(%member, "some connections did not close in time");
             }
-            tracing::info!(%member, "stopped");
+            log::info!(%member, "stopped");
         })
     }
 }
@@ -362,7 +362,7 @@ async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: Cance
         () = stop.cancelled() => {}
         Ok(failed) = fatal.wait_for(Option::is_some) => {
             let error = failed.as_ref().map(ToString::to_string).unwrap_or_default();
-            tracing::error!(error, "this coordinator is shutting down");
+            log::error!(error, "this coordinator is shutting down");
             stop.cancel();
         }
     }
@@ -458,7 +458,7 @@ fn serve_peers(
     tokio::spawn(tasks.critical("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;
         if let Err(error) = served {
-            tracing::error!(%error, "serving peers failed");
+            log::error!(%error, "serving peers failed");
         }
     }))
 }

@@ -132,9 +132,11 @@ impl Certificates {
         let rejection = outcome.clone().err();
         let before = std::mem::replace(&mut *lock(&self.0.rejection), rejection.clone());
         match &outcome {
-            Ok(true) => tracing::info!("reloaded the certificate files"),
+            Ok(true) => {
+                tracing::info!(target: "quorate_tls::reload", "reloaded the certificate files")
+            }
             Err(error) if before != rejection => {
-                tracing::warn!(%error, "the changed certificate files are invalid and ignored");
+                tracing::warn!(target: "quorate_tls::reload", %error, "the changed certificate files are invalid and ignored");
             }
             _ => {}
         }

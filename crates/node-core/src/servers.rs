@@ -20,14 +20,14 @@ use quorate_grpc::{
 };
 use quorate_replica::{
     config::{self, Config, EtcdLimits},
-    memory,
+    log, memory,
     overload::Descriptors,
     security::Security,
     tasks::Tasks,
     vitals::Vitals,
 };
 use quorate_storage::Metrics as StorageMetrics;
-use quorate_tls::TlsError;
+use quorate_tls_core::TlsError;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{
@@ -161,7 +161,7 @@ impl Servers {
                 .add_routes(routes);
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
             if let Err(error) = served.await {
-                tracing::warn!(%error, "cannot report to clients what this coordinator is waiting for");
+                log::warn!(%error, "cannot report to clients what this coordinator is waiting for");
             }
         }))
     }
@@ -225,7 +225,7 @@ impl Servers {
         let serving = tokio::spawn(self.tasks.critical("client server", until, async move {
             let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
             if let Err(error) = served.await {
-                tracing::error!(%error, "serving clients failed");
+                log::error!(%error, "serving clients failed");
             }
             tasks.close();
             tasks.wait().await;
@@ -247,7 +247,7 @@ impl Servers {
             (&self.budgets.descriptors, self.config.limits.connections_max);
         // A limit slightly below the default is still enough for most deployments.
         if descriptors.clients_max() < configured / 2 {
-            tracing::warn!(
+            log::warn!(
                 descriptors = descriptors.limit,
                 connections_max = descriptors.clients_max(),
                 configured,

@@ -77,7 +77,7 @@ async fn accepted<T>(arrived: io::Result<(TcpStream, T)>) -> Option<(TcpStream, 
     let is_lost =
         [ErrorKind::ConnectionAborted, ErrorKind::ConnectionReset, ErrorKind::ConnectionRefused];
     if !is_lost.contains(&error.kind()) {
-        tracing::error!(%error, "cannot accept connections: this process may have too many open files");
+        tracing::error!(target: "quorate_tls::incoming", %error, "cannot accept connections: this process may have too many open files");
         sleep(REST).await;
     }
     None
@@ -158,7 +158,7 @@ struct Log {
 impl Log {
     fn refused(&mut self, error: &TlsError, from: Option<SocketAddr>) {
         if matches!(error, TlsError::Left) {
-            return tracing::debug!(?from, %error);
+            return tracing::debug!(target: "quorate_tls::incoming", ?from, %error);
         }
         if self.second.is_none_or(|second| second.elapsed() >= Duration::from_secs(1)) {
             (self.second, self.lines) = (Some(Instant::now()), 0);
@@ -171,6 +171,6 @@ impl Log {
         let left_out = std::mem::take(&mut self.left_out);
         let error: String = error.to_string().chars().take(REASON_MAX).collect();
         let from = from.map(tracing::field::display);
-        tracing::info!(from, error, left_out, "a connection was refused");
+        tracing::info!(target: "quorate_tls::incoming", from, error, left_out, "a connection was refused");
     }
 }

@@ -42,7 +42,7 @@ impl Monitored {
         let shared = closing.clone();
         let task = tokio::spawn(async move {
             let reason = monitor.await.of_peer();
-            tracing::info!(?peer, reason, "closing a connection");
+            tracing::info!(target: "quorate_tls::monitored", ?peer, reason, "closing a connection");
             shared.reason.get_or_init(|| TlsError::Refused(reason));
             shared.reader.wake();
             shared.writer.wake();
