@@ -19,6 +19,7 @@ mod table;
 
 use std::{sync::Arc, time::Duration};
 
+use futures::future::BoxFuture;
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -73,13 +74,19 @@ impl ShardSet {
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         let (address, mut log) = (address.to_string(), LogLimit::default());
         loop {
-            match self.serve(&address).await {
+            match self.serve_boxed(&address).await {
                 Err(error) if self.client.should_retry_startup(&error, &mut log) => {
                     sleep(RETRY_AFTER).await
                 }
                 served => return served,
             }
         }
+    }
+
+    /// Boxed, so that the owner's loop is compiled in this crate and not with every edit of the host's.
+    #[inline(never)]
+    fn serve_boxed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Shards, Error>> {
+        Box::pin(self.serve(address))
     }
 
     async fn serve(&self, address: &str) -> Result<Shards, Error> {
