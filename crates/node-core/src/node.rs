@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use quorate_node::{Node, config::Config};
+//! use quorate_node_core::{Node, config::Config};
 //!
 //! let config = Config::load("config/node1.toml".as_ref())?;
 //! let node = Node::start(config).await?;
