@@ -6,7 +6,7 @@ use quorate_core::{ApplyOutcome, Name, plan::NetworkPlan};
 pub use quorate_core::{
     definition::{
         DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
-        ProcessConfig, ProcessOptions, ShardCount,
+        OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount, Spread,
     },
     network::options_key,
 };

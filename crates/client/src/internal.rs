@@ -19,6 +19,7 @@ pub use crate::{
         submit, submit_once,
     },
     left_behind::state_warnings,
+    loads::{Observations, partition_loads, worker_loads},
     mirror::{Mirror, Records, Update},
 };
 

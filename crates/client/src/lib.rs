@@ -35,6 +35,7 @@ mod exactly_once;
 #[doc(hidden)]
 pub mod internal;
 mod left_behind;
+mod loads;
 pub mod locks;
 mod mirror;
 pub mod network;
@@ -42,6 +43,7 @@ pub mod network_file;
 pub mod ownership;
 mod pipeline;
 pub mod plan;
+pub mod policies;
 pub mod pools;
 pub mod quotas;
 pub mod records;
@@ -75,7 +77,7 @@ pub use connections::{FoundConnection, ReportedConnections};
 pub use error::{Error, ErrorKind};
 pub use locks::{Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss};
 pub use network::{AppliedNetwork, DeletedNetwork, FoundNetwork, FoundPartition};
-pub use ownership::{OwnedPartition, Ownership, OwnershipEvent};
+pub use ownership::{IncomingPartition, OwnedPartition, Ownership, OwnershipEvent};
 pub use plan::{PlannedNetwork, SupposedWorker};
 pub use pools::{AllocationPage, FoundAllocation, FoundPool, FoundTenant};
 pub use quorate_proto::{

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_core::{
     Epoch, Key, Kind, LoadId, Name, PartitionId, Record, RegisterWorker, SessionId, Throughput,
     Versioned, Worker,
+    internal::policy::{NETWORK_VALUE, network_label},
 };
 use quorate_proto::{
     ConvertError,
@@ -125,6 +126,17 @@ pub struct WorkerProfile {
     pub capacity: quorate_core::Resources,
     /// Labels for placement constraints, such as `zone=a`.
     pub labels: BTreeMap<String, String>,
+}
+
+impl WorkerProfile {
+    /// Restricts the worker to the partitions of these networks. Each takes one of its 64 labels. Requires feature level 9;
+    /// below it, the worker serves any network.
+    #[must_use]
+    pub fn serving<'a>(mut self, networks: impl IntoIterator<Item = &'a Name>) -> Self {
+        self.labels
+            .extend(networks.into_iter().map(|it| (network_label(it), NETWORK_VALUE.to_owned())));
+        self
+    }
 }
 
 /// Registers a worker.

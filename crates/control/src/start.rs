@@ -1,7 +1,7 @@
 //! Starts the controllers and health checks of a replica that has joined its cluster.
 
 use quorate_http::RequestOptions;
-use quorate_replica::{replica::Replica, store::Store};
+use quorate_replica::{config::RecoveryActions, replica::Replica, store::Store};
 
 use crate::{
     controller,
@@ -18,6 +18,8 @@ pub struct Control {
     pub checks: Checks,
     /// The options from `[health.webhook_request]`.
     pub webhook_request: RequestOptions,
+    /// The actions from `[health.actions]`.
+    pub actions: RecoveryActions,
 }
 
 impl Control {
@@ -28,7 +30,13 @@ impl Control {
         let (clock, tasks, stop) = (replica.clock(), replica.tasks(), replica.stop_token());
         controller::start(&coordinator, &clock, tasks, stop);
         let hook = Hook::of(replica.config(), &self.webhook_request);
-        health::start(&coordinator, (self.checks.clone(), clock), hook, tasks, stop);
+        health::start(
+            &coordinator,
+            (self.checks.clone(), self.actions.clone(), clock),
+            hook,
+            tasks,
+            stop,
+        );
         coordinator
     }
 }

@@ -93,6 +93,7 @@ impl Builder {
         if key.kind.is_internal() {
             let restored = match key.kind {
                 Kind::Quota => self.state.restore_quota(&key, &record),
+                Kind::Policy => self.state.restore_policy(&key, &record),
                 _ => self.state.requests.restore(&key, &record),
             };
             restored.map_err(|why| Mismatch(format!("record {key}: {why}")))?;
@@ -171,7 +172,7 @@ impl State {
     ) -> impl Iterator<Item = RecordRef<'a>> {
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
         let records = self.records.range::<_, Key>(bounds);
-        let internal = self.requests.records_from(from).chain(self.quotas.records_from(from));
+        let internal = self.internal_from(from);
         let internal = internal.take_while(move |(key, _)| to.is_none_or(|to| key < to));
         let internal = internal.map(|(key, record)| (Cow::Owned(key), Cow::Owned(record)));
         records.map(|(key, record)| (Cow::Borrowed(key), Cow::Borrowed(record))).chain(internal)
@@ -201,7 +202,8 @@ impl State {
         };
         let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
         keys.append(&mut self.requests.changed_since(&older.requests));
-        keys.append(&mut self.quotas.changed_since(&older.quotas));
+        keys.append(&mut self.quotas.records.changed_since(&older.quotas.records));
+        keys.append(&mut self.policies.changed_since(&older.policies));
         keys
     }
 }

@@ -21,6 +21,7 @@ use crate::{
     level::Level,
     name::Name,
     plan::Basis,
+    policy::PolicyCommand,
     pool::{Holder, Pool, Preemption},
     quota::SetQuota,
     record::{Load, NetworkSpec, Owner, Record},
@@ -218,6 +219,8 @@ pub enum Command {
     Evict(Eviction),
     /// A transaction, a lease or a compaction of etcd's API.
     Etcd(EtcdCommand),
+    /// A cordon, a pin, or a step of another ownership policy.
+    Policy(PolicyCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

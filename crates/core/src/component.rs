@@ -61,6 +61,9 @@ pub(crate) fn label_text(label: &str) -> String {
     if let Some(permission) = permission_text(label) {
         return permission.to_owned();
     }
+    if let Some(network) = crate::served::network_of(label) {
+        return format!("network {network} among those that it serves");
+    }
     match label.strip_prefix(COMPONENT_LABEL) {
         Some(component) => {
             let known = format!("={COMPONENT_VALUE}");

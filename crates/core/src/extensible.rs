@@ -99,7 +99,8 @@ macro_rules! extensible {
             use $crate::{extensible as ext, level::Level};
 
             impl $name {
-                const FIELDS: ext::Fields = &[$(($tag, stringify!($field))),+];
+                #[allow(dead_code, reason = "not every struct is parsed from a request")]
+                pub(crate) const FIELDS: ext::Fields = &[$(($tag, stringify!($field))),+];
             }
 
             impl ext::Since for $name {

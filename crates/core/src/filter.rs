@@ -25,7 +25,8 @@ pub struct Filter {
     pub network: Option<Name>,
     /// Only this partition and the connections that touch it.
     pub partition: Option<PartitionId>,
-    /// Only this worker's own record and the partitions that it owns, or owned before the change.
+    /// Only this worker's own record and the partitions that it owns or warms up for, before or after
+    /// the change.
     pub worker: Option<Name>,
 }
 

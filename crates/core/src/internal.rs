@@ -12,6 +12,7 @@ pub use crate::{
         validate_config, validate_options,
     },
     invisible::invisible_character,
+    notice::record::ACTION_PREFIX,
     quota::{
         QuotaId, QuotaUsage,
         disk::{
@@ -36,6 +37,18 @@ pub use crate::{
 #[must_use]
 pub fn setting_table(state: &crate::State) -> &SettingTable {
     &state.settings
+}
+
+/// What the ownership policies remember, and their commands.
+pub mod policy {
+    pub use crate::{
+        definition::ownership::{HOLD_MS_MAX, ownership_options},
+        policy::{
+            MEMORY_MS, PolicyCommand, PolicyRecord, PolicyStep, WARM_UP_LABEL, cordons, digest,
+            due, is_cordoned, is_enabled, is_warming_up, of_partition, of_partitions,
+        },
+        served::{NETWORK_VALUE, names_networks, network_label, serves},
+    };
 }
 
 /// The entries through which a running network is changed.

@@ -280,7 +280,8 @@ pub struct Partition {
     pub epoch: Option<Epoch>,
     /// The ownership state.
     pub state: PartitionState,
-    /// The target worker, while the partition is being moved.
+    /// The target worker, while the partition is being moved. In the state `Assigned`, the target is
+    /// warming up.
     pub target: Option<Name>,
     /// The labels that its worker must have: all that its processes require.
     pub requires: BTreeMap<String, String>,

@@ -143,7 +143,7 @@ impl Requests {
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let first = first_at(start);
         let (windows, replies) = match start.kind {
-            Kind::Quota => (None, None),
+            Kind::Quota | Kind::Policy => (None, None),
             Kind::Reply => (None, Some(first)),
             Kind::Window => (Some(first.0), Some(LOWEST)),
             _ => (Some(LOWEST.0), Some(LOWEST)),

@@ -17,6 +17,7 @@ use crate::{
     hash,
     history::{self, History},
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
+    internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
     level::Level,
     name::Name,
@@ -70,6 +71,8 @@ pub struct State {
     pub(crate) in_use: Usage,
     /// Quotas, which are internal records too, and their usage.
     pub(crate) quotas: Quotas,
+    /// What the ownership policies remember.
+    pub(crate) policies: InternalRecords,
 }
 
 impl State {
@@ -94,6 +97,7 @@ impl State {
             requests: Requests::default(),
             in_use: Usage::default(),
             quotas: Quotas::default(),
+            policies: InternalRecords::default(),
         }
     }
 
@@ -128,7 +132,9 @@ impl State {
                 self.revision.0,
                 self.time_ms,
                 self.count(),
-                self.sum.wrapping_add(self.requests.sum()).wrapping_add(self.quotas.sum()),
+                [self.requests.sum(), self.quotas.records.sum(), self.policies.sum()]
+                    .into_iter()
+                    .fold(self.sum, u64::wrapping_add),
                 self.history.oldest().0,
                 self.history.sum(),
             ],
@@ -148,7 +154,8 @@ impl State {
 
     /// Returns the number of records, including internal kinds.
     pub(crate) fn count(&self) -> u64 {
-        (self.records.len() + self.requests.count() + self.quotas.count()) as u64
+        let internal = self.requests.count() + self.quotas.records.count() + self.policies.count();
+        (self.records.len() + internal) as u64
     }
 
     /// Whether there are no records.
@@ -276,7 +283,16 @@ impl State {
     pub fn records_from(&self, start: &Key) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let records = self.records.range::<_, Key>(start..);
         let records = records.map(|(key, record)| (key.clone(), Arc::clone(record)));
-        records.chain(self.requests.records_from(start)).chain(self.quotas.records_from(start))
+        records.chain(self.internal_from(start))
+    }
+
+    /// Returns the records of internal kinds at or after a key, in key order.
+    pub(crate) fn internal_from(
+        &self,
+        start: &Key,
+    ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
+        let rest = self.quotas.records.records_from(start).chain(self.policies.records_from(start));
+        self.requests.records_from(start).chain(rest)
     }
 
     /// Returns the retained history of changes.

@@ -11,6 +11,7 @@
 //! | module | what it holds |
 //! | --- | --- |
 //! | `identity` | authentication of callers, and permission checks |
+//! | `observed` | reported loads as usage |
 //! | `metrics` | Prometheus metrics |
 //! | `rpc` | what all gRPC calls have in common: deadline, response memory, status |
 //! | `watch` | the server of change streams |
@@ -20,6 +21,7 @@
 pub mod http;
 pub mod identity;
 pub mod metrics;
+mod observed;
 pub mod rpc;
 pub mod service;
 pub mod watch;

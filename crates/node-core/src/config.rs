@@ -4,6 +4,6 @@
 
 pub use quorate_replica::config::{
     Advertise, Cluster, Config, ConfigError, Health, Http, InitialSettings, Limits, Listen,
-    Listeners, Log, LogFormat, Member, Metrics, NameSource, Node, Problem, Raft, ReservedPort,
-    Security, SecurityMode, Seeds, ServerConfig, Storage,
+    Listeners, Log, LogFormat, Member, Metrics, NameSource, Node, Problem, Raft, RecoveryAction,
+    RecoveryActions, ReservedPort, Security, SecurityMode, Seeds, ServerConfig, Storage,
 };

@@ -67,7 +67,12 @@ impl Environment {
                 clock,
                 draw_cluster_id,
             },
-            Control { planner, checks, webhook_request: RequestOptions::default() },
+            Control {
+                planner,
+                checks,
+                webhook_request: RequestOptions::default(),
+                actions: Default::default(),
+            },
         )
     }
 }

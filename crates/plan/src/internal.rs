@@ -1,3 +1,9 @@
 //! Items that Quorate's own crates share. They are not public API and can change in any release.
 
-pub use crate::cluster::join::{Joiners, rebalance_without, share_with};
+pub use crate::cluster::{
+    describe::{DescribedHold, describe_holds},
+    holds::{Cause, Held, Holds, MassLoss},
+    join::{Joiners, share_with},
+    place::grant_within,
+    restraints::{Restrained, Restraints, rebalance_within, relative_loads},
+};

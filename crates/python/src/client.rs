@@ -16,10 +16,11 @@ use crate::{
     fork::reseed_after_fork,
     locks::{Held, HeldLock, Leader},
     network::{AppliedNetwork, Caller},
+    policies::{Hold, partition_ids},
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
     session::Session,
-    shards::{Router, Shards},
+    shards::{Router, ShardOptions, Shards},
     singleton::Singleton,
     text::{Text, name},
     transaction::Transaction,
@@ -199,12 +200,47 @@ impl Client {
         name: &str,
         count: u32,
         address: String,
-        ttl: f64,
-        handoff_timeout: f64,
+        options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
-        let set = self.hosted(py, ttl)?.shards(name, count);
-        let (set, face) = (set.handoff_timeout(seconds(handoff_timeout)?), self.face);
+        let (set, face) = (self.hosted(py, options.ttl)?.shards(name, count), self.face);
+        let set = options.apply(set)?;
         face.run(py, async move { Ok(Shards::new(set.serve_at(address).await?, face)) })
+    }
+
+    fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {
+        let (client, worker) = (self.client.checked()?, name(worker)?);
+        let call =
+            if cordon { client.cordon_worker(&worker) } else { client.uncordon_worker(&worker) };
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn pin(
+        &self,
+        py: Python<'_>,
+        partitions: Vec<String>,
+        worker: Option<&str>,
+        pin: bool,
+    ) -> PyResult<Py<PyAny>> {
+        let (client, ids) = (self.client.checked()?, partition_ids(&partitions)?);
+        let worker = worker.map(name).transpose()?;
+        let call = if pin {
+            client.pin_partitions(&ids, worker.as_ref())
+        } else {
+            client.unpin_partitions(&ids)
+        };
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn resume(&self, py: Python<'_>, partitions: Vec<String>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.resume_partitions(&partition_ids(&partitions)?);
+        self.face.run(py, async move { Ok(call.await?.value) })
+    }
+
+    fn holds(&self, py: Python<'_>, network: Option<&str>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.list_holds(network.map(name).transpose()?.as_ref());
+        self.face.run(py, async move {
+            Ok(call.await?.value.into_iter().map(Hold::from).collect::<Vec<_>>())
+        })
     }
 
     fn router(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {

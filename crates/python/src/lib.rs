@@ -19,6 +19,7 @@ mod gate;
 mod locks;
 mod logs;
 mod network;
+mod policies;
 mod record;
 mod runtime;
 mod session;
@@ -41,9 +42,10 @@ mod _native {
         locks::{HeldLock, Leader},
         logs::{next_log, set_log_levels},
         network::{AppliedNetwork, Caller},
+        policies::Hold,
         record::{Change, Record, Scan},
         session::Session,
-        shards::{Router, Shard, Shards},
+        shards::{Router, Shard, Shards, WarmUp},
         singleton::{Run, Singleton},
         transaction::{Condition, Step, TransactionResult},
         watch::Watch,

@@ -3,11 +3,12 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
-use pyo3::prelude::*;
-use quorate::{Route, ShardEvent, ShardGuard};
+use pyo3::{exceptions::PyRuntimeError, prelude::*};
+use quorate::{Route, ShardEvent, ShardGuard, ShardSet, WarmUps};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
+    client::seconds,
     face::{CallAdapter, wait},
     runtime::InRuntime,
     text::Text,
@@ -19,6 +20,52 @@ use crate::{
 pub(crate) struct Shard {
     face: CallAdapter,
     shard: InRuntime<(quorate::Shard, Mutex<Option<ShardGuard>>)>,
+}
+
+/// A shard that is about to move here.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct WarmUp {
+    face: CallAdapter,
+    #[pyo3(get)]
+    number: u32,
+    warm_up: InRuntime<Mutex<Option<quorate::WarmUp>>>,
+}
+
+#[pymethods]
+impl WarmUp {
+    fn ready(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let warm_up = self.warm_up.checked()?.lock().take();
+        let warm_up =
+            warm_up.ok_or_else(|| PyRuntimeError::new_err("ready can be called only once"))?;
+        self.face.run(py, async move { Ok(warm_up.ready().await) })
+    }
+}
+
+/// The options of one copy, from a dictionary. Durations are in seconds.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+pub(crate) struct ShardOptions {
+    pub(crate) ttl: f64,
+    handoff_timeout: f64,
+    identity: Option<String>,
+    capacity: Option<u32>,
+    zone: Option<String>,
+    restart_grace: Option<f64>,
+    warm_up: Option<f64>,
+    release_deadline: Option<f64>,
+}
+
+impl ShardOptions {
+    pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
+        let duration = |value: Option<f64>| value.map(seconds).transpose();
+        let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
+        let set = self.identity.into_iter().fold(set, ShardSet::identity);
+        let set = self.capacity.into_iter().fold(set, ShardSet::capacity);
+        let set = self.zone.into_iter().fold(set, ShardSet::zone);
+        let set = duration(self.restart_grace)?.into_iter().fold(set, ShardSet::restart_grace);
+        let set = duration(self.warm_up)?.into_iter().fold(set, ShardSet::warm_up);
+        Ok(duration(self.release_deadline)?.into_iter().fold(set, ShardSet::release_deadline))
+    }
 }
 
 /// Finds the owners of keys.
@@ -39,6 +86,7 @@ pub(crate) struct Shards {
     /// The task's request queue. Each caller has at most one request in it.
     requests: InRuntime<mpsc::UnboundedSender<Request>>,
     ready: InRuntime<Ready>,
+    warm_ups: InRuntime<WarmUps>,
 }
 
 /// Events that Python has not taken yet. `None` marks the end.
@@ -131,9 +179,16 @@ impl Shards {
     /// Must be called within the runtime. Dropping the result hands the shards off in the background.
     pub(crate) fn new(shards: quorate::Shards, face: CallAdapter) -> Self {
         let ((requests, received), ready) = (mpsc::unbounded_channel(), Ready::default());
-        let router = InRuntime::new(shards.router());
+        let (router, warm_ups) =
+            (InRuntime::new(shards.router()), InRuntime::new(shards.warm_ups()));
         tokio::spawn(serve(shards, received, ready.clone()));
-        Self { face, router, requests: InRuntime::new(requests), ready: InRuntime::new(ready) }
+        Self {
+            face,
+            router,
+            warm_ups,
+            requests: InRuntime::new(requests),
+            ready: InRuntime::new(ready),
+        }
     }
 
     /// Sends a request to the task. Yields `None` if the request finished without a reply, or this
@@ -182,6 +237,16 @@ impl Shards {
                 ("", None)
             }
         }))
+    }
+
+    fn next_warm_up(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let (warm_ups, face) = (self.warm_ups.checked()?.clone(), self.face);
+        let wrap = move |it: quorate::WarmUp| WarmUp {
+            face,
+            number: it.number(),
+            warm_up: InRuntime::new(Mutex::new(Some(it))),
+        };
+        face.run(py, async move { Ok(warm_ups.next().await.map(wrap)) })
     }
 
     fn stop(&self) {

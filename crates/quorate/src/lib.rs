@@ -50,7 +50,7 @@ pub use self::{
     follow::Followed,
     handle::Client,
     session::Session,
-    shards::{Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards},
+    shards::{Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, WarmUp, WarmUps},
     singleton::{JobError, Singleton, SingletonContext},
 };
 #[cfg(feature = "coordinator-core")]

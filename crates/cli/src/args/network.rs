@@ -267,6 +267,37 @@ pub(crate) enum PartitionCommand {
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         to: Option<Name>,
     },
+    /// Keep partitions on a worker; they still fail over, and return afterwards
+    #[command(after_help = PIN_EXAMPLES)]
+    Pin {
+        /// Partitions, such as net/0
+        #[arg(value_name = "ID", required = true, value_parser = values::partition)]
+        ids: Vec<PartitionId>,
+        /// Worker to move them to [default: each stays with its owner]
+        #[arg(long, value_name = "NAME", value_parser = values::name)]
+        to: Option<Name>,
+    },
+    /// Let the balancer move pinned partitions again
+    #[command(after_help = UNPIN_EXAMPLES)]
+    Unpin {
+        /// Partitions, such as net/0
+        #[arg(value_name = "ID", required = true, value_parser = values::partition)]
+        ids: Vec<PartitionId>,
+    },
+    /// List what partitions wait for, and until when
+    #[command(after_help = HOLDS_EXAMPLES)]
+    Holds {
+        /// Show only partitions of this network
+        #[arg(long, value_name = "NAME", value_parser = values::name)]
+        network: Option<Name>,
+    },
+    /// End the restart grace, backoff or warm-up of partitions now
+    #[command(after_help = RESUME_PARTITION_EXAMPLES)]
+    Resume {
+        /// Partitions, such as net/0
+        #[arg(value_name = "ID", required = true, value_parser = values::partition)]
+        ids: Vec<PartitionId>,
+    },
     /// Split a partition into several
     #[command(after_help = SPLIT_EXAMPLES)]
     Split {
@@ -292,6 +323,27 @@ pub(crate) enum PartitionCommand {
         dry_run: bool,
     },
 }
+
+const PIN_EXAMPLES: &str = "\
+A pin ends with `partition unpin`, or with a `partition move` to another worker.
+
+Examples:
+  quorate partition pin pipeline/0 --to w1";
+
+const UNPIN_EXAMPLES: &str = "\
+Examples:
+  quorate partition unpin pipeline/0";
+
+const HOLDS_EXAMPLES: &str = "\
+Examples:
+  quorate partition holds
+  quorate partition holds --network pipeline --output json";
+
+const RESUME_PARTITION_EXAMPLES: &str = "\
+The cluster also forgets their crashes and their former owners. Pins stay.
+
+Examples:
+  quorate partition resume pipeline/0 --reason 'the fix is deployed'";
 
 const SPLIT_EXAMPLES: &str = "\
 The network's strategy distributes the partition's processes and respects the network's

@@ -32,6 +32,23 @@ pub(crate) enum WorkerCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
+    /// Drain a worker, and keep it drained through restarts; it may be down
+    #[command(after_help = CORDON_EXAMPLES)]
+    Cordon {
+        /// Name of the worker
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+    },
+    /// Put a cordoned worker back into service
+    #[command(after_help = UNCORDON_EXAMPLES)]
+    Uncordon {
+        /// Name of the worker
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+    },
+    /// List the cordoned names, including those of workers that have left
+    #[command(after_help = CORDONS_EXAMPLES)]
+    Cordons,
     /// Take the partitions from a worker that does not release them, by letting its session expire
     #[command(after_help = EVICT_EXAMPLES)]
     Evict {
@@ -69,6 +86,9 @@ pub(crate) struct DeclaredWorker {
     /// Labels, such as zone=a; networks may require them (`requires`)
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) labels: Vec<(String, String)>,
+    /// Networks that it serves [default: any]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = values::name)]
+    pub(crate) networks: Vec<Name>,
     /// TTL of its session: how long it keeps its partitions after its last keep-alive
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
@@ -194,6 +214,20 @@ const UNDRAIN_EXAMPLES: &str = "\
 Examples:
   quorate worker undrain w1";
 
+const CORDON_EXAMPLES: &str = "\
+A drain ends with the worker's session. A cordon stays with its name until `worker uncordon`.
+
+Examples:
+  quorate worker cordon w1 --reason 'faulty memory'";
+
+const UNCORDON_EXAMPLES: &str = "\
+Examples:
+  quorate worker uncordon w1";
+
+const CORDONS_EXAMPLES: &str = "\
+Examples:
+  quorate worker cordons";
+
 const EVICT_EXAMPLES: &str = "\
 Its partitions move when it releases them or its TTL expires, so they never have two owners.
 The worker can register again, unless you revoke its access.
@@ -210,6 +244,7 @@ Examples:
 
 const LEAVE_EXAMPLES: &str = "\
 Rejected while the worker is alive: stop the worker instead, and it leaves automatically.
+Partitions that wait for its restart are granted to others at once.
 
 Examples:
   quorate worker leave w1";

@@ -24,6 +24,7 @@ mod member;
 mod messages;
 mod network;
 mod plan;
+mod policies;
 mod pool;
 mod quota;
 mod recover;

@@ -18,7 +18,7 @@ use quorate_json::values::{PartitionRow, ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Context, follow, messages, plan, reshape, scale, state, top, unlimited};
+use super::{Context, follow, messages, plan, policies, reshape, scale, state, top, unlimited};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
@@ -66,6 +66,14 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
             return plan::explain_partition(context, &id, not_on.as_ref()).await;
         }
         PartitionCommand::Move { ids, to } => return move_partitions(context, ids, to).await,
+        PartitionCommand::Pin { ids, to } => {
+            return policies::pin(context, &ids, to.as_ref()).await;
+        }
+        PartitionCommand::Unpin { ids } => return policies::unpin(context, &ids).await,
+        PartitionCommand::Holds { network } => {
+            return policies::holds(context, network.as_ref()).await;
+        }
+        PartitionCommand::Resume { ids } => return policies::resume(context, &ids).await,
         PartitionCommand::Split { id, into, dry_run } => {
             return reshape::split(context, &id, into, dry_run).await;
         }
@@ -73,10 +81,15 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
             return reshape::merge(context, ids, dry_run).await;
         }
     };
-    let call = context.client()?.list_partitions(network.as_ref());
+    let client = context.client()?;
+    let call = client.list_partitions(network.as_ref());
     let found = call.await.map_err(|error| context.explain(&error))?.value;
     let rows = found.iter().map(|(id, record)| PartitionRow::new(id, &record.value));
-    context.output.rows(&rows.collect::<Vec<_>>())
+    let loads = policies::if_available(
+        context,
+        quorate_client::internal::partition_loads(&client, network.as_ref()).await,
+    )?;
+    crate::output::observed::print(context.output, &rows.collect::<Vec<_>>(), |row| &row.id, &loads)
 }
 
 #[derive(Serialize)]

@@ -5,7 +5,7 @@ use quorate_client::{Consistency, FoundPartition};
 use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
 use serde_json::json;
 
-use super::{Context, decisions, network, unlimited};
+use super::{Context, decisions, network, policies::hold_rows, unlimited};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     output::{
@@ -14,6 +14,7 @@ use crate::{
             explanation_json, explanation_text, network_explained_text, network_json, network_text,
             plan_json, plan_text,
         },
+        policies::holds_text,
     },
 };
 
@@ -22,7 +23,8 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
     let (name, definition) = network::read(args.apply)?;
     let workers = args.workers.map(|file| network::read_workers(&file)).transpose()?;
     let supposed = workers.clone().unwrap_or_default();
-    let call = context.client()?.plan_definition(&name, definition.clone(), supposed).or_in_steps();
+    let client = context.client()?;
+    let call = client.plan_definition(&name, definition.clone(), supposed).or_in_steps();
     let planned = call.await.map_err(|error| context.explain(&error))?.value;
     match workers {
         Some(workers) => {
@@ -31,13 +33,14 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
         }
         None => unlimited::warn_of_cluster(context, &definition.spec).await,
     }
+    let holds = hold_rows(context, client.list_holds(Some(&name)).await)?;
     let outcome = planned.plan.outcome.as_str();
     let row = network::row(planned.numbers);
     if context.output.is_json() {
         let mut value = json!(row);
         network::merge(
             &mut value,
-            json!({ "outcome": outcome, "options_changed": planned.options_changed }),
+            json!({ "outcome": outcome, "options_changed": planned.options_changed, "holds": holds }),
         );
         network::merge(&mut value, network_json(&planned.plan));
         return context.output.one("", &value);
@@ -55,7 +58,7 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
          cross partitions.\n",
         row.name, row.processes, row.partitions, row.connections, row.cut_rate, row.total_rate
     );
-    context.output.text(&format!("{head}\n{}", network_text(&planned.plan)))
+    context.output.text(&format!("{head}\n{}{}", network_text(&planned.plan), holds_text(&holds)))
 }
 
 /// Runs `network explain`: shows how a network is partitioned, and the leader's recent decisions.
@@ -125,12 +128,15 @@ pub(super) async fn explain_partition(
     }
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
     let decisions = decisions::recent(context, &client, filter).await?;
+    let holds = hold_rows(context, client.holds_of(id).await)?;
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
-        network::merge(&mut value, json!({ "decisions": decisions }));
+        network::merge(&mut value, json!({ "decisions": decisions, "holds": holds }));
         return context.output.one("", &value);
     }
-    context.output.text(&(explanation_text(&explained) + &decisions::text(&decisions)))
+    context
+        .output
+        .text(&(explanation_text(&explained) + &holds_text(&holds) + &decisions::text(&decisions)))
 }
 
 /// Runs `worker what-if-lost`: shows the plan for the loss of a worker.

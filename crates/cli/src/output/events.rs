@@ -110,7 +110,10 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         }
         TypedRecord::Allocation(_, allocation) => allocation_summary(allocation),
         TypedRecord::Alert(_, alert) => format!("{}: {}", alert.severity, alert.message),
-        TypedRecord::Window(..) | TypedRecord::Reply(..) | TypedRecord::Quota(..) => String::new(),
+        TypedRecord::Window(..)
+        | TypedRecord::Reply(..)
+        | TypedRecord::Quota(..)
+        | TypedRecord::Policy(..) => String::new(),
         TypedRecord::Setting(_, value) => value.to_owned(),
         TypedRecord::Worker(_, worker) => worker.address.clone(),
         TypedRecord::Network(_, network) => format!(

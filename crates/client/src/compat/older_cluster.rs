@@ -143,13 +143,15 @@ pub(super) fn decode(name: &Name, entry: Option<Bytes>) -> Result<NetworkOptions
         .map_err(|error| Error::invalid(options_key(name), error.to_string()))
 }
 
-/// Makes a call. Shards have no fallback, so a call with them waits for a new or just upgraded cluster to raise its level.
+/// Makes a call. Shards and ownership options have no fallback, so a call with them waits for a new or just upgraded cluster to raise its level.
 async fn once_level_allows<T, F>(options: &NetworkOptions, call: impl Fn() -> F) -> Result<T, Error>
 where
     F: IntoFuture<Output = Result<T, Error>>,
 {
     let deadline = Instant::now() + LEVEL_WAIT;
-    let may_wait = || first_sharded(options).is_some() && Instant::now() < deadline;
+    let has_no_fallback =
+        first_sharded(options).is_some() || options.ownership != Default::default();
+    let may_wait = || has_no_fallback && Instant::now() < deadline;
     loop {
         match call().await {
             Err(error) if error.reason() == Some(Reason::LevelTooLow) && may_wait() => {}
@@ -167,6 +169,11 @@ fn first_sharded(options: &NetworkOptions) -> Option<&Name> {
 fn validate(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Error> {
     validate_options(options, spec).map_err(|broken| Error::invalid(broken.field, broken.rule))?;
     // An older coordinator would store the option and ignore it.
+    if options.ownership != Default::default() {
+        let rule =
+            "requires feature level 9: upgrade all coordinators; `quorate status` shows which";
+        return Err(Error::invalid("options.ownership", rule));
+    }
     let Some(id) = first_sharded(options) else { return Ok(()) };
     let rule = "requires feature level 8: upgrade all coordinators; `quorate status` shows which";
     Err(Error::invalid(format!("options.processes.{id}.shards"), rule))

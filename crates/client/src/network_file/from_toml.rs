@@ -11,6 +11,12 @@
 //! scale_target_ppm = 600_000    # the load to which processes are scaled; absent: as the settings say
 //! dead_letter_overflow = "block"   # wait when a dead-letter queue is full; absent: "drop"
 //!
+//! [ownership]                   # optional, and so are all of its keys; durations up to an hour
+//! restart_grace_ms = "30s"      # a partition waits for an owner that restarts; absent: it fails over at once
+//! warm_up_ms = "1m"             # a move waits for its target to be ready; absent: it does not
+//! release_deadline_ms = "2m"    # an owner that takes longer to release is evicted; absent: never
+//! spread = "required"           # anti-affinity groups never share a zone; absent: "preferred"
+//!
 //! [connection]                  # optional, and so are all of its keys: the settings say what is absent
 //! attempts_max = 5              # retries in a row; then it has failed
 //! backoff_ms = 200              # the first back-off, in milliseconds or as "200ms",
@@ -52,7 +58,7 @@ use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
-        validate_config,
+        policy::HOLD_MS_MAX, validate_config,
     },
     label::{LABEL_BYTES_MAX, LABELS_MAX},
     network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
@@ -63,8 +69,8 @@ use super::{
     field::{Field, Invalid},
 };
 use crate::definition::{
-    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
-    ShardCount,
+    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
+    OwnershipOptions, ProcessOptions, ShardCount, Spread,
 };
 
 /// The key that makes partitions wait for their pool grant.
@@ -76,7 +82,7 @@ const OVERFLOW: &str = "dead_letter_overflow";
 
 /// Reads a network and its options from a document.
 pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid> {
-    root.only(&["policy", "connection", "processes", "connections"])?;
+    root.only(&["policy", "ownership", "connection", "processes", "connections"])?;
     let list = root.required("processes")?;
     let mut processes = Processes::default();
     let mut options = NetworkOptions::default();
@@ -103,6 +109,9 @@ pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid
         }
         None => PartitionPolicy::default(),
     };
+    if let Some(field) = root.optional("ownership")? {
+        options.ownership = ownership(&field)?;
+    }
     let connections = match root.optional("connections")? {
         Some(list) => connections(&list, &processes, &mut options)?,
         None => BTreeMap::new(),
@@ -113,6 +122,23 @@ pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid
     };
     let spec = processes.into_spec(connections, policy, &list)?;
     Ok(NetworkDefinition::new(NetworkSpec { connection, ..spec }, options))
+}
+
+fn ownership(field: &Field<'_, '_>) -> Result<OwnershipOptions, Invalid> {
+    field.only(&["restart_grace_ms", "warm_up_ms", "release_deadline_ms", "spread"])?;
+    let duration = |key| field.optional(key)?.map(|it| it.millis(1, HOLD_MS_MAX)).transpose();
+    let mut options = OwnershipOptions::default();
+    options.restart_grace_ms = duration("restart_grace_ms")?;
+    options.warm_up_ms = duration("warm_up_ms")?;
+    options.release_deadline_ms = duration("release_deadline_ms")?;
+    if let Some(spread) = field.optional("spread")? {
+        options.spread = match spread.text()? {
+            "preferred" => Spread::Preferred,
+            "required" => Spread::Required,
+            _ => return Err(spread.invalid("must be \"preferred\" or \"required\"")),
+        };
+    }
+    Ok(options)
 }
 
 fn connection(field: &Field<'_, '_>) -> Result<ConnectionPolicy, Invalid> {

@@ -10,8 +10,8 @@ use quorate_core::{
 };
 
 use crate::definition::{
-    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions, ProcessOptions,
-    ShardCount,
+    DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
+    OwnershipOptions, ProcessOptions, ShardCount, Spread,
 };
 
 /// Writes a network in Quorate's own format.
@@ -38,6 +38,7 @@ fn render(spec: &NetworkSpec, options: &NetworkOptions) -> String {
 
 fn write_network(out: &mut String, spec: &NetworkSpec, options: &NetworkOptions) -> fmt::Result {
     write_policy(out, &spec.policy, options)?;
+    write_ownership(out, &options.ownership)?;
     write_connection(out, &spec.connection)?;
     for process in &spec.processes {
         write_process(out, process)?;
@@ -140,6 +141,25 @@ fn write_policy(
     }
     if let Some(target) = scale_target_ppm {
         writeln!(out, "scale_target_ppm = {target}")?;
+    }
+    Ok(())
+}
+
+fn write_ownership(out: &mut String, options: &OwnershipOptions) -> fmt::Result {
+    if *options == OwnershipOptions::default() {
+        return Ok(());
+    }
+    begin(out, "[ownership]");
+    let durations = [
+        ("restart_grace_ms", options.restart_grace_ms),
+        ("warm_up_ms", options.warm_up_ms),
+        ("release_deadline_ms", options.release_deadline_ms),
+    ];
+    for (key, ms) in durations.into_iter().filter_map(|(key, ms)| Some((key, ms?))) {
+        writeln!(out, "{key} = {ms}")?;
+    }
+    if options.spread == Spread::Required {
+        writeln!(out, "spread = \"required\"")?;
     }
     Ok(())
 }

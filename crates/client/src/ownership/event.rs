@@ -1,6 +1,8 @@
 //! Ownership events, and how a worker must react to each.
 
-use quorate_core::SessionId;
+use std::sync::Arc;
+
+use quorate_core::{Partition, PartitionId, PlacedProcess, SessionId};
 
 use super::OwnedPartition;
 use crate::session::SessionLoss;
@@ -34,4 +36,32 @@ pub enum OwnershipEvent {
     /// next call of [`Ownership::next`](super::Ownership::next) re-registers the worker, so make it
     /// only after everything has stopped.
     SessionLost(SessionLoss),
+    /// The partition is about to move here, and its owner still runs it. Load what it needs, write nothing, then call
+    /// [`Ownership::ready`](super::Ownership::ready). Sent only after
+    /// [`Ownership::with_warm_up`](super::Ownership::with_warm_up).
+    WarmUp(IncomingPartition),
+    /// The move was cancelled during the warm-up. Once the release was requested, it can still be cancelled, without an
+    /// event.
+    WarmUpCancelled(PartitionId),
+}
+
+/// A partition that is about to move to this worker. It has no epoch here yet.
+#[derive(Debug, Clone)]
+pub struct IncomingPartition {
+    pub(super) id: PartitionId,
+    pub(super) record: Arc<Partition>,
+}
+
+impl IncomingPartition {
+    /// Returns the partition's id.
+    #[must_use]
+    pub fn id(&self) -> &PartitionId {
+        &self.id
+    }
+
+    /// Returns the partition's processes, sorted by id.
+    #[must_use]
+    pub fn processes(&self) -> &[PlacedProcess] {
+        &self.record.processes
+    }
 }

@@ -10,12 +10,15 @@
 //! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
 //! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::{Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record};
 use quorate_proto::convert::WatchEvent;
 
-use super::{OwnedPartition, OwnershipEvent};
+use super::{IncomingPartition, OwnedPartition, OwnershipEvent};
 use crate::{mirror::Mirror, session::Lease};
 
 /// The partitions that a worker owns under one session.
@@ -24,8 +27,10 @@ pub(super) struct Holdings {
     worker: Name,
     lease: Arc<Lease>,
     partitions: BTreeMap<PartitionId, Holding>,
-    /// The records of the owned partitions.
+    /// The records of the owned partitions, and of those that move here.
     mirror: Mirror,
+    /// The partitions that the worker warms up for. `None` if it never does.
+    pub(super) incoming: Option<BTreeSet<PartitionId>>,
 }
 
 #[derive(Debug)]
@@ -48,7 +53,13 @@ enum Phase {
 impl Holdings {
     /// Creates empty holdings for a new session.
     pub(super) fn new(worker: Name, lease: Arc<Lease>) -> Self {
-        Self { worker, lease, partitions: BTreeMap::new(), mirror: Mirror::default() }
+        Self {
+            worker,
+            lease,
+            partitions: BTreeMap::new(),
+            mirror: Mirror::default(),
+            incoming: None,
+        }
     }
 
     /// Applies a change stream event. Returns the resulting ownership events, in order.
@@ -57,8 +68,16 @@ impl Holdings {
         let (worker, session) = (self.worker.clone(), self.lease.id());
         let is_own = |owner: &Owner| owner.worker == worker && owner.session == session;
         let owns = |record: &Record| matches!(record, Record::Partition(it) if it.owner.as_ref().is_some_and(is_own));
-        mirror
-            .apply_filtered(event, owns, |key, _, current| self.record(key, current, &mut events));
+        let warms_up = self.incoming.is_some();
+        let moves_here = |record: &Record| matches!(record, Record::Partition(it) if warms_up && it.target.as_ref() == Some(&worker));
+        mirror.apply_filtered(
+            event,
+            |it| owns(it) || moves_here(it),
+            |key, _, current| {
+                self.record(key, current.filter(|it| owns(it)), &mut events);
+                events.extend(self.warm_up(key, current));
+            },
+        );
         self.mirror = mirror;
         events
     }
@@ -108,6 +127,24 @@ impl Holdings {
                 }
             }
             _ => self.ended(&id, events),
+        }
+    }
+
+    /// Applies the current record of a partition that the worker owns or is the target of. `None` means neither.
+    fn warm_up(&mut self, key: &Key, current: Option<&Record>) -> Option<OwnershipEvent> {
+        let (id, incoming) = (key.as_partition()?, self.incoming.as_mut()?);
+        match current {
+            Some(Record::Partition(record))
+                if record.state == PartitionState::Assigned
+                    && record.target.as_ref() == Some(&self.worker) =>
+            {
+                let is_new = incoming.insert(id.clone());
+                is_new.then(|| {
+                    OwnershipEvent::WarmUp(IncomingPartition { id, record: record.clone() })
+                })
+            }
+            _ => (incoming.remove(&id) && current.is_none())
+                .then_some(OwnershipEvent::WarmUpCancelled(id)),
         }
     }
 

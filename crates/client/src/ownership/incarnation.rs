@@ -1,15 +1,17 @@
 //! A worker during one session: watches the partitions it owns and releases stopped ones.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use quorate_core::{Filter, Kind, Name};
+use quorate_core::{Filter, Kind, Name, PartitionId};
 use quorate_proto::convert::Start;
 
 use super::{OwnedPartition, OwnershipEvent, holdings::Holdings};
 use crate::{
+    call::Call,
     client::Client,
     error::Error,
+    policies::ReportReady,
     session::Session,
     watch::{Watch, WatchOptions},
 };
@@ -22,17 +24,29 @@ pub(super) struct Incarnation {
     watch: Watch,
     holdings: Holdings,
     releases: FuturesUnordered<BoxFuture<'static, (OwnedPartition, Result<(), Error>)>>,
+    /// Reports of finished warm-ups.
+    reports: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Events not yet delivered to the caller: at most those from one watch message.
     events: VecDeque<OwnershipEvent>,
 }
 
 impl Incarnation {
     /// Starts watching for a worker that is registered under `session`.
-    pub(super) fn new(client: Client, worker: Name, session: Session) -> Self {
+    pub(super) fn new(client: Client, worker: Name, session: Session, warms_up: bool) -> Self {
         let watch = watch(&client, &worker);
-        let holdings = Holdings::new(worker.clone(), session.lease().clone());
+        let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
+        holdings.incoming = warms_up.then(BTreeSet::new);
         let (releases, events) = (FuturesUnordered::new(), VecDeque::new());
-        Self { client, worker, session, watch, holdings, releases, events }
+        Self {
+            client,
+            worker,
+            session,
+            watch,
+            holdings,
+            releases,
+            reports: FuturesUnordered::new(),
+            events,
+        }
     }
 
     pub(super) fn session(&self) -> &Session {
@@ -58,6 +72,7 @@ impl Incarnation {
                     }
                     self.events.extend(self.holdings.released(partition));
                 }
+                Some(()) = self.reports.next() => {}
                 event = self.watch.next() => match event {
                     Ok(event) => self.events.extend(self.holdings.apply(event)),
                     Err(error) => {
@@ -77,6 +92,20 @@ impl Incarnation {
         }
     }
 
+    /// Starts reporting that the caller has warmed up for a partition.
+    pub(super) fn ready(&mut self, id: &PartitionId) {
+        if !self.holdings.incoming.as_ref().is_some_and(|it| it.contains(id)) {
+            return;
+        }
+        let (partition, session) = (id.clone(), self.session.id());
+        let call = Call::new(&self.client, ReportReady { partition: partition.clone(), session });
+        self.reports.push(Box::pin(async move {
+            if let Err(error) = call.await {
+                tracing::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
+            }
+        }));
+    }
+
     fn send_release(&mut self, partition: OwnedPartition) {
         let client = self.client.clone();
         let release = async move {
@@ -90,7 +119,11 @@ impl Incarnation {
     pub(super) async fn leave(self) -> Result<(), Error> {
         self.holdings.revoke_all();
         let left = self.client.leave_worker(&self.worker, Some(self.session.id())).await;
-        close(&self.session).await;
+        match &left {
+            // Closing would only wait for a second timeout.
+            Err(error) if super::is_in_doubt(error) => self.session.abandon(),
+            _ => close(&self.session).await,
+        }
         left.map(|_| ())
     }
 }

@@ -91,11 +91,14 @@ mod registration;
 use std::{fmt, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_core::{Epoch, Name, PartitionId};
+use quorate_core::{Epoch, Name, PartitionId, internal::policy::WARM_UP_LABEL};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
 
-pub use self::{event::OwnershipEvent, partition::OwnedPartition};
+pub use self::{
+    event::{IncomingPartition, OwnershipEvent},
+    partition::OwnedPartition,
+};
 use self::{
     incarnation::Incarnation,
     registration::{RETRY_AFTER, Registration},
@@ -177,6 +180,23 @@ enum Stage {
 }
 
 impl Ownership {
+    /// Declares that the caller handles [`OwnershipEvent::WarmUp`], for networks that set `warm_up_ms`. Call it before the
+    /// first [`Ownership::next`].
+    #[must_use]
+    pub fn with_warm_up(mut self) -> Self {
+        let (name, value) = WARM_UP_LABEL;
+        self.registration.profile.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Reports that the caller has warmed up for a partition, so that its owner is asked to release it. The report is sent
+    /// during [`Ownership::next`].
+    pub fn ready(&mut self, partition: &PartitionId) {
+        if let Stage::Registered(registered) = &mut self.stage {
+            registered.ready(partition);
+        }
+    }
+
     /// Waits for the next ownership event. Call it in a loop and do slow work elsewhere: releases
     /// and registration make progress only during this call. Cancel safe.
     ///

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_core::Name;
+use quorate_core::{Name, internal::policy::WARM_UP_LABEL};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -76,6 +76,11 @@ impl Registration {
 
     /// Creates the ownership state for a worker that is now registered under `session`.
     pub(super) fn incarnation(&self, session: Session) -> Incarnation {
-        Incarnation::new(self.client.clone(), self.worker.clone(), session)
+        Incarnation::new(
+            self.client.clone(),
+            self.worker.clone(),
+            session,
+            self.profile.labels.contains_key(WARM_UP_LABEL.0),
+        )
     }
 }

@@ -108,7 +108,15 @@ impl ControllerName {
             Self::Assigner => &HoldReason::ALL[..1],
             Self::ConnectionManager | Self::Distributor => &HoldReason::ALL[..2],
             Self::Scaler | Self::Partitioner | Self::Janitor => &HoldReason::ALL[..3],
-            Self::Balancer => &HoldReason::ALL,
+            Self::Balancer => &[
+                HoldReason::NotLeading,
+                HoldReason::Disabled,
+                HoldReason::Maintenance,
+                HoldReason::UnderWay,
+                HoldReason::Cooldown,
+                HoldReason::WorkerBackoff,
+                HoldReason::AwaitingWorkers,
+            ],
         }
     }
 }
@@ -131,10 +139,16 @@ pub enum HoldReason {
     Maintenance,
     /// The maximum number of partition moves is in flight.
     UnderWay,
+    /// Workers are outside the tolerance, and partitions are in their cooldown.
+    Cooldown,
+    /// A worker that has just joined, or keeps restarting, gets no partitions yet.
+    WorkerBackoff,
+    /// Partitions wait for their owners, in a restart grace or after a mass loss.
+    AwaitingWorkers,
 }
 
 impl HoldReason {
-    /// All reasons.
+    /// The reasons of the first release. [`ControllerName::hold_reasons`] has all.
     pub const ALL: [Self; 4] =
         [Self::NotLeading, Self::Disabled, Self::Maintenance, Self::UnderWay];
 
@@ -146,6 +160,9 @@ impl HoldReason {
             Self::Disabled => "disabled",
             Self::Maintenance => "maintenance",
             Self::UnderWay => "under_way",
+            Self::Cooldown => "cooldown",
+            Self::WorkerBackoff => "worker_backoff",
+            Self::AwaitingWorkers => "awaiting_workers",
         }
     }
 }

@@ -17,8 +17,11 @@ mod changes;
 mod connection_manager;
 #[cfg(test)]
 mod day;
+mod deadlines;
 mod deployer;
 mod distributor;
+#[cfg(test)]
+mod fleets;
 mod janitor;
 #[cfg(test)]
 mod leader_changes;
@@ -44,6 +47,7 @@ pub(crate) fn start(
 ) {
     let with = (here, clock, stop);
     keep::<assigner::Assigner>(tasks, with);
+    keep::<deadlines::Deadlines>(tasks, with);
     keep::<balancer::Balancer>(tasks, with);
     keep::<balancer::JoinBalancer>(tasks, with);
     keep::<connection_manager::ConnectionManager>(tasks, with);

@@ -43,6 +43,17 @@ pub(super) struct Verdict {
     pub(super) clear: Vec<AlertId>,
 }
 
+impl Verdict {
+    /// Raises an alert with the outcome of its action before the message, which records the action as an event.
+    pub(super) fn annotate(&mut self, id: AlertId, finding: &Finding, outcome: &str) {
+        let message =
+            cut(format!("{outcome}; {}", finding.message), AlertContent::MESSAGE_BYTES_MAX);
+        self.raise.retain(|(raised, _)| *raised != id);
+        self.raise
+            .push((id, AlertContent { severity: finding.severity, message, value: finding.value }));
+    }
+}
+
 impl Evaluator {
     /// Resets all counts.
     pub(super) fn reset(&mut self) {

@@ -15,9 +15,10 @@
 //! and clears nothing. Alerts are replicated through the log, so the state is authoritative, not
 //! this module.
 //!
-//! This module does not repair anything. A check may request a recovery action, but no built-in
-//! check does.
+//! Nothing is repaired by default. A check may request a recovery action, and the configuration may
+//! attach one (`action`).
 
+mod action;
 mod builtin;
 mod check;
 mod evaluator;
@@ -29,7 +30,7 @@ mod webhook;
 
 use std::sync::Arc;
 
-use quorate_replica::{clock::Clock, tasks::Tasks};
+use quorate_replica::{clock::Clock, config::RecoveryActions, tasks::Tasks};
 use tokio_util::sync::CancellationToken;
 
 pub use self::check::{
@@ -41,7 +42,7 @@ pub(crate) use webhook::Hook;
 /// Starts the health checks, the event log and the webhook. They run until `stop`.
 pub(crate) fn start(
     coordinator: &Coordinator,
-    (checks, clock): (Checks, Arc<dyn Clock>),
+    (checks, actions, clock): (Checks, RecoveryActions, Arc<dyn Clock>),
     hook: Option<Hook>,
     tasks: &Tasks,
     stop: &CancellationToken,
@@ -53,6 +54,6 @@ pub(crate) fn start(
     }
     tasks.spawn_critical(
         "health checks",
-        monitor::run(coordinator.clone(), checks, clock, stop.clone()),
+        monitor::run(coordinator.clone(), (checks, actions), clock, stop.clone()),
     );
 }

@@ -7,12 +7,20 @@
 use std::{collections::BTreeMap, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
-use quorate_core::{AlertContent, AlertId, Command, Name, Origin, Request, Severity, State, Term};
-use quorate_replica::{clock::Clock, log, members};
+use quorate_core::{
+    AlertContent, AlertId, Command, Name, Origin, Request, Severity, State, Term,
+    internal::ACTION_PREFIX,
+};
+use quorate_replica::{
+    clock::Clock,
+    config::{RecoveryAction, RecoveryActions},
+    log, members,
+};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    action::{command_of, run_program},
     check::{Checks, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope},
     evaluator::{Evaluator, Verdict},
     member_marks::MemberMarks,
@@ -36,17 +44,21 @@ const LABEL: &str = "health";
 /// Runs until `stop`.
 pub(super) async fn run(
     coordinator: Coordinator,
-    checks: Checks,
+    (checks, actions): (Checks, RecoveryActions),
     clock: Arc<dyn Clock>,
     stop: CancellationToken,
 ) {
     let now = Instant::now();
     let due = |check: &Arc<dyn HealthCheck>| Due {
         check: check.clone(),
+        action: actions.get(&check.name()).cloned(),
         last: now,
         evaluator: Evaluator::default(),
     };
     let checks: Vec<_> = checks.iter().map(due).collect();
+    for name in actions.keys().filter(|name| !checks.iter().any(|due| due.check.name() == **name)) {
+        log::error!(check = %name, "health.actions names a check that does not exist; its action never runs");
+    }
     if checks.is_empty() {
         // Exiting before `stop` would shut down the coordinator.
         return stop.cancelled().await;
@@ -74,6 +86,8 @@ pub(super) async fn run(
 /// A check with its last run time and evaluator.
 struct Due {
     check: Arc<dyn HealthCheck>,
+    /// The configured action. It replaces the recovery that the check requests.
+    action: Option<RecoveryAction>,
     last: Instant,
     evaluator: Evaluator,
 }
@@ -205,10 +219,19 @@ impl Monitor {
         }
         activity.checked(&name, Some(findings.len()), took);
         let pace = due.check.pace(context.state.settings());
-        let verdict = due.evaluator.evaluate(&name, findings, &standing, pace);
-        for (id, recovery, message) in &verdict.recover {
-            if !self.recover(at, (id, recovery, message), context).await {
-                self.checks[at].evaluator.defer(id, recovery.clone());
+        let action = due.action.clone();
+        if action.is_some() {
+            findings.values_mut().for_each(|it| it.recovery = Recovery::Custom);
+        }
+        let mut verdict = due.evaluator.evaluate(&name, findings.clone(), &standing, pace);
+        for (id, recovery, message) in std::mem::take(&mut verdict.recover) {
+            if !self.may_recover(&context.state) {
+                self.checks[at].evaluator.defer(&id, recovery);
+            } else if let Some((action, finding)) = action.as_ref().zip(findings.get(&id.subject)) {
+                let outcome = self.act(action, (&id, &message), scope).await;
+                verdict.annotate(id, finding, &outcome);
+            } else {
+                self.recover(at, (&id, &recovery, &message), context).await;
             }
         }
         verdict
@@ -230,28 +253,55 @@ impl Monitor {
         self.orphans.evaluator.evaluate(&any, Findings::new(), &standing, pace).clear
     }
 
-    /// Runs a recovery action. Returns false if it must be deferred because another ran within
-    /// `health_recovery_interval_ms`.
+    /// Takes the turn for a recovery action. Returns false if another ran within `health_recovery_interval_ms`.
+    fn may_recover(&mut self, state: &State) -> bool {
+        let rest = Duration::from_millis(state.settings().health_recovery_interval_ms);
+        let is_due = self.recovered.is_none_or(|last| last.elapsed() >= rest);
+        if is_due {
+            self.recovered = Some(Instant::now());
+        }
+        is_due
+    }
+
+    /// Runs a configured action, and describes its outcome.
+    async fn act(
+        &self,
+        action: &RecoveryAction,
+        (id, message): (&AlertId, &str),
+        scope: Scope,
+    ) -> String {
+        let view = self.coordinator.view();
+        let done = match action {
+            RecoveryAction::Command(arguments) => {
+                run_program(arguments, (id, message), Pace::of(view.state.settings()).timeout).await
+            }
+            _ => match command_of(action, id, &view.state) {
+                Ok(command) => {
+                    self.propose_one(command, &reason(&format!("{id}: {message}")), scope).await
+                }
+                Err(error) => Err(error),
+            },
+        };
+        let outcome = done.map_or_else(|error| format!("failed: {error}"), |()| "ran".to_owned());
+        log::warn!(%id, %action, outcome, "a recovery action was due");
+        format!("{ACTION_PREFIX}{action} {outcome}")
+    }
+
+    /// Runs the recovery action that a check requests.
     async fn recover(
-        &mut self,
+        &self,
         at: usize,
         (id, recovery, message): (&AlertId, &Recovery, &str),
         context: &HealthContext,
-    ) -> bool {
-        let now = Instant::now();
+    ) {
         let settings = context.state.settings();
-        let rest = Duration::from_millis(settings.health_recovery_interval_ms);
-        if self.recovered.is_some_and(|last| now < last + rest) {
-            return false;
-        }
-        self.recovered = Some(now);
         log::info!(%id, ?recovery, message, "running the recovery action of a health check");
         match recovery {
             Recovery::None => {}
             Recovery::DrainWorker(name) => {
                 let command = Command::DrainWorker { name: name.clone(), drain: true };
-                self.propose_one(command, &reason(&format!("{id}: {message}")), Scope::Cluster)
-                    .await;
+                let reason = reason(&format!("{id}: {message}"));
+                drop(self.propose_one(command, &reason, Scope::Cluster).await);
             }
             Recovery::Custom => {
                 let check = self.checks[at].check.clone();
@@ -268,7 +318,6 @@ impl Monitor {
                 }
             }
         }
-        true
     }
 
     /// Proposes the alert changes. If that fails, the next run finds them again.
@@ -287,11 +336,17 @@ impl Monitor {
             let some = raise.drain(..raise.len().min(RAISED_MAX)).collect::<Vec<_>>();
             let clear = clear.take().unwrap_or_default();
             let reason = format!("{} raised, {} cleared", some.len(), clear.len());
-            self.propose_one(Command::SetAlerts { raise: some, clear }, &reason, scope).await;
+            drop(self.propose_one(Command::SetAlerts { raise: some, clear }, &reason, scope).await);
         }
     }
 
-    async fn propose_one(&self, command: Command, reason: &str, scope: Scope) {
+    /// Logs a failure, and returns it too.
+    async fn propose_one(
+        &self,
+        command: Command,
+        reason: &str,
+        scope: Scope,
+    ) -> Result<(), String> {
         let origin = Origin::new(LABEL, reason);
         let request = Request { origin, ..Request::from(command) };
         let deadline = Instant::now() + TIMEOUT;
@@ -300,9 +355,15 @@ impl Monitor {
             Scope::Member => self.coordinator.propose(request, deadline).await,
         };
         match committed.map(|committed| committed.outcome.result) {
-            Ok(Ok(_)) => {}
-            Ok(Err(rejection)) => log::warn!(%rejection, "the state refused it"),
-            Err(unanswered) => log::debug!(%unanswered, "it has no outcome"),
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(rejection)) => {
+                log::warn!(%rejection, "the state refused it");
+                Err(rejection.message)
+            }
+            Err(unanswered) => {
+                log::debug!(%unanswered, "it has no outcome");
+                Err(unanswered.to_string())
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::{
     filter::Filter,
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
+    policy::PolicyCommand,
     pool::Holder,
     quota::QuotaId,
     record::{Entry, Record},
@@ -162,6 +163,7 @@ impl Command {
             Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
             Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
             Self::Etcd(command) => (command.needs(), vec![]),
+            Self::Policy(command) => command.needs(),
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
@@ -176,6 +178,25 @@ impl Command {
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
+        }
+    }
+}
+
+impl PolicyCommand {
+    fn needs(&self) -> Needs {
+        match self {
+            Self::Cordon(name) | Self::Uncordon(name) => {
+                (vec![Need::of(Right::Write, Key::worker(name))], vec![])
+            }
+            Self::Pin(ids, _) | Self::Unpin(ids) | Self::Resume(ids) => {
+                (ids.iter().map(|id| Need::of(Right::Admin, Key::partition(id))).collect(), vec![])
+            }
+            Self::Ready(id, session) => {
+                (vec![Need::of(Right::Write, Key::partition(id))], vec![*session])
+            }
+            Self::Advance(_) | Self::Enforce(_) => {
+                (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
+            }
         }
     }
 }

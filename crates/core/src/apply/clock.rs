@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::draft::Draft;
 use crate::{
     key::Kind,
+    policy::{self, PolicyId},
     pool::{Allocation, AllocationState},
     record::Record,
     reply::Reply,
@@ -36,6 +37,9 @@ pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
             draft.put(key, adapted);
             changed += 1;
         }
+    }
+    for (id, _) in policy::of_partitions(state) {
+        draft.remember(PolicyId::Partition(id), |record| record.set_back(to_ms));
     }
     Reply::Changed { changed }
 }

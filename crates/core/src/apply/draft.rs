@@ -6,14 +6,21 @@
 use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
 
 use crate::{
+    definition::{OwnershipOptions, ownership::ownership_options},
     event::Change,
     id::{Epoch, Revision, SessionId},
     key::{Key, KeyRange},
+    level::WITH_POLICIES,
+    name::Name,
+    policy::{PolicyId, PolicyRecord},
     record::{Partition, Record, Versioned},
     reply::KeyedRecord,
     setting::Settings,
     state::State,
 };
+
+/// New policy records. A default one stands for a deletion.
+pub(super) type PolicyChanges = BTreeMap<PolicyId, PolicyRecord>;
 
 /// The uncommitted changes of one command.
 pub(super) struct Draft<'a> {
@@ -22,12 +29,23 @@ pub(super) struct Draft<'a> {
     changes: Vec<Change>,
     /// The position of each key in `changes`.
     index: BTreeMap<Key, usize>,
+    /// The policy records that the command has changed.
+    pub(super) policies: PolicyChanges,
+    /// The ownership options of the networks that the command has looked at.
+    options: BTreeMap<Name, OwnershipOptions>,
 }
 
 impl<'a> Draft<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let revision = state.revision.next();
-        Self { state, revision, changes: Vec::new(), index: BTreeMap::new() }
+        Self {
+            state,
+            revision,
+            changes: Vec::new(),
+            index: BTreeMap::new(),
+            policies: BTreeMap::new(),
+            options: BTreeMap::new(),
+        }
     }
 
     /// Returns the state before the command.
@@ -109,6 +127,32 @@ impl<'a> Draft<'a> {
                 previous.map_or((revision, 1), |old| (old.created, old.version + 1));
             Some(Arc::new(Versioned { created, modified: revision, version, value }))
         });
+    }
+
+    /// Changes a policy record, if the feature level has them. Returns whether it differs afterwards.
+    pub(super) fn remember(
+        &mut self,
+        id: PolicyId,
+        change: impl FnOnce(&mut PolicyRecord),
+    ) -> bool {
+        if self.state.level() < WITH_POLICIES {
+            return false;
+        }
+        let known = self.policies.get(&id).or_else(|| self.state.policy(&id));
+        let before = known.cloned().unwrap_or_default();
+        let mut after = before.clone();
+        change(&mut after);
+        let differs = after != before;
+        if differs {
+            self.policies.insert(id, after);
+        }
+        differs
+    }
+
+    /// Returns a network's ownership options as they were before the command.
+    pub(super) fn options(&mut self, network: &Name) -> OwnershipOptions {
+        let known = self.options.entry(network.clone());
+        known.or_insert_with(|| ownership_options(self.state, network)).clone()
     }
 
     /// Deletes a record, if there is one.

@@ -44,7 +44,7 @@ pub(super) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply,
     if !is_evicted(draft.state(), id) {
         draft.put(&Key::session(id), Record::Session(session.clone()));
         for name in draft.bound_to(id).iter().filter_map(Key::id::<Worker>) {
-            worker::drain(draft, &name, true)?;
+            worker::drain_at_once(draft, &name);
         }
     }
     Ok(Reply::Evict { id, ttl_ms: session.ttl_ms })

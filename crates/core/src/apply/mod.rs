@@ -24,6 +24,7 @@ mod exactly_once;
 mod member;
 mod network;
 mod ownership;
+mod policy;
 mod pool;
 mod requirement;
 mod scale;
@@ -42,13 +43,14 @@ use crate::{
     event::{Change, Event},
     id::Term,
     kind::Kind,
+    policy::PolicyCommand,
     rejection::Rejection,
     reply::{Outcome, Reply},
     setting::Settings,
     size,
     state::State,
 };
-use draft::Draft;
+use draft::{Draft, PolicyChanges};
 use exactly_once::Admission;
 pub(crate) use session::end_all as end_all_sessions;
 
@@ -141,7 +143,7 @@ fn run(
             None => Ok(()),
         })
         .and_then(|()| evaluate(state, at, command, origin));
-    let (reply, changes) = match evaluated {
+    let (reply, changes, policies) = match evaluated {
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
     };
@@ -161,6 +163,7 @@ fn run(
         _ => {}
     }
     let event = (!changes.is_empty()).then(|| state.commit(changes, origin.clone()));
+    policies.into_iter().for_each(|(id, record)| state.set_policy(&id, record));
     Applied { outcome, event }
 }
 
@@ -186,7 +189,7 @@ pub(crate) fn changes_of(
     command: &Command,
     origin: &Origin,
 ) -> Result<Vec<Change>, Rejection> {
-    evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, changes)| changes)
+    evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, changes, _)| changes)
 }
 
 /// Computes a command's reply and changes without committing them.
@@ -195,7 +198,7 @@ fn evaluate(
     at: Stamp,
     command: &Command,
     origin: &Origin,
-) -> Result<(Reply, Vec<Change>), Rejection> {
+) -> Result<(Reply, Vec<Change>, PolicyChanges), Rejection> {
     let mut draft = Draft::new(state);
     let reply = match command {
         Command::Transaction(transaction) => {
@@ -213,6 +216,7 @@ fn evaluate(
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,
         Command::Evict(eviction) => eviction::evict(&mut draft, eviction)?,
+        Command::Policy(command) => policy::run(&mut draft, command)?,
         Command::Etcd(command) => Reply::Etcd(etcd::run(&mut draft, command, origin)?),
         Command::RegisterWorker(command) => worker::register(&mut draft, command)?,
         Command::DrainWorker { name, drain } => worker::drain(&mut draft, name, *drain)?,
@@ -248,9 +252,10 @@ fn evaluate(
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
     connection::update_statuses(&mut draft);
+    let policies = std::mem::take(&mut draft.policies);
     let changes = draft.into_changes();
     check_changes(state, command, origin, &changes)?;
-    Ok((reply, changes))
+    Ok((reply, changes, policies))
 }
 
 /// Checks the permissions, limits and quotas that depend on a command's changes.
@@ -279,6 +284,7 @@ fn is_bounded(command: &Command) -> bool {
         Command::CloseSession { .. }
             | Command::ExpireSession { .. }
             | Command::Evict(_)
+            | Command::Policy(PolicyCommand::Enforce(_))
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }

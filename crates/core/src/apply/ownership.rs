@@ -9,6 +9,8 @@
 //! assigned, releasing -- removed from its network --> deleted -- released, session ends --> record removed
 //! ```
 //!
+//! During a warm-up, a partition stays assigned and already has its target.
+//!
 //! Invariants: only an unowned partition is granted, and only to a worker that is active, has the
 //! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
 //! its partitions, and holds the named session. Each grant has a new epoch, the revision of the
@@ -25,6 +27,7 @@ use super::{
     allocation,
     anti_affinity::GroupMembers,
     draft::Draft,
+    policy::{self, Ending},
     worker::{unknown, worker},
 };
 use crate::{
@@ -37,9 +40,11 @@ use crate::{
     mutation::{Mutation, planted},
     name::Name,
     plan::{Basis, counts_on},
+    policy::{PolicyId, PolicyRecord},
     record::{Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     reply::Reply,
+    served::serves,
     setting::Settings,
     size,
     sums::Sums,
@@ -59,6 +64,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             worker.state == WorkerState::Active
                 && worker.session == Some(owner.session)
                 && lacks(&worker, &partition).is_none()
+                && serves(draft.state(), &worker, &id.network)
                 && lacked_component(draft, id, &worker, &partition).is_none()
                 && may_run(draft, owner.session, id).is_ok()
                 && has_capacity(draft, &mut needed, &owner.worker, &worker, &partition)
@@ -79,6 +85,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
         put(draft, &key, granted_to);
+        let now_ms = draft.state().time_ms();
+        draft.remember(PolicyId::Partition(id.clone()), |it| it.granted(&owner.worker, now_ms));
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
     }
     let mut changed = 0;
@@ -130,7 +138,7 @@ pub(super) fn release(
     epoch: Epoch,
 ) -> Result<Reply, Rejection> {
     guard(draft, id, epoch)?;
-    relinquish(draft, &Key::partition(id));
+    relinquish(draft, &Key::partition(id), Ending::Released);
     Ok(Reply::Done)
 }
 
@@ -147,7 +155,8 @@ pub(super) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result
     Err(Rejection::new(Reason::StaleEpoch, message))
 }
 
-/// Moves partitions: asks their owners to release them.
+/// Moves partitions: asks their owners to release them, or first their targets to warm up. Moves without a basis are
+/// an operator's, and override what the policies remember.
 pub(super) fn move_partitions(
     draft: &mut Draft<'_>,
     moves: &[(PartitionId, Option<Name>)],
@@ -180,6 +189,13 @@ pub(super) fn move_partitions(
                 return Err(Rejection::new(Reason::PreconditionFailed, message));
             }
             (_, Some(_)) if stays => u32::from(cancel_move(draft, &key, &partition)),
+            (_, Some(_))
+                if target
+                    .as_ref()
+                    .is_some_and(|to| policy::needs_warm_up(draft, id, &partition, to)) =>
+            {
+                u32::from(policy::begin_warm_up(draft, id, &partition, target.as_ref()))
+            }
             (_, Some(owner)) => u32::from(request_release(draft, &key, &owner, target.as_ref())),
             (_, None) if partition.target != *target => {
                 put(draft, &key, Partition { target: target.clone(), ..(*partition).clone() });
@@ -187,6 +203,9 @@ pub(super) fn move_partitions(
             }
             (_, None) => 0,
         };
+        if *basis == Basis::default() {
+            policy::overrule(draft, id, target.as_ref());
+        }
         if let Some(after) = self::partition(draft, &key) {
             groups.changed(id, &partition, &after);
         }
@@ -205,7 +224,10 @@ pub(super) fn not_stale(draft: &Draft<'_>, basis: &Basis) -> Result<(), Rejectio
 }
 
 /// The first label that a partition requires and a worker lacks.
-fn lacks<'a>(worker: &Worker, partition: &'a Partition) -> Option<(&'a String, &'a String)> {
+pub(super) fn lacks<'a>(
+    worker: &Worker,
+    partition: &'a Partition,
+) -> Option<(&'a String, &'a String)> {
     partition.requires.iter().find(|(label, value)| worker.labels.get(*label) != Some(*value))
 }
 
@@ -260,6 +282,9 @@ fn takes_partition(
             let component = || lacked_component(draft, id, &worker, partition);
             let lack = label.map(|(label, value)| format!("is not {label}={value}"));
             let lack = lack.or_else(|| Some(format!("has no component {}", component()?)));
+            let is_served = serves(draft.state(), &worker, &id.network);
+            let lack = lack
+                .or_else(|| (!is_served).then(|| format!("does not serve network {}", id.network)));
             let denied = || why_not_run(draft, worker.session?, id);
             let lack = lack.or_else(|| Some(format!("may not run it: {}", denied()?)));
             let Some(lack) = lack else { return Ok(()) };
@@ -335,7 +360,7 @@ fn check_target_limits(
 
 /// Cancels a move that the owner has not yet completed by releasing. Returns whether anything
 /// changed.
-fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
+pub(super) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
     let changes = kept != *partition;
     if changes {
@@ -364,18 +389,24 @@ pub(super) fn request_release(
     let changes = asked != *partition;
     if changes {
         put(draft, key, asked);
+        if let Some(id) = key.as_partition().filter(|_| partition.state == PartitionState::Assigned)
+        {
+            let now_ms = draft.state().time_ms();
+            draft.remember(PolicyId::Partition(id), |record| record.moving_ms = Some(now_ms));
+        }
         if planted(Mutation::MoveWithoutRelease) {
-            relinquish(draft, key);
+            relinquish(draft, key, Ending::Released);
         }
     }
     changes
 }
 
 /// Ends a partition's ownership unconditionally.
-pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key) {
+pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     let Some(partition) = partition(draft, key) else { return };
     if let Some(id) = key.as_partition() {
         allocation::ownership_ended(draft, &id);
+        policy::ownership_ended(draft, id, &partition, ending);
     }
     if partition.state == PartitionState::Deleted {
         draft.delete(key);
@@ -392,6 +423,7 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
     if let Some(id) = key.as_partition() {
         allocation::partition_gone(draft, &id);
         draft.delete(&Key::throughput(&id));
+        draft.remember(PolicyId::Partition(id.clone()), |it| *it = PolicyRecord::default());
         draft.delete(&Key::load(&LoadId::Partition(id)));
     }
     if partition.owner.is_none() {

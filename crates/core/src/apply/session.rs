@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Stamp, allocation, connection, draft::Draft, exactly_once::expired, ownership, validate, worker,
+    Stamp, allocation, connection, draft::Draft, exactly_once::expired, ownership, policy::Ending,
+    validate, worker,
 };
 use crate::{
     command::Origin,
@@ -56,7 +57,7 @@ pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionI
 
 pub(super) fn close(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rejection> {
     require(draft, id)?;
-    end(draft, id);
+    end(draft, id, Ending::Stopped);
     Ok(Reply::Done)
 }
 
@@ -70,7 +71,9 @@ pub(super) fn expire(
         let message = format!("the expiry was proposed in term {term} and logged in {}", at.term);
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
-    close(draft, id)
+    require(draft, id)?;
+    end(draft, id, Ending::Expired);
+    Ok(Reply::Done)
 }
 
 /// Checks that the session is alive.
@@ -82,19 +85,19 @@ pub(super) fn require(draft: &Draft<'_>, id: SessionId) -> Result<(), Rejection>
 pub(crate) fn end_all(state: &State) -> Vec<Change> {
     let mut draft = Draft::new(state);
     for (id, _) in state.sessions() {
-        end(&mut draft, id);
+        end(&mut draft, id, Ending::Stopped);
     }
     connection::update_statuses(&mut draft);
     draft.into_changes()
 }
 
 /// Ends a session and everything that it holds.
-fn end(draft: &mut Draft<'_>, id: SessionId) {
+fn end(draft: &mut Draft<'_>, id: SessionId, ending: Ending) {
     for key in draft.bound_to(id) {
         match key.kind {
             Kind::Entry => draft.delete(&key),
             Kind::Worker => worker::lost(draft, &key),
-            Kind::Partition => ownership::relinquish(draft, &key),
+            Kind::Partition => ownership::relinquish(draft, &key, ending),
             Kind::Allocation => allocation::session_ended(draft, &key),
             _ => {}
         }

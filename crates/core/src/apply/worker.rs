@@ -5,7 +5,14 @@
 
 use std::sync::Arc;
 
-use super::{draft::Draft, exactly_once::expired, ownership, session, validate::ADDRESS_BYTES_MAX};
+use super::{
+    draft::Draft,
+    exactly_once::expired,
+    ownership,
+    policy::{self, Ending, Successors},
+    session,
+    validate::ADDRESS_BYTES_MAX,
+};
 use crate::{
     command::RegisterWorker,
     id::{Revision, SessionId},
@@ -13,6 +20,7 @@ use crate::{
     label,
     level::{Level, WITH_COMPONENTS},
     name::Name,
+    policy::{PolicyId, is_cordoned},
     record::{Load, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     reply::Reply,
@@ -45,6 +53,7 @@ pub(super) fn register(
     }
     let state = match &known {
         Some(known) if known.session.is_some() => known.state,
+        _ if is_cordoned(draft.state(), &name) => WorkerState::Draining,
         _ => WorkerState::Active,
     };
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
@@ -66,40 +75,54 @@ fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
     label::validate_worker(labels)
 }
 
-/// Asks a worker to release its partitions, or lets it accept partitions again.
+/// Asks a worker to release its partitions, or lets it accept partitions again. The latter also ends a cordon.
 pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
     let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
-    let state = match (worker.state, drain) {
-        (WorkerState::Down, _) => {
-            let message = format!("worker {name} is down");
-            return Err(Rejection::new(Reason::PreconditionFailed, message));
-        }
-        (_, true) => WorkerState::Draining,
-        (_, false) => WorkerState::Active,
-    };
+    if worker.state == WorkerState::Down {
+        return Err(Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")));
+    }
     let mut changed = 0;
-    if state != worker.state {
-        let session = worker.session;
-        draft.put(
-            &Key::worker(name),
-            Record::Worker(Arc::new(Worker { state, ..(*worker).clone() })),
-        );
-        if let Some(session) = session.filter(|_| drain) {
-            for key in draft.bound_to(session) {
-                changed += u32::from(ownership::request_release(draft, &key, name, None));
-            }
+    if !drain {
+        draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
+        set_state(draft, name, WorkerState::Active);
+    } else if set_state(draft, name, WorkerState::Draining) {
+        let mut successors = Successors::default();
+        for key in worker.session.map(|id| draft.bound_to(id)).unwrap_or_default() {
+            let is_deferred = successors.defer_release(draft, &key, name);
+            changed +=
+                u32::from(is_deferred || ownership::request_release(draft, &key, name, None));
         }
     }
     Ok(Reply::Changed { changed })
 }
 
-/// Removes a worker. Its partitions become unassigned.
+/// Drains a live worker without waiting for any warm-up.
+pub(super) fn drain_at_once(draft: &mut Draft<'_>, name: &Name) {
+    let is_new = set_state(draft, name, WorkerState::Draining);
+    let session = worker(draft, name).and_then(|it| it.session);
+    for key in session.filter(|_| is_new).map(|id| draft.bound_to(id)).unwrap_or_default() {
+        ownership::request_release(draft, &key, name, None);
+    }
+}
+
+/// Returns whether the state has changed.
+fn set_state(draft: &mut Draft<'_>, name: &Name, state: WorkerState) -> bool {
+    let Some(worker) = worker(draft, name).filter(|it| it.state != state) else { return false };
+    draft.put(&Key::worker(name), Record::Worker(Arc::new(Worker { state, ..(*worker).clone() })));
+    true
+}
+
+/// Removes a worker. Its partitions become unassigned. Without a session, the leave is final: no partition waits for
+/// the name any more.
 pub(super) fn leave(
     draft: &mut Draft<'_>,
     name: &Name,
     session: Option<SessionId>,
 ) -> Result<Reply, Rejection> {
-    let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
+    let was_expected = session.is_none() && policy::forget_worker(draft, name);
+    let Some(worker) = worker(draft, name) else {
+        return if was_expected { Ok(Reply::Done) } else { Err(unknown(name)) };
+    };
     match (worker.session, session) {
         (Some(holder), Some(session)) if holder != session => return Err(expired(session)),
         (Some(holder), None) => {
@@ -117,7 +140,7 @@ pub(super) fn leave(
                 _ => false,
             };
             if owned {
-                ownership::relinquish(draft, &key);
+                ownership::relinquish(draft, &key, Ending::Stopped);
             }
         }
     }

@@ -6,6 +6,7 @@
 //! [`NetworkOptions::decode`] is the only parser of that entry.
 
 mod config;
+pub(crate) mod ownership;
 mod shards;
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{config::ProcessConfig, shards::ShardCount};
+pub use self::{
+    config::ProcessConfig,
+    ownership::{OwnershipOptions, Spread},
+    shards::ShardCount,
+};
 use crate::{
     extensible::{Since, extensible},
-    level::{Level, WITH_DEFINITIONS},
+    level::{Level, WITH_DEFINITIONS, WITH_POLICIES},
     name::Name,
     record::NetworkSpec,
 };
@@ -46,6 +51,8 @@ extensible! {
         4 => connections: BTreeMap<Name, BTreeMap<Name, EdgeOptions>>, since WITH_DEFINITIONS;
         /// What happens when a dead-letter queue is full.
         5 => dead_letter_overflow: DeadLetterOverflow, since WITH_DEFINITIONS;
+        /// How partitions change owners.
+        6 => ownership: OwnershipOptions, since WITH_POLICIES;
     }
 }
 

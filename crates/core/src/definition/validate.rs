@@ -7,7 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{EdgeOptions, NetworkOptions, ProcessConfig, ProcessOptions, ShardCount};
+use super::{
+    EdgeOptions, NetworkOptions, OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount,
+    ownership::HOLD_MS_MAX,
+};
 use crate::{
     extensible::Fields,
     record::{NetworkSpec, Process},
@@ -36,6 +39,7 @@ pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
     let options = NetworkOptions::decode(json.as_bytes()).map_err(invalid)?;
     let given: Value = serde_json::from_str(json).map_err(invalid)?;
     only_known("options", &given, NetworkOptions::FIELDS)?;
+    only_known("options.ownership", &given["ownership"], OwnershipOptions::FIELDS)?;
     for (id, process) in members(&given["processes"]) {
         only_known(&format!("options.processes.{id}"), process, ProcessOptions::FIELDS)?;
     }
@@ -53,6 +57,9 @@ pub fn parse_options(json: &str) -> Result<NetworkOptions, Rejection> {
 /// Fails with the first violated rule and the path of its field.
 pub fn validate_options(options: &NetworkOptions, spec: &NetworkSpec) -> Result<(), Rejection> {
     in_range("options", "scale_target_ppm", options.scale_target_ppm, SCALE_TARGET_PPM_MAX)?;
+    for (name, ms) in options.ownership.durations() {
+        in_range("options.ownership", name, ms, HOLD_MS_MAX)?;
+    }
     if options.wait_for_grant && spec.policy.pool.is_none() {
         return Err(Rejection::invalid("options.wait_for_grant", "requires policy.pool"));
     }

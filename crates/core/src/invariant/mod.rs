@@ -12,6 +12,7 @@
 //!   (see `session.rs`);
 //! - networks: specs, partitions, connections and owners are consistent (see `network.rs`);
 //! - connections: statuses follow from the owners of their ends (see `connection.rs`);
+//! - policy records: each belongs to a partition that exists;
 //! - pools: grants are within capacity (see `allocation.rs`).
 
 mod allocation;
@@ -29,7 +30,7 @@ use crate::{
     id::Revision,
     key::{Key, Kind},
     level::Level,
-    record::{Record, Versioned},
+    record::{PartitionState, Record, Versioned},
     setting::{self, table::SettingTable},
     state::State,
 };
@@ -75,6 +76,10 @@ impl State {
         connection::check(self, &mut report);
         session::check(self, &mut report);
         allocation::check(self, &mut report);
+        for (id, _) in crate::policy::of_partitions(self) {
+            let is_live = self.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted);
+            report.require(is_live, &id, format_args!("a policy record has its partition"));
+        }
         if report.violations.is_empty() { Ok(()) } else { Err(report.violations) }
     }
 }

@@ -139,7 +139,7 @@ macro_rules! define_kinds {
                 }
             }
 
-            /// Returns whether this is the worker's own record, or a partition that it owns.
+            /// Returns whether this is the worker's own record, or a partition that it owns or warms up for.
             pub(crate) fn is_of_worker(&self, key: &Key, name: &Name) -> bool {
                 match self {
                     $(Self::$kind(value) => {

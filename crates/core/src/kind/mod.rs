@@ -30,13 +30,16 @@ use crate::{
     described::DescribedPartitions,
     id::{MemberId, SessionId},
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
-    level::{Level, WITH_ACCESS, WITH_DESCRIPTIONS, WITH_QUOTAS, WITH_THROUGHPUT},
+    level::{Level, WITH_ACCESS, WITH_DESCRIPTIONS, WITH_POLICIES, WITH_QUOTAS, WITH_THROUGHPUT},
     name::Name,
     notice::{self, MakeNotice},
     place::Place,
+    policy::{PolicyId, PolicyRecord},
     pool::{Allocation, Pool},
     quota::{QuotaId, QuotaLimit},
-    record::{Entry, KeptReply, Load, Member, Network, Partition, Session, Window, Worker},
+    record::{
+        Entry, KeptReply, Load, Member, Network, Partition, PartitionState, Session, Window, Worker,
+    },
     size,
     throughput::Throughput,
 };
@@ -94,6 +97,8 @@ define_kinds! {
         network: Some(Place::Partition),
         worker: Some(|_, partition, name| {
             partition.owner.as_ref().is_some_and(|owner| owner.worker == *name)
+                || (partition.state == PartitionState::Assigned
+                    && partition.target.as_ref() == Some(name))
         }),
         session: Some(|partition| partition.owner.as_ref().map(|owner| owner.session)),
         size: size::partition,
@@ -323,6 +328,20 @@ define_kinds! {
         size: |_| 0,
         notice: None,
     }
+
+    /// Internal: what the ownership policies remember of a partition or a worker.
+    Policy(Arc<PolicyRecord>) = 255 {
+        name: "policy",
+        since: WITH_POLICIES,
+        area: Area::Settings,
+        id: PolicyId,
+        value: PolicyRecord,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
 }
 
 impl Kind {
@@ -330,7 +349,7 @@ impl Kind {
     pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
 
     /// Kinds that are hidden from clients: they create no revisions and appear in no event. They
-    /// sort after all others. The array's length is released API, so it omits [`Kind::Quota`]; use
+    /// sort after all others. The array's length is released API, so it omits later kinds; use
     /// [`Kind::is_internal`].
     pub const INTERNAL: [Self; 2] = [Self::Window, Self::Reply];
 

@@ -39,6 +39,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec,
     command::Command,
+    kind::Kind,
+    policy::{PolicyId, PolicyRecord},
     rejection::{Reason, Rejection},
     state::State,
 };
@@ -72,7 +74,8 @@ pub const LEVELS: &[(Level, &str)] = &[
         "every leader confirms reads and keep-alives with heartbeats sent after they arrived; disks limit the \
          store; only workers may use the quota reserve for spilled messages; the time of the last backup is recorded; \
          members report graceful stops, and pass on their votes; removed members can be kept out; the leader drains a \
-         network before it applies a change that affects messages in flight; workers may use a reserve to free space",
+         network before it applies a change that affects messages in flight; workers may use a reserve to free space; \
+         ownership policies; workers declare the networks that they serve",
     ),
 ];
 
@@ -115,6 +118,8 @@ pub(crate) const WITH_BOUNDED_SPILLS: Level = Level(9);
 pub(crate) const WITH_PRESENCE: Level = Level(9);
 /// From this level, networks can have pending definitions.
 pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
+/// From this level, the ownership policies exist, and workers can declare their networks.
+pub(crate) const WITH_POLICIES: Level = Level(9);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its
@@ -182,6 +187,11 @@ impl State {
 
     /// Raises the level in effect to `to`, unless it is already higher.
     pub(crate) fn raise_level(&mut self, to: Level) {
+        let is_in_use = || self.records_of(Kind::Network).next().is_some();
+        if self.level < WITH_POLICIES && to >= WITH_POLICIES && is_in_use() {
+            let marked = PolicyRecord { is_marked: true, ..PolicyRecord::default() };
+            self.set_policy(&PolicyId::Upgraded, marked);
+        }
         self.level = self.level.max(to);
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_PRESENCE, WITH_QUOTAS, WITH_THROUGHPUT,
+    WITH_ETCD, WITH_EVICTIONS, WITH_POLICIES, WITH_PRESENCE, WITH_QUOTAS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -79,6 +79,7 @@ impl Command {
             Self::SetQuota(command) => command.id.since(),
             Self::Evict(_) => WITH_EVICTIONS,
             Self::Etcd(_) => WITH_ETCD,
+            Self::Policy(_) => WITH_POLICIES,
         }
     }
 }

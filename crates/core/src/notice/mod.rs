@@ -13,7 +13,7 @@
 //! ones, at any time and on any member. Must not know how they are displayed or counted.
 
 mod partition;
-mod record;
+pub(crate) mod record;
 #[cfg(test)]
 mod tests;
 

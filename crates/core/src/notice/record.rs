@@ -98,9 +98,19 @@ pub(crate) fn member(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBod
     Some(body(change, kind, text))
 }
 
+/// Begins the message of an alert whose recovery action was just due. That is an event even for a standing alert.
+pub const ACTION_PREFIX: &str = "the action ";
+
 pub(crate) fn alert(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
+    let has_acted = |before: &Alert, after: &Alert| {
+        after.message.starts_with(ACTION_PREFIX) && before.message != after.message
+    };
     let (kind, text) = match change.values::<Alert>() {
-        (Some(before), Some(after)) if before.severity == after.severity => return None,
+        (Some(before), Some(after))
+            if before.severity == after.severity && !has_acted(before, after) =>
+        {
+            return None;
+        }
         (_, Some(alert)) => {
             (NoticeKind::AlertRaised, format!("{}: {}", alert.severity, alert.message))
         }

@@ -96,8 +96,8 @@ pub fn counts_on(partition: &Partition) -> Option<&Name> {
     let owner = || partition.owner.as_ref().map(|owner| &owner.worker);
     match partition.state {
         PartitionState::Deleted => None,
-        PartitionState::Releasing => partition.target.as_ref().or_else(owner),
-        _ => owner(),
+        PartitionState::Unassigned => None,
+        _ => partition.target.as_ref().or_else(owner),
     }
 }
 

@@ -54,7 +54,7 @@ impl State {
         command: &Command,
         changes: &[Change],
     ) -> Result<(), Rejection> {
-        if self.quotas.count() == 0 || !is_subject_to_quotas(command) {
+        if self.quotas.records.count() == 0 || !is_subject_to_quotas(command) {
             return Ok(());
         }
         let mut of_store = Usage::default();
@@ -200,6 +200,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }
         | Command::Evict(_)
+        | Command::Policy(_)
         | Command::DrainWorker { .. }
         | Command::LeaveWorker { .. }
         | Command::ReportLoads { .. }

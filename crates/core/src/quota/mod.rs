@@ -21,14 +21,14 @@ mod usage;
 use std::{iter, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
-use imbl::{OrdMap, ordmap::DiffItem};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::{disk::DiskBudget, usage::Usage};
 use crate::{
     command::Command,
-    hash,
     id::{MemberId, Revision},
+    internal_records::InternalRecords,
     key::{Key, KeyRange, Kind},
     kind::RecordId,
     name::Name,
@@ -107,9 +107,7 @@ pub struct QuotaUsage {
 /// The limits and the usage. A clone is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Quotas {
-    records: OrdMap<Key, Arc<Versioned<Record>>>,
-    /// The sum of the records' hashes.
-    sum: u64,
+    pub(crate) records: InternalRecords,
     store_bytes_max: Option<u64>,
     floor: Revision,
     memory: OrdMap<MemberId, u64>,
@@ -248,7 +246,8 @@ impl State {
 
     /// Deletes all members' reports: a restored cluster has different members, and no backup yet.
     pub(crate) fn forget_reports(&mut self) {
-        let ids = self.quotas.records.keys().filter_map(Key::id::<QuotaLimit>);
+        let all = self.quotas.records.with_prefix(Key { kind: Kind::Quota, bytes: Bytes::new() });
+        let ids = all.filter_map(|(key, _)| key.id::<QuotaLimit>());
         let is_limit = |id: &_| matches!(id, QuotaId::Store | QuotaId::Prefix(_) | QuotaId::Floor);
         let reports: Vec<QuotaId> = ids.filter(|id| !is_limit(id)).collect();
         for id in reports {
@@ -290,13 +289,7 @@ impl State {
         quotas.smallest = quotas.memory.iter().map(|(member, bytes)| (*bytes, *member)).min();
         quotas.smallest_disk = quotas.disks.values().copied().min().unwrap_or(0);
         quotas.disk = DiskBudget::of_majority(&quotas.disks);
-        let before = hash::optional(&key, quotas.records.get(&key).map(Arc::as_ref));
-        let after = hash::optional(&key, record.as_deref());
-        quotas.sum = quotas.sum.wrapping_sub(before).wrapping_add(after);
-        match record {
-            Some(record) => quotas.records.insert(key, record),
-            None => quotas.records.remove(&key),
-        };
+        quotas.records.write(key, record);
     }
 
     /// The size to which the history is trimmed.
@@ -328,34 +321,6 @@ impl State {
 }
 
 impl Quotas {
-    /// Returns the number of quota records.
-    pub(crate) fn count(&self) -> usize {
-        self.records.len()
-    }
-
-    /// The sum of the records' hashes.
-    pub(crate) fn sum(&self) -> u64 {
-        self.sum
-    }
-
-    /// The records at or after a key, in key order.
-    pub(crate) fn records_from(
-        &self,
-        start: &Key,
-    ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
-        let records = self.records.range::<_, Key>(start.clone()..);
-        records.map(|(key, record)| (key.clone(), Arc::clone(record)))
-    }
-
-    /// The keys of the records that differ from those of an older state, in key order.
-    pub(crate) fn changed_since(&self, older: &Self) -> Vec<Key> {
-        let key = |item| match item {
-            DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } => Key::clone(key),
-            DiffItem::Remove(key, _) => Key::clone(key),
-        };
-        older.records.diff(&self.records).map(key).collect()
-    }
-
     /// Updates the usage for a record that is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         let growth = Usage::growth(key, before, after);

@@ -90,7 +90,7 @@ pub fn check_memory(state: &State, memory: u64) -> Result<(), String> {
 }
 
 fn value(state: &State, id: &QuotaId) -> Option<u64> {
-    match state.quotas.records.get(&Key::of::<QuotaLimit>(id))?.value {
+    match state.quotas.records.get(&Key::of::<QuotaLimit>(id))? {
         Record::Quota(limit) => Some(limit.0),
         _ => None,
     }

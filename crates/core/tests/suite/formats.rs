@@ -10,6 +10,7 @@ mod connections;
 mod definition;
 mod etcd;
 mod eviction;
+mod policy;
 mod pools;
 mod quota;
 mod throughput;
@@ -444,6 +445,7 @@ fn stored_bytes_stay_the_same() {
     quota::add(&mut golden);
     eviction::add(&mut golden);
     etcd::add(&mut golden);
+    policy::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

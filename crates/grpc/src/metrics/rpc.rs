@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 73] = [
+const METHODS: [&str; 80] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -82,6 +82,13 @@ const METHODS: [&str; 73] = [
     "/quorate.v1.DefinitionService/Plan",
     "/quorate.v1.EvictionService/Session",
     "/quorate.v1.EvictionService/Worker",
+    "/quorate.v1.OwnershipService/Cordon",
+    "/quorate.v1.OwnershipService/Pin",
+    "/quorate.v1.OwnershipService/Resume",
+    "/quorate.v1.OwnershipService/Ready",
+    "/quorate.v1.OwnershipService/Holds",
+    "/quorate.v1.OwnershipService/Cordons",
+    "/quorate.v1.OwnershipService/Loads",
     "/quorate.v1.QuotaService/Set",
     "/quorate.v1.QuotaService/List",
     "/quorate.v1.RosterService/Shrink",

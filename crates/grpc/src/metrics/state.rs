@@ -35,6 +35,7 @@ use super::{
     pools::Pools,
     quotas,
 };
+use crate::observed::observed;
 
 /// The label of aggregated series. It is not a valid name, so it cannot collide with one.
 pub(super) const OTHERS: &str = "(others)";
@@ -206,6 +207,8 @@ struct ActionCount {
     networks: BTreeMap<String, PerNetwork>,
     workers: BTreeMap<WorkerState, u64>,
     demand: Resources,
+    /// The declared needs times the reported loads.
+    observed: Resources,
     capacity: Resources,
     /// The resources of `demand` and `capacity` that are exported.
     resources: BTreeSet<Name>,
@@ -222,6 +225,8 @@ struct PerNetwork {
     states: BTreeMap<PartitionState, u64>,
     load_ppm_sum: u64,
     load_ppm_max: u64,
+    /// The loads that owners have reported, in parts per million.
+    observed: Vec<u64>,
     /// Connection counts by state. `None` is pending.
     connections: BTreeMap<Option<ConnectionState>, u64>,
 }
@@ -250,6 +255,10 @@ impl ActionCount {
             *network.states.entry(partition.state).or_default() += 1;
             network.load_ppm_sum += partition.load_ppm;
             network.load_ppm_max = network.load_ppm_max.max(partition.load_ppm);
+            if let Some((load_ppm, usage)) = observed(state, &id, partition) {
+                network.observed.push(load_ppm);
+                self.observed.add(&usage, 1);
+            }
             self.demand.add(&partition.demand, 1);
         }
     }
@@ -310,6 +319,17 @@ impl ActionCount {
             };
             vec![sample("max", network.load_ppm_max), sample("mean", mean)]
         });
+        let observed = each(&|name, PerNetwork { observed, .. }| {
+            let sum = observed.iter().copied().fold(0, u64::saturating_add);
+            let stats = [
+                ("max", observed.iter().copied().max()),
+                ("mean", sum.checked_div(observed.len() as u64)),
+            ];
+            let sample = |(stat, ppm): (_, Option<u64>)| {
+                Some(gauge_sample(&[("network", name), ("stat", stat)], float(ppm?) / 1_000_000.0))
+            };
+            stats.into_iter().filter_map(sample).collect()
+        });
         let connections = each(&|name, network| {
             let sample = |state: Option<ConnectionState>| {
                 let count = network.connections.get(&state).copied().unwrap_or(0);
@@ -335,6 +355,16 @@ impl ActionCount {
                 "quorate_partition_load",
                 "Largest and mean declared load of a network's partitions, as a share of the network's demand.",
                 load,
+            ),
+            gauges(
+                "quorate_partition_observed_load",
+                "Largest and mean load that the owners of a network's partitions have reported; 1 is fully busy.",
+                observed,
+            ),
+            gauges(
+                "quorate_resource_observed_usage",
+                "What all partitions need times their reported loads, in the unit of the resource.",
+                amounts(&self.observed),
             ),
             gauges("quorate_connection_status", "Connections by network and state.", connections),
             gauges(

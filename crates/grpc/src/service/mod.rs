@@ -27,6 +27,7 @@ mod forming;
 mod health;
 mod load_reports;
 mod network;
+mod ownership;
 mod partitions;
 mod pipeline;
 mod placement;

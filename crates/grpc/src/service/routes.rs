@@ -12,6 +12,7 @@ use quorate_proto::{
         definition_service_server::{self, DefinitionServiceServer},
         eviction_service_server::{self, EvictionServiceServer},
         network_service_server::{self, NetworkServiceServer},
+        ownership_service_server::{self, OwnershipServiceServer},
         partition_service_server::{self, PartitionServiceServer},
         quota_service_server::{self, QuotaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
@@ -30,15 +31,15 @@ use tonic::{Status, service::Routes};
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
     connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
-    network::Networks, partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
-    request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
-    senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
-    write::Writer,
+    network::Networks, ownership::Policies, partitions::Partitions, pipeline::Pipelines,
+    quotas::Quotas, read::Reader, request_memory::RequestMemory, request_size::network_bytes_max,
+    resources::Pools, senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store,
+    workers::Workers, write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 17] = [
+const SERVICES: [&str; 18] = [
     "",
     store_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
@@ -47,6 +48,7 @@ const SERVICES: [&str; 17] = [
     network_service_server::SERVICE_NAME,
     definition_service_server::SERVICE_NAME,
     partition_service_server::SERVICE_NAME,
+    ownership_service_server::SERVICE_NAME,
     connection_service_server::SERVICE_NAME,
     cluster_service_server::SERVICE_NAME,
     roster_service_server::SERVICE_NAME,
@@ -120,6 +122,7 @@ pub fn routes_with(
     let snapshots = Snapshots::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
+    let policies = Policies { reader: reader.clone(), writer: writer.clone() };
     let evictions = Evictions { writer: writer.clone() };
     let senders = Senders::new(reader.clone(), security);
     let connections = Connections { reader, writer };
@@ -140,6 +143,7 @@ pub fn routes_with(
         .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
         .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
         .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
+        .add_service(OwnershipServiceServer::new(policies).max_decoding_message_size(bytes_max))
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))

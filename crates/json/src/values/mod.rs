@@ -52,7 +52,10 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Alert(id, alert) => {
             id.map_or(Value::Null, |id| json!(AlertRow::new(&id, alert)))
         }
-        TypedRecord::Window(..) | TypedRecord::Reply(..) | TypedRecord::Quota(..) => Value::Null,
+        TypedRecord::Window(..)
+        | TypedRecord::Reply(..)
+        | TypedRecord::Quota(..)
+        | TypedRecord::Policy(..) => Value::Null,
         TypedRecord::Setting(_, value) => value.into(),
         TypedRecord::Network(_, network) => network_value(network),
         TypedRecord::Partition(id, partition) => {

@@ -20,63 +20,24 @@ const SOURCES_MAX: usize = 8;
 /// least worker-local traffic relative to their size are considered.
 const CANDIDATES_MAX: usize = 256;
 
-/// The remaining move budget: a number of moves, and a load in parts per million.
-pub(super) struct Budget {
-    moves: u64,
-    load: u64,
-}
-
-impl Budget {
-    /// Returns the policy's budget, less what the draft's optional moves have used.
-    pub(super) fn of(draft: &Draft<'_>) -> Self {
-        let count = draft.moved.len() as u64;
-        let worthwhile = draft
-            .moves
-            .iter()
-            .filter(|step| matches!(step.reason, MoveReason::Balance | MoveReason::Traffic));
-        let (mut moves, mut load) = (0, 0);
-        for step in worthwhile {
-            moves += 1;
-            load += step.cost.unsigned_abs();
-        }
-        Self {
-            moves: mul_ppm(count, draft.policy.moved_ppm_max.into()).max(1).saturating_sub(moves),
-            load: u64::from(draft.policy.moved_load_ppm_max).saturating_sub(load),
-        }
-    }
-
-    /// Charges a move of `size` to the budget. Returns false if too little is left. The first move
-    /// of a plan may have any size, or large partitions would never move.
-    pub(super) fn take(&mut self, size: u64, first: bool) -> bool {
-        if self.moves == 0 || (size > self.load && !first) {
-            return false;
-        }
-        self.moves -= 1;
-        self.load = self.load.saturating_sub(size);
-        true
-    }
-}
-
 /// Evens out loads that are outside the tolerance, separately for each fleet.
 pub(super) fn balance(draft: &mut Draft<'_>) {
     if !is_balanced(draft, 5) {
-        let mut budget = Budget::of(draft);
-        draft.for_each_fleet(|draft| balance_fleet(draft, &mut budget));
+        draft.for_each_fleet(balance_fleet);
     }
 }
 
-fn balance_fleet(draft: &mut Draft<'_>, budget: &mut Budget) {
-    if is_balanced(draft, 5) {
+fn balance_fleet(draft: &mut Draft<'_>) {
+    if is_balanced(draft, 5) || draft.by_load().next().is_some_and(|it| draft.is_out_of_budget(it))
+    {
         return;
     }
     let mut cache = CandidateCache::default();
     while !is_balanced(draft, 4) {
         let Some((partition, to)) = next(draft, &mut cache) else { return };
-        let size = draft.usage.size(partition, &draft.totals);
-        if !budget.take(size, draft.moves.is_empty()) {
+        if !draft.shift_within_budget(partition, to, MoveReason::Balance) {
             return;
         }
-        draft.shift(partition, to, MoveReason::Balance);
         cache.left(draft, partition);
     }
 }
@@ -138,9 +99,11 @@ impl Candidates {
             let held: i128 = neighbors.map(|(_, rate)| i128::from(*rate)).sum();
             (held << 20) / i128::from(usage.size(partition, &draft.totals).max(1))
         };
-        let mut movable: Vec<(i128, u32)> = free.map(|it| (hold(it), it)).collect();
+        // By index within the network, so that the first few are of all networks.
+        let index = |partition: u32| usage.view.partitions[partition as usize].id.index;
+        let mut movable: Vec<_> = free.map(|it| (hold(it), index(it), it)).collect();
         movable.sort_unstable_by_key(|it| Reverse(*it));
-        let movable = movable.into_iter().map(|(_, partition)| partition).collect();
+        let movable = movable.into_iter().map(|(.., partition)| partition).collect();
         Self { movable, left_behind: BTreeSet::new() }
     }
 }
@@ -167,7 +130,8 @@ fn next(draft: &Draft<'_>, cache: &mut CandidateCache) -> Option<(u32, u32)> {
 }
 
 /// Returns the best partition to move from `from` to `to`: first by how far the larger load stays
-/// above the ceiling, then by the smallest increase in traffic cost.
+/// above the ceiling, then one that is away from a former owner anyway, then one that evens out its network, then by
+/// the smallest increase in traffic cost.
 pub(super) fn between(
     draft: &Draft<'_>,
     cache: &mut CandidateCache,
@@ -182,10 +146,7 @@ pub(super) fn between(
     let rank = |partition: u32| {
         let (gets, keeps) = (usage.load_with(to, partition), usage.load_without(from, partition));
         let larger = gets.max(keeps);
-        if larger >= had
-            || !usage.fits(partition, to)
-            || usage.colocates_siblings(partition, from, to)
-        {
+        if larger >= had || !usage.fits(partition, to) || usage.crowds(partition, from, to) {
             return None;
         }
         let loses = usage.traffic(partition, to).saturating_sub(usage.traffic(partition, from));
@@ -194,7 +155,9 @@ pub(super) fn between(
         let over = larger.saturating_sub(draft.ceiling);
         let brings = had.saturating_sub(keeps).max(1);
         let price = (i128::from(loses) << 20) / i128::from(brings);
-        Some((over, price, Reverse(brings), partition))
+        let is_resident = !usage.view.is_tied(partition, |tie| tie.is_guest);
+        let kin = i64::from(usage.kin(partition, to)) - i64::from(usage.kin(partition, from));
+        Some((over, is_resident, kin, price, Reverse(brings), partition))
     };
     let given = cache.of(draft, from);
     given.into_iter().filter_map(rank).min().map(|(.., partition)| partition)

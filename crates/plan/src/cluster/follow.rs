@@ -1,6 +1,6 @@
 //! Incremental updates of a view, so that a reconcile pass costs time proportional to the changes.
 //!
-//! Invariant: an updated view equals a rebuilt one, except for `rests` flags that the caller set.
+//! Invariant: an updated view equals a rebuilt one, except for its ties and the `rests` flags that the caller set.
 
 use quorate_core::{
     Connection, ConnectionId, Key, KeyRange, Kind, Load, LoadId, Partition, RecordValue, State,
@@ -9,7 +9,7 @@ use quorate_core::{
 
 use super::{
     from_state::{Implied, observed, partition_spec, rate},
-    view::{ClusterView, effective_usage, uses},
+    view::ClusterView,
 };
 
 impl ClusterView {
@@ -41,6 +41,10 @@ impl ClusterView {
         let Some(LoadId::Partition(id)) = key.id::<Load>() else { return true };
         let Some(partition) = self.partition(&id) else { return true };
         let observed = observed(state, &id);
+        if observed.is_some() && self.observed.is_none() {
+            // The first load changes the unit of all usage.
+            return false;
+        }
         self.change(partition, |view| {
             view.partitions[partition as usize].observed_ppm = observed;
             view.observe(partition);
@@ -83,6 +87,7 @@ impl ClusterView {
         if known.demand != spec.demand
             || known.apart != spec.apart
             || known.requires != spec.requires
+            || (spec.observed_ppm.is_some() && self.observed.is_none())
         {
             return false;
         }
@@ -95,17 +100,10 @@ impl ClusterView {
         true
     }
 
-    /// Updates `effective_usage` from a partition's observed load.
+    /// Updates a partition's usage from its observed load.
     fn observe(&mut self, partition: u32) {
-        let (at, count) = (partition as usize, self.resources.len());
-        let row = at * count..(at + 1) * count;
-        match &mut self.effective_usage {
-            None if self.partitions[at].observed_ppm.is_none() => {}
-            None => self.effective_usage = effective_usage(&self.partitions, &self.needs),
-            Some(effective_usage) => {
-                let uses = uses(&self.partitions[at], &self.needs[row.clone()]);
-                effective_usage[row].iter_mut().zip(uses).for_each(|(known, now)| *known = now);
-            }
+        if let Some(observed) = &mut self.observed {
+            observed.update(partition as usize, &self.partitions[partition as usize], &self.needs);
         }
     }
 }

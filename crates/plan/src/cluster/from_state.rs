@@ -7,11 +7,17 @@ use quorate_core::{
     Record, RecordValue, Revision, State, Throughput, Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     component::{COMPONENT_VALUE, component_label, components, names_components},
-    internal::{PROTOCOL_LABEL, Shard},
+    internal::{
+        PROTOCOL_LABEL, Shard,
+        policy::{NETWORK_VALUE, names_networks, network_label, serves},
+    },
     plan::counts_on,
 };
 
-use super::view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec};
+use super::{
+    holds::Holds,
+    view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec},
+};
 
 impl ClusterView {
     /// Builds a view of `workers` and one network's partitions, all unassigned.
@@ -27,6 +33,9 @@ impl ClusterView {
         partitions.retain(|it| it.id.network == *network);
         // Hypothetical workers are of this release.
         partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
+        if !workers.iter().any(|it| names_networks(&it.labels)) {
+            partitions.iter_mut().for_each(|it| drop(it.requires.remove(&network_label(network))));
+        }
         let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
         let partitions = partitions.into_iter().map(without_worker).collect();
         let mut traffic = traffic(state);
@@ -48,6 +57,7 @@ impl ClusterView {
         view.settings.push((key, modified));
         let networks = records::<Network>(state);
         view.networks = networks.map(|(name, _, modified)| (name, modified)).collect();
+        view.tie(state, &Holds::of(state, state.time_ms()));
         Ok(view)
     }
 
@@ -74,6 +84,8 @@ pub(super) struct Implied {
     components: bool,
     /// Networks that the account of some worker may not run.
     restricted: BTreeSet<Name>,
+    /// Networks that some worker does not serve.
+    declined: BTreeSet<Name>,
 }
 
 impl Implied {
@@ -83,7 +95,12 @@ impl Implied {
         let networks = state.has_accounts().then(|| records::<Network>(state));
         let names = networks.into_iter().flatten().map(|(name, ..)| name);
         let restricted = names.filter(is_restricted).collect();
-        Self { components: components_count(state), restricted }
+        let choosy: Vec<&Worker> = workers().filter(|it| names_networks(&it.labels)).collect();
+        let networks = (!choosy.is_empty()).then(|| records::<Network>(state));
+        let names = networks.into_iter().flatten().map(|(name, ..)| name);
+        let declined =
+            names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
+        Self { components: components_count(state), restricted, declined }
     }
 }
 
@@ -99,6 +116,9 @@ pub(super) fn workers(state: &State) -> Vec<WorkerSpec> {
         if !names_components(&labels) {
             // A worker that declares no components accepts any.
             labels.extend(components.iter().cloned());
+        }
+        for network in implied.declined.iter().filter(|name| serves(state, worker, name)) {
+            labels.insert(network_label(network), NETWORK_VALUE.to_owned());
         }
         for network in &implied.restricted {
             match state.may_run(worker, network) {
@@ -161,7 +181,8 @@ pub(super) fn partition_spec(
         return None;
     }
     let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
-    let moving = partition.state == PartitionState::Releasing;
+    let is_warming_up = partition.state == PartitionState::Assigned && partition.target.is_some();
+    let moving = partition.state == PartitionState::Releasing || is_warming_up;
     // An unowned partition prefers its target, if it has one.
     let target = partition.target.clone().filter(|_| owner.is_none());
     let leaving = match at {
@@ -178,6 +199,9 @@ pub(super) fn partition_spec(
     let mut requires = partition.requires.clone();
     if implied.restricted.contains(&id.network) {
         requires.insert(permission_label(&id.network), PERMISSION_VALUE.to_owned());
+    }
+    if implied.declined.contains(&id.network) {
+        requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
     }
     if implied.components {
         requires.extend(required_components(state, &id, partition));

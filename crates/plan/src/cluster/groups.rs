@@ -5,17 +5,20 @@
 //!
 //! The shards of a process form a soft group, named after the first of them: see [`spread`](super::spread).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Name, internal::Shard};
 
-use super::view::PartitionSpec;
+use super::{
+    topology::DOMAIN_LEVELS,
+    view::{ClusterView, PartitionSpec},
+};
 
 /// The anti-affinity groups of each partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Groups {
-    /// The group names, by index.
-    names: Vec<Name>,
+    /// The network and the name of each group.
+    names: Vec<(Name, Name)>,
     is_soft: Vec<bool>,
     /// The groups of all partitions, concatenated.
     of: Vec<u32>,
@@ -43,8 +46,8 @@ impl Groups {
             groups.of.extend(numbers);
             groups.starts.push(groups.of.len());
         }
-        groups.names = all.into_iter().map(|(_, group)| group).collect();
-        groups.is_soft = groups.names.iter().map(|name| Shard::of(name).count > 1).collect();
+        groups.names = all;
+        groups.is_soft = groups.names.iter().map(|(_, name)| Shard::of(name).count > 1).collect();
         groups
     }
 
@@ -64,35 +67,100 @@ impl Groups {
     }
 
     pub(super) fn name(&self, group: u32) -> &Name {
-        &self.names[group as usize]
+        &self.names[group as usize].1
+    }
+
+    /// Returns the hard groups of each network that has any.
+    pub(super) fn hard_by_network(&self) -> BTreeMap<&Name, Vec<u32>> {
+        let mut networks = BTreeMap::<_, Vec<u32>>::new();
+        let hard = (0..).zip(&self.names).filter(|(group, _)| !self.is_soft[*group as usize]);
+        hard.for_each(|(group, (network, _))| networks.entry(network).or_default().push(group));
+        networks
+    }
+
+    fn hard(&self, partition: u32) -> impl Iterator<Item = u32> {
+        self.of(partition).iter().copied().filter(|it| !self.is_soft[*it as usize])
     }
 }
 
-/// The locations of group members, as (group, worker, partition).
+/// The node above all zones.
+const ROOT: u32 = u32::MAX;
+
+/// The locations of group members.
 #[derive(Debug, Clone, Default)]
-pub(super) struct GroupPlaces(BTreeSet<(u32, u32, u32)>);
+pub(super) struct GroupPlaces {
+    /// As (group, worker, partition).
+    members: BTreeSet<(u32, u32, u32)>,
+    /// The number of members of each hard group below a topology node. Empty if there is only one rack.
+    below: BTreeMap<(u32, u32), usize>,
+}
 
 impl GroupPlaces {
-    pub(super) fn put(&mut self, groups: &Groups, partition: u32, worker: u32) {
-        self.0.extend(groups.of(partition).iter().map(|group| (*group, worker, partition)));
+    pub(super) fn put(&mut self, view: &ClusterView, partition: u32, worker: u32) {
+        self.members
+            .extend(view.groups.of(partition).iter().map(|group| (*group, worker, partition)));
+        domains(view, partition, worker).for_each(|it| *self.below.entry(it).or_default() += 1);
     }
 
-    pub(super) fn take(&mut self, groups: &Groups, partition: u32, worker: u32) {
-        for group in groups.of(partition) {
-            self.0.remove(&(*group, worker, partition));
+    pub(super) fn take(&mut self, view: &ClusterView, partition: u32, worker: u32) {
+        for group in view.groups.of(partition) {
+            self.members.remove(&(*group, worker, partition));
         }
+        domains(view, partition, worker).for_each(|it| *self.below.entry(it).or_insert(1) -= 1);
     }
 
-    /// Returns the first hard group that `partition` shares with another partition on `worker`, and
-    /// the first such partition.
+    /// Returns the first hard group that `partition` shares with another partition on `worker`, or in its zone if the
+    /// group is strict, and the first such partition.
     pub(super) fn shared(
         &self,
-        groups: &Groups,
+        view: &ClusterView,
         partition: u32,
         worker: u32,
     ) -> Option<(u32, u32)> {
-        let mut hard = groups.of(partition).iter().filter(|it| !groups.is_soft[**it as usize]);
-        hard.find_map(|group| Some((*group, self.others(*group, partition, worker).next()?)))
+        let zone = |worker| view.topology.path(worker)[0];
+        view.groups.hard(partition).find_map(|group| {
+            if !view.ties.strict.contains(&group) {
+                return Some((group, self.others(group, partition, worker).next()?));
+            }
+            let mut all = self.members.range((group, 0, 0)..=(group, u32::MAX, u32::MAX));
+            let found = all.find(|(_, at, other)| *other != partition && zone(*at) == zone(worker));
+            found.map(|(.., other)| (group, *other))
+        })
+    }
+
+    /// Counts the other members of a partition's hard groups in the zone and in the rack of `worker`. `home` is where the
+    /// partition is now.
+    pub(super) fn nearby(
+        &self,
+        view: &ClusterView,
+        (partition, home): (u32, Option<u32>),
+        worker: u32,
+    ) -> [usize; DOMAIN_LEVELS] {
+        let mut counts = [0; DOMAIN_LEVELS];
+        for (level, count) in counts.iter_mut().enumerate().take(view.topology.domains.len()) {
+            let node = |worker| view.topology.path(worker)[level];
+            let own = usize::from(home.is_some_and(|home| node(home) == node(worker)));
+            *count = view.groups.hard(partition).map(|it| self.count(it, node(worker)) - own).sum();
+        }
+        counts
+    }
+
+    /// Returns the counts of [`Self::nearby`] that an even spread cannot avoid.
+    pub(super) fn unavoidable(
+        &self,
+        view: &ClusterView,
+        (partition, home): (u32, Option<u32>),
+    ) -> [usize; DOMAIN_LEVELS] {
+        let mut counts = [0; DOMAIN_LEVELS];
+        for (count, domains) in counts.iter_mut().zip(&view.topology.domains) {
+            let others = |group| self.count(group, ROOT) - usize::from(home.is_some());
+            *count = view.groups.hard(partition).map(|group| others(group) / domains).sum();
+        }
+        counts
+    }
+
+    fn count(&self, group: u32, node: u32) -> usize {
+        self.below.get(&(group, node)).copied().unwrap_or(0)
     }
 
     /// Counts the other members of a partition's soft groups on `worker`.
@@ -102,7 +170,15 @@ impl GroupPlaces {
     }
 
     fn others(&self, group: u32, partition: u32, worker: u32) -> impl Iterator<Item = u32> {
-        let there = self.0.range((group, worker, 0)..=(group, worker, u32::MAX));
+        let there = self.members.range((group, worker, 0)..=(group, worker, u32::MAX));
         there.map(|(.., other)| *other).filter(move |other| *other != partition)
     }
+}
+
+/// Returns each hard group of a partition with each failure domain of a worker.
+fn domains(view: &ClusterView, partition: u32, worker: u32) -> impl Iterator<Item = (u32, u32)> {
+    let nodes = &view.topology.path(worker)[..view.topology.domains.len()];
+    let root = (!nodes.is_empty()).then_some(ROOT);
+    let nodes = move || nodes.iter().copied().chain(root);
+    view.groups.hard(partition).flat_map(move |group| nodes().map(move |node| (group, node)))
 }

@@ -1,6 +1,9 @@
 //! Each worker's partitions, and the sums of their demand and observed usage.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use super::view::ClusterView;
 
@@ -15,6 +18,8 @@ pub(super) struct Holdings {
     pub(super) used: Vec<u128>,
     /// Observed usage (the demand where none was observed), by worker, then by resource.
     pub(super) effective_usage: Vec<u128>,
+    /// The number of unconnected partitions, by worker and network.
+    pub(super) unconnected: BTreeMap<(u32, u32), u32>,
 }
 
 impl Holdings {
@@ -26,6 +31,7 @@ impl Holdings {
             place: vec![0; view.partitions.len()],
             used: nothing.clone(),
             effective_usage: nothing,
+            unconnected: BTreeMap::new(),
         }
     }
 
@@ -36,6 +42,9 @@ impl Holdings {
         let start = worker as usize * view.resources.len();
         add(&mut self.used[start..], view.needs(partition));
         add(&mut self.effective_usage[start..], view.effective_usage(partition));
+        if let Some(network) = view.network_of_unconnected(partition) {
+            *self.unconnected.entry((worker, network)).or_default() += 1;
+        }
     }
 
     /// Removes a partition from the worker that it was last added to.
@@ -48,6 +57,9 @@ impl Holdings {
         let start = worker as usize * view.resources.len();
         subtract(&mut self.used[start..], view.needs(partition));
         subtract(&mut self.effective_usage[start..], view.effective_usage(partition));
+        if let Some(network) = view.network_of_unconnected(partition) {
+            self.unconnected.entry((worker, network)).and_modify(|count| *count -= 1);
+        }
     }
 }
 

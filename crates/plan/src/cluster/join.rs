@@ -1,27 +1,29 @@
 //! The moves that give workers that joined their share, all in one plan.
 //!
 //! ```text
-//! State -> one view per fleet with a joiner -> joiners take up to their share -> joiners give back any excess
+//! State -> one view per fleet with a joiner -> joiners take their own, then up to their share -> joiners give back any excess
 //! ```
 //!
-//! Invariants: every move has a joiner at one end and spreads shards or lowers the larger of two loads, so planning
+//! Invariants: every move has a joiner at one end and settles a claim, spreads a group or lowers the larger of two loads, so planning
 //! again converges. Partitions that are being moved count at their target, and those without an owner count where
 //! they would be granted. Cooldowns and move budgets do not apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, PartitionId, Resources, State, WorkerState,
-    plan::{Move, MoveReason, Plan},
+    Name, PartitionId, State,
+    plan::{Move, MoveReason},
 };
 
 use super::{
     balance::{CandidateCache, between},
     fleets::Fleets,
-    from_state, order,
+    from_state,
+    holds::Holds,
+    order,
     policy::BalancePolicy,
-    rebalance::{Draft, mul_ppm, rebalance},
-    view::{COUNTED, ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, WorkerSpec},
+    rebalance::{Draft, mul_ppm},
+    view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, WorkerSpec},
 };
 
 const PPM: u64 = 1_000_000;
@@ -55,25 +57,13 @@ pub fn share_with(state: &State, joiners: &Joiners) -> Result<Vec<Move>, Cluster
     let policy = BalancePolicy::of(state.settings());
     let traffic = from_state::traffic(state);
     let mut moves = Vec::new();
-    for fleet in fleets_of(state, joiners).into_iter().flat_map(Fleet::split_by_demand) {
-        moves.extend(plan(&fleet.into_view(&traffic)?, policy, joiners));
+    let holds = Holds::of(state, state.time_ms());
+    for fleet in fleets_of(state, joiners, &holds).into_iter().flat_map(Fleet::split_by_demand) {
+        let mut view = fleet.into_view(&traffic)?;
+        view.tie(state, &holds);
+        moves.extend(plan(&view, policy, joiners));
     }
     Ok(moves)
-}
-
-/// Like [`rebalance`], but these active workers neither get nor give partitions for balance.
-#[must_use]
-pub fn rebalance_without(
-    view: &mut ClusterView,
-    policy: &BalancePolicy,
-    workers: &BTreeSet<Name>,
-) -> Plan {
-    let known = workers.iter().filter_map(|name| view.worker(name));
-    let active: Vec<u32> = known.filter(|worker| view.is_active(*worker)).collect();
-    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
-    let plan = rebalance(view, policy);
-    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
-    plan
 }
 
 /// The workers of a fleet, and the partitions that they can run.
@@ -84,8 +74,9 @@ struct Fleet {
 }
 
 /// The fleets in which a joiner is due.
-fn fleets_of(state: &State, joiners: &Joiners) -> Vec<Fleet> {
+fn fleets_of(state: &State, joiners: &Joiners, holds: &Holds) -> Vec<Fleet> {
     let mut partitions = from_state::partitions(state, CountedAt::Target);
+    partitions.retain(|it| !holds.held.contains_key(&it.id));
     // A move in flight can get another target at no cost.
     partitions.iter_mut().filter(|it| it.leaving.is_some()).for_each(|it| it.rests = false);
     partitions
@@ -142,25 +133,11 @@ impl Fleet {
     }
 
     fn into_view(mut self, traffic: &[Traffic]) -> Result<ClusterView, ClusterError> {
-        if self.partitions.iter().all(|it| it.demand.is_empty()) {
-            self.count_in_millionths();
-        }
         self.normalize_loads();
         let ids: BTreeSet<&PartitionId> = self.partitions.iter().map(|it| &it.id).collect();
         let inside = traffic.iter().filter(|it| ids.contains(&it.from) && ids.contains(&it.to));
         let inside: Vec<Traffic> = inside.cloned().collect();
         ClusterView::new(self.workers, self.partitions, &inside)
-    }
-
-    /// Gives every partition a synthetic demand of one million. A demand of 1 would round every
-    /// reported load down to 0.
-    fn count_in_millionths(&mut self) {
-        let counted = Name::new(COUNTED).expect("the constant is a valid name");
-        let amount = |count: u64| -> Resources {
-            [(counted.clone(), count.saturating_mul(PPM))].into_iter().collect()
-        };
-        self.partitions.iter_mut().for_each(|it| it.demand = amount(1));
-        self.workers.iter_mut().for_each(|it| it.capacity = amount(it.capacity.get(&counted)));
     }
 
     /// Makes reported loads relative to their mean. A partition without a report then counts as average.
@@ -206,7 +183,9 @@ fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Mov
         names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
     };
     let (due, expected) = (numbers(&joiners.due), numbers(&joiners.expected));
-    draft.spread(|worker| due.contains(&worker) || expected.contains(&worker), None);
+    let is_joiner = |worker| due.contains(&worker) || expected.contains(&worker);
+    draft.return_home(is_joiner);
+    draft.spread(is_joiner);
     let takers = due.union(&expected).filter(|it| draft.usage.load(**it) < thresholds.start);
     let takers = takers.copied().collect();
     let mut cache = CandidateCache::default();

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Objectives, by priority: respect labels, anti-affinity groups, capacities and partition limits;
-//! spread the shards of a process; keep workers' loads near their fair shares; co-locate partitions
+//! spread the shards of a process over workers, and groups over zones; return partitions to former owners; keep workers' loads near their fair shares; co-locate partitions
 //! with heavy traffic; minimize moves.
 //!
 //! Invariants: the same view and policy give the same plan on every machine; every prefix of a
@@ -17,23 +17,29 @@
 
 mod balance;
 mod basis;
+mod budget;
+pub(crate) mod describe;
 mod explain;
 mod fleets;
 mod follow;
 mod from_state;
 mod groups;
 mod holdings;
+pub(crate) mod holds;
 pub(crate) mod join;
 mod no_fit;
+mod observed;
 mod order;
-mod place;
+pub(crate) mod place;
 mod policy;
 mod rebalance;
 mod rejected;
 mod repair;
+pub(crate) mod restraints;
 mod rules;
 mod spread;
 mod sums;
+mod ties;
 mod topology;
 mod traffic;
 mod usage;

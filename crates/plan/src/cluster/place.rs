@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{Grant, Name, Owner, PartitionId, SessionId, State, WorkerState};
 
 use super::{
+    holds::Holds,
     policy::{BalancePolicy, MoveScope},
     rebalance::Draft,
     view::{Bytes, ClusterError, ClusterView, Wish},
@@ -47,6 +48,18 @@ pub fn grant(
     waiting: &BTreeMap<PartitionId, Wish>,
     candidates: &BTreeMap<Name, Candidate>,
 ) -> Vec<Grant> {
+    grant_within(view, state, (waiting, candidates), &Holds::of(state, state.time_ms()))
+}
+
+/// Like [`grant`], with holds that the caller has computed.
+#[must_use]
+pub fn grant_within(
+    view: &mut ClusterView,
+    state: &State,
+    (waiting, candidates): (&BTreeMap<PartitionId, Wish>, &BTreeMap<Name, Candidate>),
+    holds: &Holds,
+) -> Vec<Grant> {
+    view.tie(state, holds);
     let partitions_max = state.settings().worker_partitions_max;
     for worker in &mut view.workers {
         let known = state.worker(&worker.name).map_or(WorkerState::Down, |it| it.state);

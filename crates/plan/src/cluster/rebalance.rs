@@ -1,8 +1,8 @@
 //! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
-//! unowned and evacuated -> labels -> anti-affinity -> overload -> spread -> balance -> traffic
-//! \------------------------ mandatory -----------------------/    \-------- optional --------/
+//! unowned and evacuated -> labels -> anti-affinity -> overload -> return -> spread -> balance -> traffic
+//! \------------------------ mandatory -----------------------/    \------------- optional -------------/
 //! ```
 //!
 //! Each phase makes one move at a time, and each move respects the workers' capacities, so every
@@ -22,10 +22,14 @@ use quorate_core::{
 
 use super::{
     balance, basis,
+    budget::Budget,
+    holds::Cause,
     no_fit::NoFitCache,
     order,
     policy::{BalancePolicy, MoveScope},
-    rejected, traffic,
+    rejected,
+    spread::Crowding,
+    traffic,
     usage::Usage,
     view::{ClusterView, Wish},
 };
@@ -46,6 +50,15 @@ type ByLoad = BTreeSet<(u64, usize, u32)>;
 /// policy allows. A balanced cluster yields a plan without moves.
 #[must_use]
 pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
+    rebalance_with(view, policy, &[]).0
+}
+
+/// Like [`rebalance`], with moves in flight to these workers. Also returns whether they use up some fleet's budget.
+pub(super) fn rebalance_with(
+    view: &ClusterView,
+    policy: &BalancePolicy,
+    in_flight: &[u32],
+) -> (Plan, bool) {
     let mut draft = Draft::new(view, *policy);
     let before = draft.usage.standing();
     draft.place_unowned();
@@ -55,9 +68,11 @@ pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
         draft.repair_overload();
         draft.retry_unplaced();
     }
+    let mut is_out_of_budget = false;
     if policy.moves == MoveScope::Worthwhile {
-        let budget = balance::Budget::of(&draft);
-        draft.spread(|_| true, Some(budget));
+        draft.return_home(|_| true);
+        is_out_of_budget = draft.open_budgets(in_flight);
+        draft.spread(|_| true);
         balance::balance(&mut draft);
         let all = if draft.moves.is_empty() { before.traffic } else { draft.usage.all_traffic() };
         traffic::colocate(&mut draft, all);
@@ -69,7 +84,7 @@ pub fn rebalance(view: &ClusterView, policy: &BalancePolicy) -> Plan {
     let moves = draft.moves;
     let basis = basis::basis(view, &moves);
     let waves = order::waves(view, moves);
-    Plan { basis, before, after, waves, rejected }
+    (Plan { basis, before, after, waves, rejected }, is_out_of_budget)
 }
 
 /// One planned move, by partition and worker index.
@@ -81,6 +96,20 @@ pub(super) struct Step {
     pub(super) reason: MoveReason,
     pub(super) gain: i64,
     pub(super) cost: i64,
+}
+
+/// How well a worker suits a partition. Lower is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    crowding: Crowding,
+    /// How far its load would be above the ceiling.
+    over: u64,
+    /// The load of the network's other unconnected partitions there.
+    kin: u64,
+    traffic: i64,
+    load: u64,
+    partitions: usize,
+    worker: u32,
 }
 
 /// A plan under construction.
@@ -104,6 +133,8 @@ pub(super) struct Draft<'a> {
     pub(super) unplaced: Vec<(u32, MoveReason)>,
     is_unplaced: Vec<bool>,
     no_fit: NoFitCache<'a>,
+    /// By fleet. `None` means that optional moves are unlimited.
+    pub(super) budgets: Option<BTreeMap<usize, Budget>>,
 }
 
 impl<'a> Draft<'a> {
@@ -125,6 +156,7 @@ impl<'a> Draft<'a> {
             unplaced: Vec::new(),
             is_unplaced: vec![false; view.partitions.len()],
             no_fit: NoFitCache::default(),
+            budgets: None,
             usage,
         }
     }
@@ -161,11 +193,25 @@ impl<'a> Draft<'a> {
         self.by_load.iter().map(|(.., worker)| *worker)
     }
 
-    /// Runs a step once for each fleet, as if its workers were the only ones.
-    pub(super) fn for_each_fleet(&mut self, mut step: impl FnMut(&mut Self)) {
+    /// Returns the active workers of each fleet.
+    pub(super) fn fleets(&self) -> BTreeMap<usize, Vec<u32>> {
         let mut fleets: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         let fleet = |worker: u32| self.usage.view.fleets[worker as usize];
         self.by_load().for_each(|worker| fleets.entry(fleet(worker)).or_default().push(worker));
+        fleets
+    }
+
+    /// Returns the fair share of each fleet.
+    pub(super) fn fair_by_fleet(&self) -> BTreeMap<usize, u64> {
+        self.fleets()
+            .into_iter()
+            .map(|(fleet, workers)| (fleet, self.usage.fair_among(&workers)))
+            .collect()
+    }
+
+    /// Runs a step once for each fleet, as if its workers were the only ones.
+    pub(super) fn for_each_fleet(&mut self, mut step: impl FnMut(&mut Self)) {
+        let fleets = self.fleets();
         if fleets.len() == 1 {
             return step(self);
         }
@@ -182,7 +228,7 @@ impl<'a> Draft<'a> {
         ((self.fair, self.ceiling), self.by_load) = (whole, all);
     }
 
-    /// Chooses a worker for a partition: its preferred target if it fits there, or else the best
+    /// Chooses a worker for a partition: its preferred target or a former owner if it fits there, or else the best
     /// one.
     pub(super) fn choose(&mut self, partition: u32) -> Option<u32> {
         if self.no_fit.has(&self.usage, partition) {
@@ -192,11 +238,15 @@ impl<'a> Draft<'a> {
         let view = self.usage.view;
         let Wish { target, avoid } = &view.partitions[partition as usize].wish;
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
-        let (target, avoid) = (number(target), number(avoid));
+        let tie = view.ties.of.get(&partition);
+        let target = number(target).filter(|_| tie.is_none_or(|it| it.avoid.is_none()));
+        let avoid = tie.and_then(|it| it.avoid).or(number(avoid));
+        let claims = tie.into_iter().flat_map(|it| &it.claims).copied();
+        let mut preferred = target.into_iter().chain(claims.filter(|it| Some(*it) != avoid));
         let fits = |worker: &u32| {
             self.usage.of(partition) != Some(*worker) && self.usage.fits(partition, *worker)
         };
-        let place = target.filter(fits).or_else(|| self.best(partition, avoid));
+        let place = preferred.find(fits).or_else(|| self.best(partition, avoid));
         let place = place.or_else(|| avoid.filter(fits));
         if place.is_none() {
             self.no_fit.add(&self.usage, partition);
@@ -215,8 +265,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the best worker for a partition, excluding `avoid`: away from sibling shards, within
-    /// the ceiling if possible, then with the lowest traffic cost, then with the lowest load.
+    /// Returns the worker with the best [`Rank`] for a partition, excluding `avoid`.
     fn best(&self, partition: u32, avoid: Option<u32>) -> Option<u32> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
@@ -226,16 +275,16 @@ impl<'a> Draft<'a> {
         near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
         let near = near.into_iter().filter(may);
         let mut best = near.filter_map(|worker| self.rank(partition, worker)).min();
-        if let Some((0, 0, .., worker)) = best {
-            return Some(worker);
+        let is_crowded = |rank: &Rank| self.usage.is_crowded(partition, rank.crowding);
+        if let Some(rank) = best.filter(|it| it.over == 0 && !is_crowded(it)) {
+            return Some(rank.worker);
         }
         let mut tried = 0;
         for (load, _, worker) in by_load.iter().filter(|it| may(&it.2)) {
             // Adding a partition only raises a worker's load, and later workers are at least as
             // loaded.
-            let is_worse =
-                best.is_some_and(|(_, over, ..)| load.saturating_sub(self.ceiling) > over);
-            let is_crowded = best.is_some_and(|(siblings, ..)| siblings > 0);
+            let is_worse = best.is_some_and(|it| load.saturating_sub(self.ceiling) > it.over);
+            let is_crowded = best.as_ref().is_some_and(is_crowded);
             if !is_crowded && (is_worse || (*load > self.ceiling && tried >= TRIED)) {
                 break;
             }
@@ -243,26 +292,33 @@ impl<'a> Draft<'a> {
             tried += usize::from(rank.is_some());
             best = best.into_iter().chain(rank).min();
         }
-        best.map(|(.., worker)| worker)
+        best.map(|rank| rank.worker)
     }
 
-    /// Returns a worker's rank for a partition (lower is better), or `None` if the partition does
-    /// not fit.
-    fn rank(&self, partition: u32, worker: u32) -> Option<(usize, u64, i64, u64, usize, u32)> {
-        if !self.usage.fits(partition, worker) {
+    /// Returns a worker's rank for a partition, or `None` if the partition does not fit.
+    fn rank(&self, partition: u32, worker: u32) -> Option<Rank> {
+        let usage = &self.usage;
+        if !usage.fits(partition, worker) {
             return None;
         }
-        let load = self.usage.load_with(worker, partition);
-        let over = load.saturating_sub(self.ceiling);
-        let has = self.usage.members(worker).len();
-        Some((
-            self.usage.siblings(partition, worker),
-            over,
-            self.usage.traffic(partition, worker),
+        let load = usage.load_with(worker, partition);
+        let kin = match usage.view.network_of_unconnected(partition) {
+            None => 0,
+            // Spreading a network must not fill some workers at the expense of others.
+            Some(_) if load > self.fair => u64::MAX,
+            Some(_) => (load - usage.load(worker))
+                .max(1)
+                .saturating_mul(usage.kin(partition, worker).into()),
+        };
+        Some(Rank {
+            crowding: usage.crowding(partition, worker),
+            over: load.saturating_sub(self.ceiling),
+            kin,
+            traffic: usage.traffic(partition, worker),
             load,
-            has,
+            partitions: usage.members(worker).len(),
             worker,
-        ))
+        })
     }
 
     /// Places the unowned partitions and those of draining or down workers, largest first.
@@ -272,13 +328,20 @@ impl<'a> Draft<'a> {
         let unsure =
             closed.flat_map(|worker| self.usage.members(worker)).chain(&view.sums.unplaced);
         let pending = unsure.copied().filter_map(|it| Some((it, self.needs_worker(it)?)));
+        let held = |partition| view.ties.of.get(&partition).and_then(|tie| tie.held);
+        let pending = pending.filter(|(it, _)| held(*it).is_none_or(|it| it == Cause::MassLoss));
         let grants = self.policy.moves == MoveScope::Grants;
         let pending = pending.filter(|(_, why)| !grants || *why == MoveReason::Place);
         let sized = pending.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));
         let mut pending: Vec<_> = sized.collect();
         pending.sort_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
-        // Evacuated partitions go before unowned ones.
-        pending.sort_by_key(|(_, _, why)| *why == MoveReason::Place);
+        // Evacuated partitions go before unowned ones, and those with a claim before the rest. Capped ones go last, so
+        // that their misses in `no_fit` affect no others.
+        let is_claimed =
+            |it| view.is_tied(it, |tie| tie.claims.iter().any(|it| view.is_active(*it)));
+        pending.sort_by_key(|(_, it, why)| {
+            (*why == MoveReason::Place, held(*it).is_some(), !is_claimed(*it))
+        });
         for (_, partition, why) in pending {
             self.place(partition, why);
         }
@@ -298,7 +361,11 @@ impl<'a> Draft<'a> {
     /// Returns whether a partition is eligible for an optional move.
     pub(super) fn is_movable(&self, partition: u32) -> bool {
         let at = partition as usize;
-        !self.moved[at] && !self.is_unplaced[at] && !self.usage.view.partitions[at].rests
+        let view = self.usage.view;
+        !self.moved[at]
+            && !self.is_unplaced[at]
+            && !view.partitions[at].rests
+            && !view.is_tied(partition, |tie| tie.is_pinned)
     }
 
     /// Returns whether a partition needs a worker but has fit nowhere so far.

@@ -57,7 +57,10 @@ impl<'a> Usage<'a> {
         if let Some((group, partition)) = self.shared(partition, worker) {
             return Some(Rule::AntiAffinity { group, partition });
         }
-        let partitions_max = view.workers[worker as usize].partitions_max;
+        let cap =
+            view.ties.caps.get(&worker).filter(|_| view.is_tied(partition, |it| it.held.is_some()));
+        let partitions_max =
+            view.workers[worker as usize].partitions_max.min(*cap.unwrap_or(&u64::MAX));
         let full = self.members(worker).len() as u64 >= partitions_max;
         full.then_some(Rule::Full(partitions_max))
     }

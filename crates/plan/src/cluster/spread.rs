@@ -1,33 +1,65 @@
-//! Spreads the shards of a process over workers.
+//! Spreads what should not fail together: suspects of a crash loop and the shards of a process over workers, and
+//! anti-affinity groups over zones, then racks.
 //!
-//! This ranks above balance and traffic and below every hard constraint: shards share a worker when
-//! no other can take them. Invariant: no optional move co-locates a shard with more of its
-//! siblings, so spreading and balancing cannot undo each other.
+//! This ranks above balance and traffic and below every hard constraint. Invariant: no optional move increases a
+//! partition's crowding, so spreading and balancing cannot undo each other.
 
 use quorate_core::plan::MoveReason;
 
-use super::{balance::Budget, rebalance::Draft};
+use super::{rebalance::Draft, topology::DOMAIN_LEVELS, usage::Usage};
+
+/// How many others a partition would fail together with on some worker. Lower is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Crowding {
+    suspects: usize,
+    siblings: usize,
+    nearby: [usize; DOMAIN_LEVELS],
+}
+
+impl Usage<'_> {
+    pub(super) fn crowding(&self, partition: u32, worker: u32) -> Crowding {
+        let (view, home) = (self.view, self.of(partition));
+        let suspects =
+            self.suspects.get(&worker).filter(|_| view.is_tied(partition, |it| it.is_suspect));
+        Crowding {
+            suspects: suspects.map_or(0, |count| count - usize::from(home == Some(worker))),
+            siblings: self.spread.siblings(&view.groups, partition, worker),
+            nearby: self.spread.nearby(view, (partition, home), worker),
+        }
+    }
+
+    /// Returns whether another worker might give a partition less than this crowding.
+    pub(super) fn is_crowded(&self, partition: u32, crowding: Crowding) -> bool {
+        let least = self.spread.unavoidable(self.view, (partition, self.of(partition)));
+        let is_uneven = crowding.nearby.iter().zip(least).any(|(count, least)| *count > least);
+        crowding.suspects > 0 || crowding.siblings > 0 || is_uneven
+    }
+
+    /// Returns whether a move would increase a partition's crowding.
+    pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
+        self.crowding(partition, to) > self.crowding(partition, from)
+    }
+}
 
 impl Draft<'_> {
-    /// Moves shards to those of the `takers` that have fewer of their siblings, within a budget if there is one.
-    pub(super) fn spread(&mut self, takers: impl Fn(u32) -> bool, mut budget: Option<Budget>) {
+    /// Moves members of groups to those of the `takers` where they are less crowded.
+    pub(super) fn spread(&mut self, takers: impl Fn(u32) -> bool) {
         // Highest first: the first shard shares its partition with other processes.
         for partition in self.usage.view.groups.members().into_iter().rev() {
             let usage = &self.usage;
-            let here = usage.of(partition).map_or(0, |home| usage.siblings(partition, home));
-            if here == 0 || !self.is_movable(partition) {
+            let Some(home) = usage.of(partition) else { continue };
+            let here = usage.crowding(partition, home);
+            if !usage.is_crowded(partition, here)
+                || !self.is_movable(partition)
+                || self.is_out_of_budget(home)
+            {
                 continue;
             }
             let takers = self.by_load().filter(|to| takers(*to) && usage.fits(partition, *to));
-            let best = takers.min_by_key(|to| usage.siblings(partition, *to));
-            let Some(to) = best.filter(|to| usage.siblings(partition, *to) < here) else {
-                continue;
-            };
-            let size = usage.size(partition, &self.totals);
-            if budget.as_mut().is_some_and(|it| !it.take(size, self.moves.is_empty())) {
-                return;
+            let best = takers.min_by_key(|to| usage.crowding(partition, *to));
+            if let Some(to) = best.filter(|to| usage.crowding(partition, *to) < here) {
+                self.shift_within_budget(partition, to, MoveReason::Balance);
             }
-            self.shift(partition, to, MoveReason::Balance);
         }
     }
 }

@@ -6,9 +6,14 @@
 //! worker thus follows from its traffic to each tree node, in time independent of its number of
 //! neighbors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::WorkerState;
 
 use super::view::WorkerSpec;
+
+/// The number of levels that count as failure domains: zones and racks.
+pub(super) const DOMAIN_LEVELS: usize = 2;
 
 /// Each worker's path in the topology tree.
 #[derive(Debug, Clone)]
@@ -19,6 +24,8 @@ pub(super) struct Topology {
     /// own index.
     paths: Vec<u32>,
     workers: u32,
+    /// The number of zones and of racks that have an active worker. Empty if all are in one rack.
+    pub(super) domains: Vec<usize>,
 }
 
 impl Topology {
@@ -36,10 +43,20 @@ impl Topology {
             }
             paths.push(at);
         }
-        Self { length: labels.len() + 1, paths, workers: count }
+        let (length, is_active) =
+            (labels.len() + 1, |it: &WorkerSpec| it.state == WorkerState::Active);
+        let active = || paths.chunks(length).zip(workers).filter(|(_, worker)| is_active(worker));
+        let nodes =
+            |level: usize| active().map(|(path, _)| path[level]).collect::<BTreeSet<_>>().len();
+        let mut domains: Vec<usize> = (0..labels.len().min(DOMAIN_LEVELS)).map(nodes).collect();
+        if domains.iter().all(|count| *count <= 1) {
+            domains.clear();
+        }
+        Self { length, paths, workers: count, domains }
     }
 
-    fn path(&self, worker: u32) -> &[u32] {
+    /// Returns a worker's nodes, from its zone down to itself.
+    pub(super) fn path(&self, worker: u32) -> &[u32] {
         let at = worker as usize;
         &self.paths[at * self.length..(at + 1) * self.length]
     }

@@ -15,13 +15,13 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
 use quorate_core::plan::MoveReason;
 
 use super::{
-    balance::{Budget, is_balanced},
+    balance::is_balanced,
     rebalance::{Draft, mul_ppm},
     sums::HUB_DEGREE,
 };
@@ -55,18 +55,24 @@ pub(super) fn colocate(draft: &mut Draft<'_>, all: u64) {
 /// Makes the profitable moves at the search's prices, best first. Returns whether they all fit the
 /// budget.
 fn improve(draft: &mut Draft<'_>, mut search: Search) -> bool {
-    let mut budget = Budget::of(draft);
+    let mut exhausted = BTreeSet::new();
+    let fleets = draft.fleets().len();
     while let Some((partition, to)) = search.next(draft) {
-        let size = draft.usage.size(partition, &draft.totals);
-        if !budget.take(size, draft.moves.is_empty()) {
-            return false;
+        let fleet = draft.usage.view.fleets[to as usize];
+        if exhausted.contains(&fleet)
+            || !draft.shift_within_budget(partition, to, MoveReason::Traffic)
+        {
+            exhausted.insert(fleet);
+            if exhausted.len() == fleets {
+                break;
+            }
+            continue;
         }
-        draft.shift(partition, to, MoveReason::Traffic);
         for &(neighbor, _) in draft.usage.view.neighbors(partition) {
             search.neighbor_moved(draft, neighbor);
         }
     }
-    true
+    exhausted.is_empty()
 }
 
 /// The state of the greedy search for moves.
@@ -218,7 +224,7 @@ impl Prices {
     fn is_allowed(&self, draft: &Draft<'_>, partition: u32, from: u32, to: u32) -> bool {
         self.allows(draft, partition, from, to)
             && draft.usage.fits(partition, to)
-            && !draft.usage.colocates_siblings(partition, from, to)
+            && !draft.usage.crowds(partition, from, to)
     }
 
     /// Returns whether the resulting loads allow a move.

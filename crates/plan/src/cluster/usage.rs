@@ -31,7 +31,9 @@ pub(super) struct Usage<'a> {
     holdings: Holdings,
     /// The effective capacity for computing loads, by worker, then by resource. Never 0.
     weight: Vec<u128>,
-    spread: GroupPlaces,
+    pub(super) spread: GroupPlaces,
+    /// The number of suspects on each worker that has any.
+    pub(super) suspects: BTreeMap<u32, usize>,
     /// The aggregated traffic of each hub.
     hub_traffic: BTreeMap<u32, TrafficByNode>,
     /// The record bytes of the partitions that were moved to each worker. Empty if the view has no
@@ -64,11 +66,17 @@ impl<'a> Usage<'a> {
         let mut spread = GroupPlaces::default();
         for partition in view.groups.members() {
             if let Some(worker) = view.worker_of[partition as usize] {
-                spread.put(&view.groups, partition, worker);
+                spread.put(view, partition, worker);
             }
+        }
+        let mut suspects = BTreeMap::new();
+        for (partition, _) in view.ties.of.iter().filter(|(_, tie)| tie.is_suspect) {
+            view.worker_of[*partition as usize]
+                .inspect(|it| *suspects.entry(*it).or_default() += 1);
         }
         Self {
             view,
+            suspects,
             of: view.worker_of.clone(),
             holdings: view.sums.holdings.clone(),
             weight: weights(view),
@@ -93,7 +101,10 @@ impl<'a> Usage<'a> {
         if let Some(from) = self.of[partition as usize] {
             let view = self.view;
             self.holdings.remove(view, partition, from);
-            self.spread.take(&view.groups, partition, from);
+            self.spread.take(view, partition, from);
+            if view.is_tied(partition, |tie| tie.is_suspect) {
+                self.suspects.entry(from).and_modify(|count| *count -= 1);
+            }
             self.update_hubs(partition, |by_node, rate| by_node.remove(&view.topology, from, rate));
         }
         self.put(partition, to);
@@ -107,7 +118,10 @@ impl<'a> Usage<'a> {
         self.of[partition as usize] = Some(to);
         let view = self.view;
         self.holdings.add(view, partition, to);
-        self.spread.put(&view.groups, partition, to);
+        self.spread.put(view, partition, to);
+        if view.is_tied(partition, |tie| tie.is_suspect) {
+            *self.suspects.entry(to).or_default() += 1;
+        }
         self.update_hubs(partition, |by_node, rate| by_node.add(&view.topology, to, rate));
     }
 
@@ -126,17 +140,13 @@ impl<'a> Usage<'a> {
     /// Returns the first hard group that `partition` shares with another partition on `worker`, and
     /// that partition.
     pub(super) fn shared(&self, partition: u32, worker: u32) -> Option<(u32, u32)> {
-        self.spread.shared(&self.view.groups, partition, worker)
+        self.spread.shared(self.view, partition, worker)
     }
 
-    /// Counts the sibling shards of `partition` on `worker`, excluding the partition itself.
-    pub(super) fn siblings(&self, partition: u32, worker: u32) -> usize {
-        self.spread.siblings(&self.view.groups, partition, worker)
-    }
-
-    /// Returns whether a move would co-locate a shard with more of its siblings.
-    pub(super) fn colocates_siblings(&self, partition: u32, from: u32, to: u32) -> bool {
-        self.siblings(partition, to) > self.siblings(partition, from)
+    /// Counts the unconnected partitions of the same network on `worker`. 0 for a connected partition.
+    pub(super) fn kin(&self, partition: u32, worker: u32) -> u32 {
+        let network = self.view.network_of_unconnected(partition);
+        network.and_then(|it| self.holdings.unconnected.get(&(worker, it))).copied().unwrap_or(0)
     }
 
     /// Returns the size of a partition's record if `worker` owns it, or 0 if the view has no byte
@@ -286,6 +296,12 @@ impl<'a> Usage<'a> {
         share(uses.zip(totals))
     }
 
+    /// Like `size`, for all partitions of `workers`.
+    pub(super) fn size_of_workers(&self, workers: &[u32], totals: &[u128]) -> u64 {
+        let sum = |at: usize| workers.iter().map(|it| self.effective_usage(*it)[at]).sum();
+        share((0..totals.len()).map(sum).zip(totals))
+    }
+
     /// Returns the total usage of all partitions by resource, each at least 1.
     pub(super) fn totals(&self) -> Vec<u128> {
         self.view.sums.effective_usage.iter().map(|total| (*total).max(1)).collect()
@@ -315,9 +331,10 @@ fn share<'b>(of: impl Iterator<Item = (u128, &'b u128)>) -> u64 {
 fn weights(view: &ClusterView) -> Vec<u128> {
     let count = view.resources.len();
     let takers: Vec<u32> = view.worker_numbers().filter(|worker| view.is_active(*worker)).collect();
+    let scale = |at: usize| view.observed.as_ref().map_or(1, |it| u128::from(it.scales[at]));
     let limits = |resource: usize| -> Vec<u128> {
         let gives = takers.iter().map(|worker| view.capacity(*worker)[resource]);
-        gives.filter(|it| *it != UNLIMITED).collect()
+        gives.filter(|it| *it != UNLIMITED).map(|it| it * scale(resource)).collect()
     };
     let limits: Vec<Vec<u128>> = (0..count).map(limits).collect();
     let any = limits.iter().any(|limits| !limits.is_empty());
@@ -328,8 +345,10 @@ fn weights(view: &ClusterView) -> Vec<u128> {
     };
     let usual: Vec<u128> = (0..count).map(usual).collect();
     let weight = |worker: u32| {
-        let gives = view.capacity(worker).iter().zip(&usual);
-        gives.map(|(gives, usual)| if *gives == UNLIMITED { *usual } else { *gives })
+        let gives = view.capacity(worker).iter().zip(&usual).enumerate();
+        gives.map(
+            |(at, (gives, usual))| if *gives == UNLIMITED { *usual } else { gives * scale(at) },
+        )
     };
     view.worker_numbers().flat_map(weight).map(|weight| weight.max(1)).collect()
 }

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
-use super::{fleets::Fleets, groups::Groups, sums::Sums, topology::Topology};
+use super::{
+    fleets::Fleets, groups::Groups, observed::Observed, sums::Sums, ties::Ties, topology::Topology,
+};
 
 /// A worker as input for placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -143,9 +145,8 @@ pub struct ClusterView {
     pub(super) resources: Vec<Name>,
     /// Declared demand, by partition, then by resource.
     pub(super) needs: Vec<u64>,
-    /// Observed usage, by partition, then by resource. `None` if equal to `needs` because nothing
-    /// was observed.
-    pub(super) effective_usage: Option<Vec<u64>>,
+    /// `None` if nothing was observed: usage then equals `needs`.
+    pub(super) observed: Option<Observed>,
     /// Capacity, by worker, then by resource. May be [`UNLIMITED`].
     pub(super) capacity: Vec<u128>,
     /// The worker of each partition. `None` if it is unowned or its worker is unknown.
@@ -158,6 +159,10 @@ pub struct ClusterView {
     pub(super) topology: Topology,
     /// The anti-affinity groups.
     pub(super) groups: Groups,
+    /// The number of each partition's network. Empty if there is only one.
+    network_of: Vec<u32>,
+    /// What the ownership policies say.
+    pub(super) ties: Ties,
     /// The fleet of each worker.
     pub(super) fleets: Vec<usize>,
     /// Cached aggregates over all partitions.
@@ -188,7 +193,7 @@ pub const DISTANCE_LABELS: [&str; 2] = ["zone", "rack"];
 pub(super) const UNLIMITED: u128 = u128::MAX;
 
 /// The synthetic resource that counts partitions when none declares any needs.
-pub(super) const COUNTED: &str = "partitions";
+const COUNTED: &str = "partitions";
 
 impl ClusterView {
     /// Validates and indexes a cluster. Traffic entries for the same pair are summed over both
@@ -222,7 +227,7 @@ impl ClusterView {
         let resources = if uncounted { resources } else { vec![counted] };
         let needs = partitions.iter().flat_map(|it| resources.iter().map(|r| need(it, r)));
         let needs: Vec<u64> = needs.collect();
-        let effective_usage = effective_usage(&partitions, &needs);
+        let (observed, network_of) = (Observed::of(&partitions, &needs), networks(&partitions));
         let gives = |worker: &WorkerSpec, resource: &Name| match worker.capacity.get(resource) {
             0 => UNLIMITED,
             amount => u128::from(amount),
@@ -242,7 +247,9 @@ impl ClusterView {
             partitions,
             resources,
             needs,
-            effective_usage,
+            observed,
+            network_of,
+            ties: Ties::default(),
             capacity,
             worker_of,
             neighbors,
@@ -340,7 +347,15 @@ impl ClusterView {
     /// Returns a partition's observed usage by resource, or its demand if none was observed.
     pub(super) fn effective_usage(&self, partition: u32) -> &[u64] {
         let (at, count) = (partition as usize, self.resources.len());
-        &self.effective_usage.as_ref().unwrap_or(&self.needs)[at * count..(at + 1) * count]
+        &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[at * count..(at + 1) * count]
+    }
+
+    /// Returns the network of a partition without connections, if the view has several networks.
+    pub(super) fn network_of_unconnected(&self, partition: u32) -> Option<u32> {
+        self.network_of
+            .get(partition as usize)
+            .copied()
+            .filter(|_| self.neighbors(partition).is_empty())
     }
 
     /// Returns a partition's declared demand, by resource.
@@ -382,23 +397,12 @@ fn number(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
-/// Returns the usage of all partitions, or `None` if none has an observed load.
-pub(super) fn effective_usage(partitions: &[PartitionSpec], needs: &[u64]) -> Option<Vec<u64>> {
-    partitions.iter().any(|it| it.observed_ppm.is_some()).then(|| {
-        let resources = needs.len() / partitions.len().max(1);
-        let rows = partitions.iter().zip(needs.chunks(resources.max(1)));
-        let mut all = Vec::with_capacity(needs.len());
-        rows.for_each(|(it, row)| all.extend(uses(it, row)));
-        all
-    })
-}
-
-/// Scales a partition's needs by its observed load.
-pub(super) fn uses(partition: &PartitionSpec, needs: &[u64]) -> impl Iterator<Item = u64> {
-    let ppm = u128::from(partition.observed_ppm.unwrap_or(1_000_000));
-    needs
-        .iter()
-        .map(move |need| u64::try_from(u128::from(*need) * ppm / 1_000_000).unwrap_or(u64::MAX))
+/// Numbers the networks of sorted partitions. Empty if there is only one.
+fn networks(partitions: &[PartitionSpec]) -> Vec<u32> {
+    let networks = partitions.chunk_by(|a, b| a.id.network == b.id.network);
+    let numbers: Vec<u32> =
+        (0..).zip(networks).flat_map(|(at, it)| it.iter().map(move |_| at)).collect();
+    if numbers.last() == Some(&0) { Vec::new() } else { numbers }
 }
 
 fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {

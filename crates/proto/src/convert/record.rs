@@ -125,7 +125,10 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         TypedRecord::Alert(_, alert) => Value::Alert(alert.into()),
         TypedRecord::Role(_, role) => Value::Role(role.into()),
         TypedRecord::Account(_, account) => Value::Account(account.into()),
-        TypedRecord::Window(..) | TypedRecord::Reply(..) | TypedRecord::Quota(..) => none(),
+        TypedRecord::Window(..)
+        | TypedRecord::Reply(..)
+        | TypedRecord::Quota(..)
+        | TypedRecord::Policy(..) => none(),
         TypedRecord::Worker(_, worker) => Value::Worker(worker_message(worker)),
         TypedRecord::Network(_, network) => Value::Network(network.into()),
         TypedRecord::Partition(id, partition) => {

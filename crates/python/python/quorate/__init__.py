@@ -6,7 +6,7 @@
 
 import importlib.metadata
 
-from quorate._native import AppliedNetwork, Change, Condition, Leader, Message, Record, Step, TransactionResult
+from quorate._native import AppliedNetwork, Change, Condition, Hold, Leader, Message, Record, Step, TransactionResult
 from quorate.builtin_components import builtin
 from quorate.client import Client
 from quorate.components import Send, process, source
@@ -23,7 +23,7 @@ from quorate.errors import (
 from quorate.failures import Refuse, Retry
 from quorate.network import Network
 from quorate.sessions import Leadership, Lock, Session
-from quorate.sharding import Route, Router, Shard, ShardEvent, Shards
+from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.watches import Changes, States
 from quorate.worker import Worker, run
@@ -36,6 +36,7 @@ __all__ = [
     "Changes",
     "Client",
     "Condition",
+    "Hold",
     "Leader",
     "Leadership",
     "Lock",
@@ -64,6 +65,7 @@ __all__ = [
     "Step",
     "TransactionResult",
     "Unavailable",
+    "WarmUp",
     "Worker",
     "builtin",
     "process",

@@ -31,8 +31,13 @@ class Network:
         *,
         partitions: int | None = None,
         dead_letter_overflow: Literal["drop", "block"] | None = None,
+        ownership: Mapping[str, int | str] | None = None,
     ) -> None:
-        """With `dead_letter_overflow="block"`, a full dead-letter queue pauses processing instead of dropping messages."""
+        """With `dead_letter_overflow="block"`, a full dead-letter queue pauses processing instead of dropping messages.
+
+        `ownership` has the keys of that section of a network file, such as `{"restart_grace_ms": 30_000}`.
+        """
+        self._ownership = dict(ownership or {})
         self.name = name
         self.components: dict[str, Component] = {}
         policy = {"partitions": partitions, "dead_letter_overflow": dead_letter_overflow}
@@ -96,7 +101,7 @@ class Network:
 
     def to_toml(self) -> str:
         """As a network file."""
-        policy = [_table("[policy]", self._policy)] if self._policy else []
+        policy = [_table(header, it) for header, it in (("[policy]", self._policy), ("[ownership]", self._ownership)) if it]
         processes = [_table("[[processes]]", {"id": id, **said}) for id, said in self._processes.items()]
         return "\n\n".join(policy + processes + [_table("[[connections]]", it) for it in self._connections]) + "\n"
 

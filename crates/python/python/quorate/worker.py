@@ -31,9 +31,12 @@ class Worker:
         capacity: Mapping[str, int] | None = None,
         labels: Mapping[str, str] | None = None,
         ttl: float = 10.0,
+        networks: Iterable[str] = (),
     ) -> None:
+        served = [networks] if isinstance(networks, str) else networks
+        labels = {**(labels or {}), **{f"quorate.serves:{it}": "yes" for it in served}}
         self.name = name or re.sub("[^A-Za-z0-9._-]", "-", f"{socket.gethostname()}-{os.getpid()}").lstrip("._-")
-        self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), dict(labels or {}), ttl)
+        self._native = _native.Worker(client.native, self.name, listen, address, dict(capacity or {}), labels, ttl)
         for component in components:
             if component.table is not None:
                 self._native.add_builtin(component.table)
@@ -65,6 +68,7 @@ class WorkerOptions(TypedDict, total=False):
     capacity: Mapping[str, int] | None
     labels: Mapping[str, str] | None
     ttl: float
+    networks: Iterable[str]
 
 
 def run(
@@ -79,7 +83,7 @@ def run(
     version, pass `rollback=True` or set `QUORATE_ROLLBACK=1` for one start.
 
     `options` are those of `Worker`. Other workers must reach it: give `listen` an address that they do, and `address` if they
-    call it otherwise. `capacity` is what it can give, such as `{"cpu_millis": 4000}`.
+    call it otherwise. `capacity` is what it can give, such as `{"cpu_millis": 4000}`. With `networks`, it serves only those.
     """
     client = client or Client()
     if not isinstance(client, Client):

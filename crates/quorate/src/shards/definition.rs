@@ -4,11 +4,14 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use quorate_client::{ErrorKind, LockError, SessionOptions, WorkerProfile};
+use quorate_client::{
+    ErrorKind, LockError, SessionOptions, WorkerProfile, definition::OwnershipOptions,
+};
 pub(super) use quorate_core::internal::shard_of;
 use quorate_core::{
     Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources,
     component::{COMPONENT_VALUE, component_label},
+    internal::validate_options,
 };
 
 use crate::{Client, Error};
@@ -20,11 +23,26 @@ const COUNT_MAX: u32 = 4_096;
 const NAME_BYTES_MAX: usize = 64;
 const COMPONENT: &str = "shard";
 const PROCESS_PREFIX: &str = "shard-";
+/// What each shard needs of `cpu_millis`, so that reported loads and capacities have a unit.
+const NEED: u64 = 1_000;
+
+fn needs(shards: u32) -> Resources {
+    let cpu = Name::new(Resources::CPU_MILLIS).expect("the constant is a valid name");
+    [(cpu, u64::from(shards) * NEED)].into_iter().collect()
+}
 
 /// Returns the shard numbers of a partition's processes. There is one, unless an operator merged
 /// partitions.
 pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
     processes.iter().filter_map(|it| it.id.as_str().strip_prefix(PROCESS_PREFIX)?.parse().ok())
+}
+
+/// What one copy declares about itself.
+#[derive(Debug, Clone, Default)]
+pub(super) struct CopyOptions {
+    pub(super) identity: Option<String>,
+    pub(super) capacity: Option<u32>,
+    pub(super) zone: Option<String>,
 }
 
 /// A shard set's validated name and count.
@@ -64,7 +82,11 @@ impl Definition {
     }
 
     /// Returns the name and profile of the worker that serves the set at `address`.
-    pub(super) fn worker(&self, address: &str) -> Result<(Name, WorkerProfile), Error> {
+    pub(super) fn worker(
+        &self,
+        address: &str,
+        copy: &CopyOptions,
+    ) -> Result<(Name, WorkerProfile), Error> {
         let is_wildcard = |at: SocketAddr| at.ip().is_unspecified() || at.port() == 0;
         if address.is_empty() || address.parse().is_ok_and(is_wildcard) {
             return Err(Error::Invalid(format!(
@@ -72,27 +94,34 @@ impl Definition {
                 self.name
             )));
         }
+        if copy.identity.as_deref() == Some("") || copy.capacity == Some(0) {
+            return Err(Error::Invalid(format!(
+                "shard set {}: an identity must not be empty, and a capacity not 0",
+                self.name
+            )));
+        }
+        let identity = copy.identity.as_deref().unwrap_or(address);
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
-        let mut name = self.worker_prefix() + &address.replace(|c| !is_plain(c), "-");
+        let mut name = self.worker_prefix() + &identity.replace(|c| !is_plain(c), "-");
         // Only `host:port` is sure to stay distinct from other addresses.
-        if name.len() > Name::LEN_MAX || !address.replacen(':', "", 1).chars().all(is_plain) {
-            let hash = format!("-{:08x}", crc32fast::hash(address.as_bytes()));
+        if name.len() > Name::LEN_MAX || !identity.replacen(':', "", 1).chars().all(is_plain) {
+            let hash = format!("-{:08x}", crc32fast::hash(identity.as_bytes()));
             name.truncate(Name::LEN_MAX - hash.len());
             name.push_str(&hash);
         }
         let name = Name::new(&name).map_err(|error| Error::Invalid(error.to_string()))?;
         let component = (component_label(COMPONENT), COMPONENT_VALUE.to_owned());
-        let labels = BTreeMap::from([self.label(), component]);
-        Ok((name, WorkerProfile { address: address.to_owned(), labels, ..Default::default() }))
+        let zone = copy.zone.clone().map(|zone| ("zone".to_owned(), zone));
+        let labels = [self.label(), component].into_iter().chain(zone).collect();
+        let capacity = copy.capacity.map(needs).unwrap_or_default();
+        Ok((name, WorkerProfile { address: address.to_owned(), capacity, labels }))
     }
 
     fn spec(&self) -> NetworkSpec {
         let name = |text: &str| Name::new(text).expect("the text is a valid name");
-        // The balancer scales declared needs by reported loads, so a shard must declare one.
-        let needs: Resources = [(name("cpu_millis"), 1_000)].into_iter().collect();
         // Ids are padded, so that shard N is partition N.
         let process = |number: u32| Process {
-            needs: needs.clone(),
+            needs: needs(1),
             requires: BTreeMap::from([self.label()]),
             ..Process::new(name(&format!("{PROCESS_PREFIX}{number:04}")), COMPONENT)
         };
@@ -145,6 +174,40 @@ impl Definition {
         }
         Ok(())
     }
+
+    /// Stores the options that `wanted` sets, and returns those in effect. A cluster that does not support them yet serves
+    /// the set without.
+    pub(super) async fn configure(
+        &self,
+        client: &Client,
+        wanted: &OwnershipOptions,
+    ) -> Result<OwnershipOptions, Error> {
+        let mut definition = client.get_definition(&self.name).or_in_steps().await?.value;
+        let (stored, options) =
+            (definition.options.ownership.clone(), &mut definition.options.ownership);
+        options.restart_grace_ms = wanted.restart_grace_ms.or(stored.restart_grace_ms);
+        options.warm_up_ms = wanted.warm_up_ms.or(stored.warm_up_ms);
+        options.release_deadline_ms = wanted.release_deadline_ms.or(stored.release_deadline_ms);
+        let options = options.clone();
+        if options == stored {
+            return Ok(stored);
+        }
+        validate_options(&definition.options, &definition.spec)
+            .map_err(|it| Error::Invalid(format!("shard set {}: {}", self.name, it.message)))?;
+        match client
+            .apply_definition(&self.name, definition)
+            .or_in_steps()
+            .await
+            .map_err(|it| it.error)
+        {
+            Ok(_) => Ok(options),
+            Err(error) if error.field() == "options.ownership" => {
+                tracing::warn!(set = %self.name, %error, "serving without the set's options; restart a copy after the upgrade");
+                Ok(stored)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -163,7 +226,8 @@ mod tests {
     #[test]
     fn different_addresses_are_different_workers() {
         let carts = Definition::new("carts", 64).unwrap();
-        let name = |address: &str| carts.worker(address).unwrap().0.to_string();
+        let name =
+            |address: &str| carts.worker(address, &CopyOptions::default()).unwrap().0.to_string();
         assert_eq!(name("10.0.0.7:8080"), "carts.10.0.0.7-8080");
         assert_ne!(name("[1::2:3]:80"), name("[1:2::3]:80"));
         assert_ne!(name("http://ä/"), name("http://ö/"));
@@ -181,7 +245,10 @@ mod tests {
         }
         let carts = Definition::new("carts", 64).unwrap();
         for address in ["", "0.0.0.0:8080", "[::]:8080", "10.0.0.7:0"] {
-            assert!(matches!(carts.worker(address), Err(Error::Invalid(_))), "{address}");
+            assert!(
+                matches!(carts.worker(address, &CopyOptions::default()), Err(Error::Invalid(_))),
+                "{address}"
+            );
         }
     }
 }

@@ -16,18 +16,25 @@ mod owner;
 mod router;
 mod shard;
 mod table;
+mod warm_up;
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use quorate_client::definition::OwnershipOptions;
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{definition::Definition, events::Events, owner::Owner};
+use self::{
+    definition::{CopyOptions, Definition},
+    events::Events,
+    owner::Owner,
+};
 pub use self::{
     events::ShardEvent,
     router::{Route, Router},
     shard::{Shard, ShardGuard},
+    warm_up::{WarmUp, WarmUps},
 };
 use crate::{
     Client, Error,
@@ -41,7 +48,14 @@ impl Client {
     /// count, and it cannot change later. Choose at least ten times the largest number of copies.
     pub fn shards(&self, name: &str, count: u32) -> ShardSet {
         let (client, name) = (self.clone(), name.to_owned());
-        ShardSet { client, name, count, handoff_timeout: HANDOFF_TIMEOUT }
+        ShardSet {
+            client,
+            name,
+            count,
+            handoff_timeout: HANDOFF_TIMEOUT,
+            copy: CopyOptions::default(),
+            ownership: OwnershipOptions::default(),
+        }
     }
 }
 
@@ -53,6 +67,8 @@ pub struct ShardSet {
     name: String,
     count: u32,
     handoff_timeout: Duration,
+    copy: CopyOptions,
+    ownership: OwnershipOptions,
 }
 
 impl ShardSet {
@@ -62,8 +78,45 @@ impl ShardSet {
         Self { handoff_timeout: timeout, ..self }
     }
 
+    /// Names this copy, so that it gets its shards back after a restart at another address. The default is the address.
+    pub fn identity(mut self, identity: impl Into<String>) -> Self {
+        self.copy.identity = Some(identity.into());
+        self
+    }
+
+    /// Sets the most shards that this copy can own. Shards are balanced in proportion to it. The default is unlimited.
+    pub fn capacity(mut self, shards: u32) -> Self {
+        self.copy.capacity = Some(shards);
+        self
+    }
+
+    /// Sets this copy's label `zone`.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.copy.zone = Some(zone.into());
+        self
+    }
+
+    /// Makes the shards of a copy that stops or expires wait this long for its return, unserved. Like the next two, it is
+    /// an option of the whole set, of at most an hour; the copy that starts last decides.
+    pub fn restart_grace(mut self, grace: Duration) -> Self {
+        self.ownership.restart_grace_ms = Some(millis(grace));
+        self
+    }
+
+    /// Makes a planned move wait up to `timeout` for its target to prepare. See [`Shards::warm_ups`].
+    pub fn warm_up(mut self, timeout: Duration) -> Self {
+        self.ownership.warm_up_ms = Some(millis(timeout));
+        self
+    }
+
+    /// Evicts a copy that takes longer than this to release a shard.
+    pub fn release_deadline(mut self, deadline: Duration) -> Self {
+        self.ownership.release_deadline_ms = Some(millis(deadline));
+        self
+    }
+
     /// Creates the set unless it exists, and takes this copy's share of it. Routers elsewhere get
-    /// `address`, which also identifies this copy across restarts.
+    /// `address`, which also identifies this copy across restarts unless it has an identity.
     ///
     /// After a crash, it waits until the previous run's session has expired. On an embedded node, it also
     /// waits for a quorum.
@@ -95,11 +148,15 @@ impl ShardSet {
             return Err(Error::Stopped);
         }
         let definition = Definition::new(&self.name, self.count)?;
-        let (worker, profile) = definition.worker(address)?;
+        let (worker, profile) = definition.worker(address, &self.copy)?;
         definition.create(&self.client).await?;
+        let options = definition.configure(&self.client, &self.ownership).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
+        let warm_ups = WarmUps::new(stop.clone());
         let owner = Owner {
+            options,
+            warm_ups: self.ownership.warm_up_ms.map(|_| warm_ups.clone()),
             client: self.client.clone(),
             host: self.client.host(),
             definition,
@@ -114,7 +171,7 @@ impl ShardSet {
         let task = background.owners.spawn_on(owner.run(registered), &background.runtime);
         let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
-        Ok(Shards { router, events: unsubscribe, task, stop, _stop_on_drop })
+        Ok(Shards { router, events: unsubscribe, warm_ups, task, stop, _stop_on_drop })
     }
 
     /// Returns a router for a program that owns no shards, such as a gateway. The set need not
@@ -129,12 +186,17 @@ impl ShardSet {
     }
 }
 
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// This copy's share of a shard set. Dropping it hands the shards off in the background.
 #[derive(Debug)]
 #[must_use = "dropping it gives the shards up"]
 pub struct Shards {
     router: Router,
     events: Unsubscribe,
+    warm_ups: WarmUps,
     task: JoinHandle<()>,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
@@ -171,6 +233,12 @@ impl Shards {
     /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.
     pub async fn next(&mut self) -> Option<ShardEvent> {
         self.events.0.next().await
+    }
+
+    /// Returns the queue of shards that are about to move here. It stays empty without [`ShardSet::warm_up`].
+    #[must_use]
+    pub fn warm_ups(&self) -> WarmUps {
+        self.warm_ups.clone()
     }
 
     /// Starts to leave the set: [`Shards::next`] returns `Leaving` for each shard, then None.

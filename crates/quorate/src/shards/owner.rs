@@ -21,18 +21,21 @@ use futures::{
     stream::FuturesUnordered,
 };
 use quorate_client::{
-    OwnedPartition, Ownership, OwnershipEvent, Reason, SessionOptions, WorkerProfile,
-    internal::Successor,
+    IncomingPartition, OwnedPartition, Ownership, OwnershipEvent, Reason, SessionOptions,
+    WorkerProfile, definition::OwnershipOptions, internal::Successor,
 };
 use quorate_core::{Epoch, LoadId, Name, PartitionId, SessionId};
 use tokio::{
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
 use super::{
-    Shard, ShardEvent,
+    Shard, ShardEvent, WarmUp, WarmUps,
     definition::{Definition, numbers},
     events::Events,
     table::Table,
@@ -58,6 +61,10 @@ pub(super) struct Owner {
     pub(super) worker: Name,
     pub(super) profile: WorkerProfile,
     pub(super) handoff_timeout: Duration,
+    /// The set's options when this copy started.
+    pub(super) options: OwnershipOptions,
+    /// `None` if this copy does not warm up.
+    pub(super) warm_ups: Option<WarmUps>,
     pub(super) table: Arc<Table>,
     pub(super) events: Arc<Events>,
     pub(super) stop: CancellationToken,
@@ -119,6 +126,10 @@ struct Holder<'a> {
     handoffs: BTreeMap<(PartitionId, Epoch), CancellationToken>,
     ownerships: FuturesUnordered<BoxFuture<'a, ShardOwnership<'a>>>,
     reporter: Option<AbortOnDropHandle<()>>,
+    /// Tells the host's warm-ups of the grant. Dropping one cancels them.
+    incoming: BTreeMap<PartitionId, watch::Sender<bool>>,
+    /// Each ends when the host is ready for a partition, or with `None` when that no longer matters.
+    warming: FuturesUnordered<BoxFuture<'static, Option<PartitionId>>>,
 }
 
 impl<'a> Holder<'a> {
@@ -126,6 +137,7 @@ impl<'a> Holder<'a> {
         let options = SessionOptions::new(owner.client.session_ttl);
         let ownership =
             clients.control.own_partitions(&owner.worker, owner.profile.clone(), options);
+        let ownership = if owner.warm_ups.is_some() { ownership.with_warm_up() } else { ownership };
         Self {
             owner,
             clients,
@@ -133,6 +145,8 @@ impl<'a> Holder<'a> {
             handoffs: BTreeMap::new(),
             ownerships: FuturesUnordered::new(),
             reporter: None,
+            incoming: BTreeMap::new(),
+            warming: FuturesUnordered::new(),
         }
     }
 
@@ -156,7 +170,10 @@ impl<'a> Holder<'a> {
                     return Err(error.into());
                 }
                 Err(_) if Instant::now() >= give_up_at => {
-                    let message = format!("another live process serves {set} at {address}");
+                    let message = format!(
+                        "another live process serves {set} at {address}, or as {}",
+                        self.owner.worker
+                    );
                     return Err(Error::Invalid(message));
                 }
                 Err(_) if log.is_due() => {
@@ -173,15 +190,31 @@ impl<'a> Holder<'a> {
     async fn serve(&mut self) {
         let (owner, control) = (self.owner, self.clients.control.clone());
         let set = &owner.definition.name;
-        // Drained first, so that a released shard is not granted to this worker again.
+        // Drained first, so that a released shard is not granted to this worker again. With a restart grace, the shards are
+        // to wait for this copy instead: they stay its own until it leaves.
+        let keeps = || owner.options.restart_grace_ms.is_some() && owner.stop.is_cancelled();
+        let is_empty = watch::Sender::new(false);
         let mut drain = pin!(async {
             owner.stop.cancelled().await;
-            if let Err(error) = control.drain_worker(&owner.worker).timeout(LEAVE_MAX).await {
-                tracing::debug!(%set, %error, "the worker was not drained");
+            if keeps() {
+                return;
+            }
+            match control.drain_worker(&owner.worker).timeout(LEAVE_MAX).await {
+                // The cluster requests each release when the successor is ready.
+                Ok(_) => {
+                    if let Some(ms) = owner.options.warm_up_ms {
+                        let (max, mut is_empty) =
+                            (Duration::from_millis(ms) + LEAVE_MAX, is_empty.subscribe());
+                        drop(timeout(max, is_empty.wait_for(|it| *it)).await);
+                    }
+                }
+                Err(error) => tracing::debug!(%set, %error, "the worker was not drained"),
             }
         });
         let (mut is_drained, mut retry_at, mut log) = (false, None, LogLimit::default());
         while !(is_drained && self.ownerships.is_empty()) {
+            is_empty
+                .send_if_modified(|it| std::mem::replace(it, self.ownerships.is_empty()) != *it);
             let ownership = &mut self.ownership;
             let next = async move {
                 if let Some(at) = retry_at {
@@ -193,8 +226,11 @@ impl<'a> Holder<'a> {
                 biased;
                 Some(owned) = self.ownerships.next() => {
                     self.handoffs.remove(&key(&owned.partition));
-                    self.ownership.release(&owned.partition);
+                    if !keeps() {
+                        self.ownership.release(&owned.partition);
+                    }
                 }
+                Some(ready) = self.warming.next() => ready.iter().for_each(|id| self.ownership.ready(id)),
                 () = &mut drain, if !is_drained => {
                     is_drained = true;
                     self.handoffs.values().for_each(CancellationToken::cancel);
@@ -225,8 +261,11 @@ impl<'a> Holder<'a> {
                 // A known epoch means that a move was cancelled. Its handoff cannot be undone.
                 let Entry::Vacant(vacant) = self.handoffs.entry(key(&partition)) else { return };
                 if owner.stop.is_cancelled() {
-                    self.ownership.release(&partition);
+                    if owner.options.restart_grace_ms.is_none() {
+                        self.ownership.release(&partition);
+                    }
                 } else {
+                    self.incoming.remove(partition.id()).inspect(|it| _ = it.send_replace(true));
                     let handoff = vacant.insert(CancellationToken::new()).clone();
                     self.ownerships.push(
                         ShardOwnership::begin(owner, &self.clients.fenced, partition)
@@ -244,10 +283,40 @@ impl<'a> Holder<'a> {
             OwnershipEvent::SessionLost(loss) => {
                 tracing::warn!(set = %owner.definition.name, ?loss, "the session and its shards are lost; registering again");
                 self.reporter = None;
+                self.incoming.clear();
             }
+            OwnershipEvent::WarmUp(partition) => self.warm_up(&partition),
+            OwnershipEvent::WarmUpCancelled(id) => drop(self.incoming.remove(&id)),
             // Each `ShardOwnership` detects the end of its own epoch.
             _ => {}
         }
+    }
+
+    /// Tells the host of a partition's shards, and starts to wait until it is ready for all.
+    fn warm_up(&mut self, partition: &IncomingPartition) {
+        let Owner { warm_ups: Some(warm_ups), handoff_timeout, client, .. } = self.owner else {
+            return;
+        };
+        let (tracker, (sender, mut granted)) = (TaskTracker::new(), watch::channel(false));
+        let patience = *handoff_timeout + client.session_ttl * 2;
+        for number in numbers(partition.processes()) {
+            warm_ups.push(WarmUp {
+                number,
+                token: tracker.token(),
+                granted: granted.clone(),
+                patience,
+            });
+        }
+        tracker.close();
+        let id = partition.id().clone();
+        self.incoming.insert(id.clone(), sender);
+        self.warming.push(Box::pin(async move {
+            tokio::select! {
+                biased;
+                _ = granted.changed() => None,
+                () = tracker.wait() => Some(id),
+            }
+        }));
     }
 
     /// Gives up all shards immediately, and removes the worker.

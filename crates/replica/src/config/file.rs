@@ -9,7 +9,7 @@ use quorate_http::RequestOptions;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::{
-    Config, ConfigError, Problem, Seeds,
+    Config, ConfigError, Problem, RecoveryActions, Seeds,
     http::{Http, bool_or_string, names},
     initial::{InitialSettings, Values},
     number::{some_millis, values},
@@ -148,6 +148,8 @@ struct FileHealth {
     webhook_timeout_ms: Option<u64>,
     #[serde(default)]
     webhook_request: RequestOptions,
+    #[serde(default)]
+    actions: RecoveryActions,
     #[serde(flatten, deserialize_with = "values")]
     settings: Values,
 }
@@ -177,6 +179,10 @@ impl File {
 
     pub(super) fn webhook_request(&self) -> RequestOptions {
         self.health.webhook_request.clone()
+    }
+
+    pub(super) fn actions(&self) -> RecoveryActions {
+        self.health.actions.clone()
     }
 
     pub(super) fn etcd(&self) -> bool {

@@ -7,6 +7,7 @@
 //! Invariant: a configuration that passed [`Config::validate`] needs no further validation. This
 //! module must not depend on the code that uses the values.
 
+mod actions;
 mod environment;
 mod file;
 mod home;
@@ -29,6 +30,7 @@ use std::{
 
 use quorate_core::{MemberId, text_file};
 
+pub use actions::{RecoveryAction, RecoveryActions};
 pub use http::Http;
 pub use initial::{InitialSettings, default_settings_command};
 pub use listeners::Listeners;
@@ -198,6 +200,7 @@ impl Config {
         check.require(read.memory_bytes.is_none(), "node.memory_bytes", rule, memory_bytes);
         let is_absent = read.webhook_request == quorate_http::RequestOptions::default();
         check.require(is_absent, "health.webhook_request", rule, "{ ... }");
+        check.require(read.health_actions.is_empty(), "health.actions", rule, "{ ... }");
         if check.problems.is_empty() {
             Ok(read.config)
         } else {

@@ -7,8 +7,8 @@ use quorate_core::{MemberId, Name};
 use quorate_http::RequestOptions;
 
 use super::{
-    Cluster, Config, ConfigError, Http, Listen, Seeds, environment, file, home, security::Security,
-    validate,
+    Cluster, Config, ConfigError, Http, Listen, RecoveryActions, Seeds, environment, file, home,
+    security::Security, validate,
 };
 
 /// Everything that `quorate serve` reads from its file.
@@ -32,6 +32,8 @@ pub struct ServerConfig {
     pub silence_ms_max: Option<u64>,
     /// `[health.webhook_request]`: headers, credentials and retry policy of the alert webhook.
     pub webhook_request: RequestOptions,
+    /// `[health.actions]`: what this coordinator does when it raises an alert, by the name of the check.
+    pub health_actions: RecoveryActions,
     /// `cluster.seeds`: automatic membership. With it, `node.id` is 0 and the cluster assigns the id.
     pub seeds: Option<Seeds>,
     /// `node.memory_bytes`: the memory that this coordinator may use, if that is less than the limit of its process.
@@ -70,6 +72,7 @@ impl From<Config> for ServerConfig {
             etcd_write_bytes_max: None,
             silence_ms_max: None,
             webhook_request: RequestOptions::default(),
+            health_actions: RecoveryActions::new(),
             seeds: None,
             memory_bytes: None,
         }
@@ -102,7 +105,8 @@ impl ServerConfig {
         let (http, silence_ms_max) = (file.http(), file.raft.silence_ms_max);
         let (webhook_request, seeds) = (file.webhook_request(), file.seeds()?);
         let (memory_bytes, etcd) = (file.memory_bytes(), file.etcd());
-        let etcd_write_bytes_max = file.limits.etcd_write_bytes_max;
+        let (etcd_write_bytes_max, health_actions) =
+            (file.limits.etcd_write_bytes_max, file.actions());
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
@@ -114,6 +118,7 @@ impl ServerConfig {
             etcd_write_bytes_max,
             silence_ms_max,
             webhook_request,
+            health_actions,
             seeds,
             memory_bytes,
         };
@@ -155,6 +160,7 @@ impl ServerConfig {
         let is_built = cfg!(feature = "etcd") || !self.etcd;
         check.require(is_built, "listen.etcd", "needs a build with the cargo feature `etcd`", true);
         validate::webhook_request(&self.config, &self.webhook_request, &mut check);
+        super::actions::validate(&self.health_actions, &mut check);
         self.security.check(&mut check);
         problems.extend(check.problems);
         if problems.is_empty() { Ok(()) } else { Err(ConfigError::Invalid(problems)) }

@@ -121,6 +121,7 @@ fn is_control(command: &Command) -> bool {
             | Command::Etcd(EtcdCommand::Grant { .. })
             | Command::CloseSession { .. }
             | Command::Evict(_)
+            | Command::Policy(_)
             | Command::RegisterWorker(_)
             | Command::DrainWorker { .. }
             | Command::LeaveWorker { .. }

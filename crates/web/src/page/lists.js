@@ -2,7 +2,7 @@
 
 import { call, follow, poll, retry } from "./api.js";
 import { el, pairs, percent, soon } from "./dom.js";
-import { expandable, explainWorker } from "./panel.js";
+import { describeHolds, expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
 import { keyText, readAll, valueText } from "./store.js";
 import { Table } from "./table.js";
@@ -20,13 +20,27 @@ export async function workers(place, signal, access) {
     { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: row.state === "active" ? "good" : "warn" }, row.state) },
     { name: "Partitions", value: (row) => row.partitions, isNumber: true },
     { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
+    { name: "Observed", value: (row) => row.observed?.load_ppm ?? 0, cell: (row) => (row.observed ? percent(row.observed.load_ppm) : ""), isNumber: true },
+    { name: "Usage", value: (row) => pairs(row.observed?.usage ?? {}) },
     { name: "Address", value: (row) => row.address },
     { name: "Capacity", value: (row) => pairs(row.capacity) },
     { name: "Components", value: (row) => row.components?.join(" ") || "any" },
     { name: "Labels", value: (row) => pairs(row.labels) },
   ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "No workers. Start one with `quorate worker run --name NAME --components FILE`." });
-  place.append(el("h1", {}, "Workers"), table.element);
-  await poll(async () => table.update((await call("worker/list", {}, signal)).workers), signal);
+  const cordoned = el("p", { class: "warn", id: "cordons" });
+  const holds = el("div", { id: "holds" });
+  place.append(el("h1", {}, "Workers"), table.element, cordoned, holds);
+  const ofNetworks = (path, body) => access.readsAll("networks") && call(path, body, signal);
+  await poll(async () => {
+    const [list, cordons, loads, held] = await Promise.all([
+      call("worker/list", {}, signal), call("ownership/cordons", {}, signal),
+      ofNetworks("ownership/loads", { workers_only: true }), ofNetworks("ownership/holds", {}),
+    ]);
+    const observed = new Map((loads.workers ?? []).map((it) => [it.of, it]));
+    table.update(list.workers.map((row) => ({ ...row, observed: observed.get(row.name) })));
+    cordoned.textContent = cordons.workers.length ? `Cordoned: ${cordons.workers.join(", ")}` : "";
+    holds.replaceChildren(...describeHolds(held.holds ?? []));
+  }, signal);
 }
 
 export async function pools(place, signal) {

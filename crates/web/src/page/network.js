@@ -31,7 +31,7 @@ export async function network(name, place, signal, access) {
 
   const load = (id) => records.of("load").get(id)?.value.load_ppm ?? 0;
   // Looked up at the click: an element outlives the record that it was made from.
-  const explain = (id, process) => explainPartition(records.of("partition").get(id).value, access, process);
+  const explain = (id, process) => explainPartition(records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm);
   const choose = (id) => {
     const process = health.processes.get(id);
     if (process || records.of("partition").has(id)) explain(process?.partition.id ?? id, process);

@@ -44,19 +44,27 @@ async function open(title, fill) {
 }
 
 /** Why a partition is on its worker and not on another. `process` is the one that was clicked, if any. */
-export function explainPartition(partition, access, process) {
+export function explainPartition(partition, access, process, observed) {
   return open(process ? `Process ${process.id}` : `Partition ${partition.id}`, async (signal) => [
     ...(process ? processFacts(process) : []),
     ...(access.readsAll("workers")
       ? placement(await call("partition/explain", { partition: partition.id }, signal))
       : [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]),
+    ...describeHolds((await call("ownership/holds", { partition: partition.id }, signal)).holds),
     el("h2", {}, `Partition ${partition.id}`),
     facts({
       State: partition.state, Worker: partition.owner, Epoch: partition.epoch, Resources: pairs(partition.demand),
+      "Observed load": observed !== undefined && percent(observed),
       "Required labels": pairs(partition.requires), "Anti-affinity": partition.apart.join(" "),
       Processes: partition.processes.join(", "),
     }),
   ]);
+}
+
+/** What the ownership policies do to partitions, and until when. */
+export function describeHolds(holds) {
+  const left = (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : "");
+  return holds.length ? [el("h2", {}, "Holds"), rows(holds, (hold) => [hold.partition, hold.policy, left(hold), hold.text])] : [];
 }
 
 function processFacts({ finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {

@@ -103,6 +103,13 @@ impl WorkerOptions {
             secures_links: None,
         }
     }
+
+    /// Restricts the worker to these networks, like [`WorkerProfile::serving`].
+    #[must_use]
+    pub fn serving<'a>(self, networks: impl IntoIterator<Item = &'a Name>) -> Self {
+        let profile = WorkerProfile { labels: self.labels, ..WorkerProfile::default() };
+        Self { labels: profile.serving(networks).labels, ..self }
+    }
 }
 
 /// An event that a running worker reports.

@@ -4,13 +4,14 @@ mod register;
 mod run;
 
 use anyhow::Result;
+use quorate_client::internal::worker_loads;
 use quorate_core::Name;
 use serde::Serialize;
 
-use super::{Context, follow, plan, session};
+use super::{Context, follow, plan, policies, session};
 use crate::{
     args::{Follow, WorkerCommand},
-    output::{text, workers::worker_row},
+    output::{observed, text, workers::worker_row},
 };
 
 /// Runs a `worker` subcommand.
@@ -24,6 +25,9 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
         WorkerCommand::List(_) => list(context).await,
         WorkerCommand::Drain { name } => drain(context, &name, true).await,
         WorkerCommand::Undrain { name } => drain(context, &name, false).await,
+        WorkerCommand::Cordon { name } => policies::cordon(context, &name).await,
+        WorkerCommand::Uncordon { name } => policies::uncordon(context, &name).await,
+        WorkerCommand::Cordons => policies::cordons(context).await,
         WorkerCommand::Evict { name } => {
             session::show_eviction(context, context.client()?.evict_worker(&name).await)
         }
@@ -33,9 +37,15 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
 }
 
 async fn list(context: &Context) -> Result<()> {
-    let call = context.client()?.list_workers();
-    let found = call.await.map_err(|error| context.explain(&error))?.value;
-    context.output.rows(&found.iter().map(worker_row).collect::<Vec<_>>())
+    let client = context.client()?;
+    let found = client.list_workers().await.map_err(|error| context.explain(&error))?.value;
+    let loads = policies::if_available(context, worker_loads(&client).await)?;
+    observed::print(
+        context.output,
+        &found.iter().map(worker_row).collect::<Vec<_>>(),
+        |row| &row.name,
+        &loads,
+    )
 }
 
 #[derive(Serialize)]

@@ -33,8 +33,9 @@ const REPORTS_PER_TTL: u32 = 20;
 pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     let WorkerRegister { declared, address, wait } = args;
-    let DeclaredWorker { name, capacity, labels, ttl } = declared;
-    let profile = WorkerProfile { address, capacity, labels: labels.into_iter().collect() };
+    let DeclaredWorker { name, capacity, labels, networks, ttl } = declared;
+    let profile = WorkerProfile { address, capacity, labels: labels.into_iter().collect() }
+        .serving(&networks);
     let client = context.client()?;
     let ownership = client.own_partitions(&name, profile, SessionOptions::new(ttl));
     let mut worker = Worker {

@@ -51,7 +51,7 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
         let set = limits.set(name, value);
         set.map_err(|error| Failure::usage(format!("--limits {name}: {error}")))?;
     }
-    let DeclaredWorker { name, capacity, labels, ttl } = args.declared;
+    let DeclaredWorker { name, capacity, labels, networks, ttl } = args.declared;
     let options = WorkerOptions {
         address: args.address,
         capacity,
@@ -62,7 +62,8 @@ pub(super) async fn run(context: &Context, args: WorkerRun) -> Result<()> {
         control_group: args.control_group,
         secures_links: args.secure_links,
         ..WorkerOptions::new(args.listen)
-    };
+    }
+    .serving(&networks);
     let config = context.client_config();
     let client = context.client_of(config).map_err(|error| context.explain(&error))?;
     let worker = Worker::new(client, name.clone(), options, components);

@@ -8,9 +8,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
-    Revision, SessionId, State, Worker, WorkerState,
+    Revision, SessionId, State, Worker, WorkerState, internal::policy,
 };
-use quorate_plan::cluster::{Candidate, ClusterView, Wish, grant};
+use quorate_plan::{
+    cluster::{Candidate, ClusterView, Wish},
+    internal::{Holds, grant_within},
+};
 use quorate_replica::log;
 
 use crate::controller::changes::{self, Changed};
@@ -40,6 +43,10 @@ struct Tried {
     /// Upper bound on the bytes that all waiting partitions need. Capacity above this is
     /// irrelevant.
     bytes: u64,
+    /// The digest of the policy records.
+    policies: u64,
+    /// When a hold may end.
+    until_ms: Option<u64>,
 }
 
 impl Ledger {
@@ -86,17 +93,20 @@ impl Ledger {
 
     /// Computes the next grants. `state` must be the one last passed to `follow`. Returns early if
     /// the last attempt granted nothing and its inputs are unchanged.
-    pub(super) fn grants(&mut self, state: &State) -> Vec<Grant> {
+    pub(super) fn grants(&mut self, state: &State, now_ms: u64) -> Vec<Grant> {
         if !self.has_work() {
             return Vec::new();
         }
-        let mut candidates = self.candidates(state);
         if let Some(tried) = &self.tried {
+            let mut candidates = self.candidates(state);
             limit(&mut candidates, tried.bytes);
-            if tried.candidates == candidates {
+            let is_due = tried.until_ms.is_some_and(|at_ms| at_ms <= now_ms.max(state.time_ms()));
+            if tried.candidates == candidates && tried.policies == policy::digest(state) && !is_due
+            {
                 return Vec::new();
             }
         }
+        let (mut candidates, holds) = (self.candidates(state), Holds::of(state, now_ms));
         let view = match self.view.take().map_or_else(|| ClusterView::of_owners(state), Ok) {
             Ok(view) => self.view.insert(view),
             Err(error) => {
@@ -104,13 +114,24 @@ impl Ledger {
                 return Vec::new();
             }
         };
-        let grants = grant(view, state, &self.waiting, &candidates);
+        let grants = grant_within(view, state, (&self.waiting, &candidates), &holds);
+        self.tried = None;
         if grants.is_empty() {
             let bytes = self.bytes_wanted(state);
             limit(&mut candidates, bytes);
-            self.tried = Some(Tried { candidates, bytes });
+            self.tried = Some(Tried {
+                candidates,
+                bytes,
+                policies: policy::digest(state),
+                until_ms: holds.next_ms,
+            });
         }
         grants
+    }
+
+    /// Returns when a hold may end although the state does not change.
+    pub(super) fn held_until_ms(&self) -> Option<u64> {
+        self.tried.as_ref().filter(|_| self.has_work())?.until_ms
     }
 
     /// Returns an upper bound on the record bytes of all waiting partitions, for any owner.
@@ -143,7 +164,9 @@ impl Ledger {
     }
 
     fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
-        if matches!(key.kind, Kind::Worker | Kind::Partition) {
+        if matches!(key.kind, Kind::Worker | Kind::Partition | Kind::Setting)
+            || changes::is_options(key)
+        {
             self.tried = None;
         }
         match key.kind {

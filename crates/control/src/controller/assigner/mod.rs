@@ -1,4 +1,4 @@
-//! Grants unassigned partitions to workers that accept them.
+//! Grants unassigned partitions to workers that accept them, unless an ownership policy holds them back.
 //!
 //! Reconciles on every change. Writes that affect neither workers nor partitions cost almost
 //! nothing.
@@ -6,6 +6,8 @@
 mod ledger;
 #[cfg(test)]
 mod tests;
+
+use std::time::Duration;
 
 use quorate_core::{Command, Settings, State};
 use quorate_plan::Strategies;
@@ -42,8 +44,9 @@ impl Controller for Assigner {
         ledger.has_work()
     }
 
-    fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
-        let grants = self.ledger.as_mut().map(|ledger| ledger.grants(state)).unwrap_or_default();
+    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        let grants =
+            self.ledger.as_mut().map(|it| it.grants(state, now.unix_ms)).unwrap_or_default();
         // Apply skips grants that are no longer valid.
         let act = |grants: &[_]| Action {
             command: Command::AssignPartitions { grants: grants.to_vec() },
@@ -56,5 +59,10 @@ impl Controller for Assigner {
     fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
         self.batch.learn(command, outcome);
         Vec::new()
+    }
+
+    fn due(&self, _: &State, now: Now) -> Option<Duration> {
+        let until_ms = self.ledger.as_ref()?.held_until_ms()?;
+        Some(Duration::from_millis(until_ms.saturating_sub(now.unix_ms)))
     }
 }

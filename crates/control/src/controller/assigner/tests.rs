@@ -82,7 +82,7 @@ fn id(index: u32) -> PartitionId {
 fn settle(state: &mut State, ledger: &mut Ledger, max: usize) -> usize {
     for commands in 0.. {
         ledger.follow(state);
-        let mut grants = ledger.grants(state);
+        let mut grants = ledger.grants(state, 1);
         grants.truncate(max);
         if grants.is_empty() {
             return commands;
@@ -202,7 +202,7 @@ fn a_partition_that_is_moved_to_anybody_goes_to_another() {
         )
         .unwrap();
         ledger.follow(&state);
-        assert_eq!(ledger.grants(&state), [], "not before it is released");
+        assert_eq!(ledger.grants(&state, 1), [], "not before it is released");
         let release = Command::ReleasePartition { id: id(0), epoch: epoch(&state) };
         run(&mut state, &release);
         settle(&mut state, &mut ledger, 100);
@@ -296,7 +296,7 @@ proptest! {
             ledger.forget_hints();
             let mut fresh = Ledger::of(&state);
             prop_assert_eq!(&ledger, &fresh);
-            prop_assert_eq!(ledger.grants(&state), fresh.grants(&state));
+            prop_assert_eq!(ledger.grants(&state, 1), fresh.grants(&state, 1));
         }
         settle(&mut state, &mut ledger, 1_000);
         let waits = owners(&state).contains_key("-");

@@ -209,8 +209,9 @@ impl Joins {
         (before, after): (&Partition, &Partition),
     ) {
         let has_new_target = after.target.is_some() && after.target != before.target;
-        let is_asked_for =
-            (before.state, after.state) == (PartitionState::Assigned, PartitionState::Releasing);
+        let is_asked_for = (before.state, after.state)
+            == (PartitionState::Assigned, PartitionState::Releasing)
+            && before.target.is_none();
         if has_new_target || is_asked_for {
             self.pinned.insert(id, at_ms);
             for name in after.owner.iter().map(|owner| &owner.worker).chain(&after.target) {

@@ -1,14 +1,28 @@
 //! The balancer's view of the cluster, updated incrementally so that the cost of a reconcile pass
 //! depends only on the changes. Pure.
 //!
-//! It can be rebuilt entirely from the state and the current time.
+//! It can be rebuilt from the state and the current time, except for one hint: which workers are being relieved.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Partition, PartitionId, PartitionState, Revision, State};
-use quorate_plan::cluster::{ClusterError, ClusterView};
+use quorate_core::{
+    Name, Partition, PartitionId, PartitionState, Revision, State, internal::policy,
+    plan::counts_on,
+};
+use quorate_plan::{
+    cluster::{ClusterError, ClusterView},
+    internal::relative_loads,
+};
 
 use crate::controller::{changes, timeline::Timeline};
+
+/// A release that takes longer no longer counts against the budget.
+const OVERDUE_MS: u64 = 30_000;
+/// A worker is hot from above this share of the fair load, until it is back at the second.
+const HOT_PPM: u64 = 2_000_000;
+const RELIEVED_PPM: u64 = 1_250_000;
+/// The cooldown on a hot worker: long enough for loads to be reported.
+const HOT_COOLDOWN_MS: u64 = 30_000;
 
 /// The balancer's cluster view, plus the partitions that are being released or may be in cooldown.
 #[derive(Debug)]
@@ -16,12 +30,16 @@ pub(super) struct Ledger {
     /// The last revision included in the view.
     seen: Revision,
     view: ClusterView,
-    /// Partitions that are being released.
+    /// Partitions that are being released, or whose target warms up.
     releasing: BTreeSet<PartitionId>,
     /// The other partitions that may still be in cooldown, keyed by the revision of their epoch.
     grants: BTreeMap<Revision, Cohort>,
     /// Reverse index of `grants`.
     granted_at: BTreeMap<PartitionId, Revision>,
+    /// The workers that are being relieved.
+    hot: BTreeSet<Name>,
+    /// Their partitions whose cooldown the last pass has cut short.
+    freed: Vec<PartitionId>,
 }
 
 /// Partitions whose epoch began at the same revision, by a grant or by gaining or losing processes.
@@ -40,8 +58,9 @@ impl Ledger {
     /// Fails only if the state violates its invariants.
     fn of(state: &State) -> Result<Self, ClusterError> {
         let view = ClusterView::of(state)?;
-        let (releasing, grants, granted_at) = Default::default();
-        let mut ledger = Self { seen: state.revision(), view, releasing, grants, granted_at };
+        let (releasing, grants, granted_at, hot, freed) = Default::default();
+        let mut ledger =
+            Self { seen: state.revision(), view, releasing, grants, granted_at, hot, freed };
         state.all::<Partition>().for_each(|(id, partition)| ledger.take(id, Some(partition)));
         Ok(ledger)
     }
@@ -53,10 +72,12 @@ impl Ledger {
     /// As [`Ledger::of`].
     pub(super) fn follow(known: Option<Self>, state: &State) -> Result<Self, ClusterError> {
         let Some(mut ledger) = known else { return Self::of(state) };
-        let Some(changes) = changes::since(state, ledger.seen) else { return Self::of(state) };
+        ledger.freed.drain(..).for_each(|id| ledger.view.rest(&id, true));
+        let rebuilt = |hot| Self::of(state).map(|it| Self { hot, ..it });
+        let Some(changes) = changes::since(state, ledger.seen) else { return rebuilt(ledger.hot) };
         let changed: BTreeSet<_> = changes.map(|change| change.key).collect();
         if !ledger.view.follow(state, changed.iter().copied()) {
-            return Self::of(state);
+            return rebuilt(ledger.hot);
         }
         for id in changed.into_iter().filter_map(|key| key.as_partition()) {
             let partition = state.partition(&id).map(|it| &**it);
@@ -70,9 +91,41 @@ impl Ledger {
         &mut self.view
     }
 
-    /// Returns the total number of partitions and the number being released.
-    pub(super) fn counts(&self) -> (u64, u64) {
-        (self.view.partitions().len() as u64, self.releasing.len() as u64)
+    /// Returns the worker that each move in flight counts against, except for overdue releases.
+    pub(super) fn in_flight(&self, state: &State, now_ms: u64) -> Vec<Name> {
+        let counted = self.releasing.iter().filter_map(|id| {
+            let partition = state.partition(id)?;
+            let asked_ms = policy::of_partition(state, id).and_then(|it| it.moving_ms);
+            let is_overdue = partition.state == PartitionState::Releasing
+                && asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= OVERDUE_MS);
+            counts_on(partition).filter(|_| !is_overdue).cloned()
+        });
+        counted.collect()
+    }
+
+    /// Shortens the cooldown on hot workers. Call it after [`Ledger::rest`]. Returns whether any worker is outside the
+    /// tolerance.
+    pub(super) fn relieve(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> bool {
+        let (loads, settings) = (relative_loads(&self.view), state.settings());
+        let is_hot = |(name, ppm): &(&Name, &u64)| {
+            **ppm > if self.hot.contains(*name) { RELIEVED_PPM } else { HOT_PPM }
+        };
+        self.hot = loads.iter().filter(is_hot).map(|(name, _)| name.clone()).collect();
+        let is_old = |at: Revision| now_ms.abs_diff(timeline.time_ms(state, at)) >= HOT_COOLDOWN_MS;
+        let cohorts = self
+            .grants
+            .iter()
+            .filter(|(at, it)| !self.hot.is_empty() && it.in_cooldown && is_old(**at));
+        for id in cohorts.flat_map(|(_, cohort)| &cohort.partitions) {
+            let owner = state.partition(id).and_then(|it| it.owner.as_ref());
+            if owner.is_some_and(|it| self.hot.contains(&it.worker)) {
+                self.view.rest(id, false);
+                self.freed.push(id.clone());
+            }
+        }
+        let tolerated =
+            1_000_000 - settings.balance_below_ppm..=1_000_000 + settings.balance_above_ppm;
+        loads.values().any(|ppm| !tolerated.contains(ppm))
     }
 
     /// Marks recently granted partitions as in cooldown. Returns how many the cooldown holds in
@@ -106,7 +159,9 @@ impl Ledger {
             cohort.partitions.remove(&id);
         }
         let Some(partition) = partition else { return };
-        if partition.state == PartitionState::Releasing {
+        let is_warming_up =
+            partition.state == PartitionState::Assigned && partition.target.is_some();
+        if partition.state == PartitionState::Releasing || is_warming_up {
             self.releasing.insert(id);
         } else if let Some(epoch) = partition.epoch {
             let cohort = self.grants.entry(epoch.revision).or_default();
@@ -116,5 +171,13 @@ impl Ledger {
             cohort.partitions.insert(id.clone());
             self.granted_at.insert(id, epoch.revision);
         }
+    }
+}
+
+#[cfg(test)]
+impl Ledger {
+    /// Clears what cannot be rebuilt from the state.
+    pub(super) fn forget_hints(&mut self) {
+        self.hot.clear();
     }
 }

@@ -21,7 +21,8 @@ mod tests;
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{
-    Change, Command, Key, Kind, Revision, Settings, State, plan::Basis, rejection::Reason,
+    Change, Command, Key, Kind, Revision, Settings, State, internal::policy, plan::Basis,
+    rejection::Reason,
 };
 use quorate_plan::{Strategies, internal::Joiners};
 
@@ -29,6 +30,7 @@ pub(super) use self::join::JoinBalancer;
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
 use self::{joins::Joins, ledger::Ledger};
 use super::{
+    changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
     timeline::Timeline,
 };
@@ -45,6 +47,8 @@ const SINGLE_RETRIES_MAX: usize = 8;
 pub(super) struct Balancer {
     /// The revision up to which there is nothing to do, however much time passes.
     settled: Option<Revision>,
+    /// The digest of the policy records at that revision.
+    policies: u64,
     /// `None` before the first reconcile pass.
     ledger: Option<Ledger>,
     joins: Joins,
@@ -69,7 +73,9 @@ impl Controller for Balancer {
 
     fn follow(&mut self, state: &State, _: Now) -> bool {
         self.timeline.sample(state, state.settings().balance_cooldown_ms);
-        self.settled = self.settled.filter(|since| is_unchanged(state, *since));
+        self.settled = self
+            .settled
+            .filter(|since| self.policies == policy::digest(state) && is_unchanged(state, *since));
         self.settled = self.settled.map(|_| state.revision());
         self.settled.is_none()
     }
@@ -78,10 +84,13 @@ impl Controller for Balancer {
         self.joins.follow(state, now.unix_ms);
         let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
         unstable.append(&mut expected);
-        let MovePlan { moves, why, basis, cooling_down } =
+        let MovePlan { moves, why, basis, held, is_provisional, .. } =
             moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable)?;
-        let is_settled = moves.is_empty() && cooling_down == 0 && unstable.is_empty();
-        self.settled = is_settled.then(|| state.revision());
+        self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());
+        self.policies = policy::digest(state);
+        if let Some(held) = held.filter(|_| moves.is_empty()) {
+            return Err(held);
+        }
         let planned = (!moves.is_empty()).then(|| act(&moves, basis));
         let with_cause = |act: Action| Action { reason: format!("{}; {why}", act.reason), ..act };
         let acts = planned.map(with_cause).into_iter().collect();
@@ -141,7 +150,7 @@ fn is_unchanged(state: &State, since: Revision) -> bool {
                 | Kind::Setting
                 | Kind::Load
                 | Kind::Throughput
-        )
+        ) || changes::is_options(&change.key)
     };
     !state.history().from(from).any(|event| event.changes.iter().any(concerns))
 }

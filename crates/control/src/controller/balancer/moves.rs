@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    Name, PartitionId, Settings, State,
+    Name, PartitionId, State,
     plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
-    cluster::{BalancePolicy, ClusterError, ClusterView, MoveScope, rebalance},
-    internal::rebalance_without,
+    cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
+    internal::{Restraints, rebalance_within},
 };
 use quorate_replica::log;
 
@@ -21,9 +21,6 @@ use crate::{
     activity::{HoldReason, MoveCause},
     controller::timeline::Timeline,
 };
-
-/// Parts per million.
-const WHOLE_PPM: u64 = 1_000_000;
 
 /// A partition, its target worker and the cause of the move.
 pub type PlannedMove = (PartitionId, Name, MoveCause);
@@ -39,6 +36,10 @@ pub struct MovePlan {
     pub basis: Basis,
     /// Number of partitions held in place only by the cooldown. A later pass may move them.
     pub(crate) cooling_down: u64,
+    /// What may keep further moves back.
+    pub(crate) held: Option<HoldReason>,
+    /// Whether a later pass may plan otherwise although nothing has changed.
+    pub(crate) is_provisional: bool,
 }
 
 impl MovePlan {
@@ -52,7 +53,7 @@ impl MovePlan {
         let moves = owned
             .clone()
             .filter_map(|one| Some((one.partition.clone(), one.to.clone(), cause(&one.reason)?)));
-        Self { moves: moves.collect(), why, basis: plan.basis.of_moves(owned), cooling_down: 0 }
+        Self { moves: moves.collect(), why, basis: plan.basis.of_moves(owned), ..Self::default() }
     }
 }
 
@@ -86,7 +87,7 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
 /// state. The `excluded` workers get no partitions.
 ///
 /// # Errors
-/// Fails if the maximum number of moves is already in flight.
+/// Fails if nothing can move because a fleet's maximum number of moves is in flight.
 pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
@@ -101,19 +102,24 @@ pub(super) fn plan(
             return Ok(MovePlan::default());
         }
     };
-    let settings = state.settings();
-    let (partitions, in_flight) = ledger.counts();
-    let left = policy(settings, partitions, in_flight);
-    // Mandatory moves happen even when the budget is used up.
-    let needed = || BalancePolicy { moves: MoveScope::Needed, ..BalancePolicy::of(settings) };
-    let policy = left.unwrap_or_else(needed);
     let cooling_down = ledger.rest(state, timeline, now_ms);
-    let plan = rebalance_without(ledger.view(), &policy, excluded);
-    let plan = MovePlan { cooling_down, ..MovePlan::of(&plan) };
-    if plan.moves.is_empty() && left.is_none() {
+    let is_uneven = cooling_down > 0 && ledger.relieve(state, timeline, now_ms);
+    let in_flight = ledger.in_flight(state, now_ms);
+    let restraints = Restraints { excluded, in_flight: &in_flight, now_ms };
+    let planned =
+        rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
+    let plan = MovePlan::of(&planned.plan);
+    if plan.moves.is_empty() && planned.is_out_of_budget {
         return Err(HoldReason::UnderWay);
     }
-    Ok(plan)
+    let reasons = [
+        (planned.is_waiting, HoldReason::AwaitingWorkers),
+        (!excluded.is_empty(), HoldReason::WorkerBackoff),
+        (is_uneven, HoldReason::Cooldown),
+    ];
+    let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
+    let is_provisional = held.is_some() || cooling_down > 0 || !in_flight.is_empty();
+    Ok(MovePlan { cooling_down, held, is_provisional, ..plan })
 }
 
 /// Plans with the current settings, ignoring anything that pauses or delays the balancer.
@@ -122,20 +128,4 @@ pub(super) fn plan(
 /// Fails only if the state violates its invariants.
 pub fn plan_now(state: &State) -> Result<Plan, ClusterError> {
     Ok(rebalance(&ClusterView::of(state)?, &BalancePolicy::of(state.settings())))
-}
-
-/// Returns the policy with its move budget reduced by the in-flight moves, or `None` if no budget
-/// is left.
-fn policy(settings: &Settings, partitions: u64, in_flight: u64) -> Option<BalancePolicy> {
-    let full = BalancePolicy::of(settings);
-    let of_all = |ppm: u32| partitions.saturating_mul(u64::from(ppm)) / WHOLE_PPM;
-    let allowed = of_all(full.moved_ppm_max).max(1);
-    let left = allowed.checked_sub(in_flight).filter(|left| *left > 0)?;
-    let share = |whole: u64| u32::try_from(whole.div_ceil(partitions.max(1))).unwrap_or(u32::MAX);
-    let load = u64::from(full.moved_load_ppm_max).saturating_mul(left) / allowed;
-    Some(BalancePolicy {
-        moved_ppm_max: share(left.saturating_mul(WHOLE_PPM)),
-        moved_load_ppm_max: u32::try_from(load).unwrap_or(u32::MAX),
-        ..full
-    })
 }

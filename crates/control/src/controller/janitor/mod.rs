@@ -73,7 +73,8 @@ fn forget_targets(state: &State, workers: &BTreeSet<Name>) -> Option<Action> {
     let waiting = state.records_of(Kind::Partition).filter_map(|(key, record)| {
         let Record::Partition(partition) = &record.value else { return None };
         let gone = partition.target.as_ref().is_some_and(|target| !workers.contains(target));
-        let waits = gone && partition.state != PartitionState::Deleted;
+        let waits = gone
+            && matches!(partition.state, PartitionState::Unassigned | PartitionState::Releasing);
         waits.then(|| key.as_partition()).flatten()
     });
     let waiting: Vec<PartitionId> = waiting.take(REMOVED_MAX).collect();

@@ -16,6 +16,8 @@
 //! | `store_quota`, `prefix_quota` | cluster | a quota that is 80% used |
 //! | `state_differs` | cluster | a member whose state diverges from the others' after the same log entry |
 //! | `partition_releasing` | cluster | a partition that its owner does not release |
+//! | `partition_crash_loop`, `worker_mass_loss` | cluster | owners that keep dying; a fleet that has lost most workers |
+//! | `partition_not_run` | cluster | a partition whose owner cannot run it |
 //! | `deployment_stalled` | cluster | a pending definition that was rejected, or whose drain makes no progress |
 //! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
 //!
@@ -27,6 +29,7 @@ mod connection;
 mod history;
 mod machine;
 mod members;
+mod ownership;
 mod partition;
 mod pipeline;
 mod pool;
@@ -66,6 +69,9 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(replica::StateDiffers),
         Arc::new(OfState::new("partition_releasing", pipeline::releasing)),
         Arc::new(OfState::new("deployment_stalled", pipeline::deployments)),
+        Arc::new(OfState::new("partition_crash_loop", ownership::crash_loops)),
+        Arc::new(OfState::new("worker_mass_loss", ownership::mass_losses)),
+        Arc::new(OfState::new("partition_not_run", ownership::not_run)),
     ];
     all.extend(pipeline::checks());
     all

@@ -5,7 +5,10 @@ use std::{borrow::Cow, iter, sync::Arc};
 use quorate_core::{
     Key, Kind, Partition, PartitionState, Record, Severity, State, Worker, WorkerState,
     component::lacked_component,
+    definition::Spread,
+    internal::policy::{ownership_options, serves},
 };
+use quorate_plan::internal::Holds;
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -14,14 +17,16 @@ use crate::health::check::{Finding, Findings, HealthContext};
 pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
-    let mut findings = Findings::new();
+    let (mut findings, holds) = (Findings::new(), Holds::of(state, context.now_ms()));
     for (key, record) in state.records_of(Kind::Partition) {
         let Record::Partition(partition) = &record.value else { continue };
         if partition.state != PartitionState::Unassigned {
             continue;
         }
         let age_ms = ages.of(context, key, record);
-        if age_ms > max {
+        let held = key.as_partition().and_then(|id| holds.held.get(&id));
+        // The other holds have alerts of their own, and a restart grace is intended.
+        if age_ms > max && held.is_none() {
             let message = format!("it has no owner: {}", why(state, key, partition));
             let finding = Finding { value: age_ms, ..Finding::new(Severity::Critical, message) };
             findings.insert(key.text().into_owned(), finding);
@@ -46,7 +51,10 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
         return "no worker has the labels that it requires".into();
     }
     let name = key.as_partition().map(|id| id.network);
-    if name.is_some_and(|name| !active.iter().any(|worker| state.may_run(worker, &name))) {
+    if name.as_ref().is_some_and(|name| !active.iter().any(|worker| serves(state, worker, name))) {
+        return "no worker serves its network".into();
+    }
+    if name.as_ref().is_some_and(|name| !active.iter().any(|worker| state.may_run(worker, name))) {
         return "no worker's account may run its network".into();
     }
     if let Some(Record::Network(network)) = network.map(|record| &record.value) {
@@ -59,6 +67,13 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
         }
     }
     let id = key.text();
+    let spread = name.map(|name| ownership_options(state, &name).spread);
+    if spread == Some(Spread::Required) && !partition.apart.is_empty() {
+        return format!(
+            "its group needs a zone for each member; see `quorate partition explain {id}`"
+        )
+        .into();
+    }
     format!("no worker has capacity for it; `quorate partition explain {id}` shows what is missing")
         .into()
 }

@@ -15,7 +15,8 @@ pub(super) fn add(golden: &mut Golden) {
     golden.add("quota.commands", &commands);
     commands.iter().for_each(|command| _ = accept(&mut state, command));
     let first = Key { kind: Kind::Quota, bytes: "".into() };
-    golden.add("quota.records", &state.records_from(&first).collect::<Vec<_>>());
+    let records = state.records_from(&first).filter(|(key, _)| key.kind == Kind::Quota);
+    golden.add("quota.records", &records.collect::<Vec<_>>());
     golden.add_text("quota.used_bytes", &store_quota(&state).used_bytes.to_string());
     let reports = [QuotaId::Disk(MemberId(9)), QuotaId::Backup, QuotaId::Refusal(MemberId(9))];
     golden.add("quota.disk_commands", &reports.map(|id| set_quota(id, Some(1 << 30))));

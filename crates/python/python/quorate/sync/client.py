@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from quorate import _logs, _native
-from quorate._native import AppliedNetwork, Condition, Leader, Record, Step, TransactionResult
+from quorate._native import AppliedNetwork, Condition, Hold, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate.network import Network
 from quorate.sync.sessions import Leadership, Lock, Session
@@ -193,13 +193,58 @@ class Client:
         """
         return Singleton(self.native, name, job, ttl)
 
-    def shards(self, name: str, count: int, *, address: str, ttl: float = 10.0, handoff_timeout: float = 10.0) -> Shards:
+    def shards(
+        self,
+        name: str,
+        count: int,
+        *,
+        address: str,
+        ttl: float = 10.0,
+        handoff_timeout: float = 10.0,
+        identity: str | None = None,
+        capacity: int | None = None,
+        zone: str | None = None,
+        restart_grace: float | None = None,
+        warm_up: float | None = None,
+        release_deadline: float | None = None,
+    ) -> Shards:
         """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. All copies must use the same count.
 
         Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
         one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests.
+
+        `identity` names this copy across restarts, in place of its address. `capacity` is the most shards that it can own.
+        The last three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
+        waits for `Shards.warm_ups`, and after how long a copy that does not release is evicted.
         """
-        return Shards(self.native, name, count, address, ttl, handoff_timeout)
+        copy = {"ttl": ttl, "handoff_timeout": handoff_timeout, "identity": identity, "capacity": capacity, "zone": zone}
+        policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
+        return Shards(self.native, name, count, address, {**copy, **policies})
+
+    def cordon(self, worker: str) -> None:
+        """Drains a worker now and whenever it registers. It need not exist."""
+        self.native.cordon(worker, True)
+
+    def uncordon(self, worker: str) -> None:
+        """Ends a cordon and its drain."""
+        self.native.cordon(worker, False)
+
+    def pin(self, *partitions: str, worker: str | None = None) -> None:
+        """Keeps partitions, such as `"carts/7"`, on `worker` or else on their owners. They still fail over."""
+        self.native.pin(list(partitions), worker, True)
+
+    def unpin(self, *partitions: str) -> None:
+        """Lets the balancer move partitions again."""
+        self.native.pin(list(partitions), None, False)
+
+    def resume(self, *partitions: str) -> None:
+        """Ends the restart grace, backoff or warm-up of partitions now."""
+        self.native.resume(list(partitions))
+
+    def holds(self, network: str | None = None) -> list[Hold]:
+        """What the partitions of a network or shard set, or of all, wait for."""
+        found: list[Hold] = self.native.holds(network)
+        return found
 
     def router(self, name: str, count: int) -> Router:
         """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet."""

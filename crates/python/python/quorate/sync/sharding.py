@@ -1,7 +1,7 @@
 # Made by make_sync.py from ../sharding.py.
 """Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
 
-from collections.abc import Iterable
+from collections.abc import Iterator, Iterable
 from dataclasses import dataclass
 from typing import Literal, Self
 
@@ -70,6 +70,23 @@ class ShardEvent:
     shard: Shard
 
 
+class WarmUp:
+    """A shard that is about to move to this copy. Its owner keeps serving it: read what it needs, and write nothing."""
+
+    def __init__(self, warm_up: _native.WarmUp) -> None:
+        self._native = warm_up
+
+    @property
+    def number(self) -> int:
+        """From 0 to the count minus 1."""
+        return self._native.number
+
+    def ready(self) -> bool:
+        """Lets the move go ahead, and waits for it. False means that it was cancelled or is stuck: discard what was loaded."""
+        is_granted: bool = self._native.ready()
+        return is_granted
+
+
 class Route:
     """Where a key is served, within a `with`: here if `shard` is set, else at `address`. A handoff waits for the `with`."""
 
@@ -123,8 +140,8 @@ class Shards:
     True
     """
 
-    def __init__(self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float) -> None:
-        self._client, self._options = client, (name, count, address, ttl, handoff_timeout)
+    def __init__(self, client: _native.Client, name: str, count: int, address: str, options: dict[str, object]) -> None:
+        self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
         self._last: _native.Shard | None = None
 
@@ -160,6 +177,11 @@ class Shards:
     def owned(self) -> list[Shard]:
         """The shards that this copy serves now, by number."""
         return [Shard(it) for it in self._get()[0].owned()]
+
+    def warm_ups(self) -> Iterator[WarmUp]:
+        """The shards that are about to move here, until this copy leaves. There are none without the option `warm_up`."""
+        while (warm_up := self._get()[0].next_warm_up()) is not None:
+            yield WarmUp(warm_up)
 
     def stop(self) -> None:
         """Starts to leave the set: iteration yields `leaving` for each shard, and ends. The end of the `with` leaves without

@@ -89,6 +89,7 @@ proptest! {
         for step in steps {
             take(&mut state, &mut sessions, &mut now, step);
             let mut fresh = None;
+            known.iter_mut().for_each(Ledger::forget_hints);
             let planned = moves::plan(&mut known, &state, &Default::default(), now, &Default::default());
             prop_assert_eq!(planned, moves::plan(&mut fresh, &state, &Default::default(), now, &Default::default()));
             let view = |ledger: Option<&mut Ledger>| format!("{:?}", ledger.map(Ledger::view));

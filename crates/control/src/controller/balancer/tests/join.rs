@@ -285,7 +285,8 @@ fn an_operators_moves_before_a_joiner_is_due_are_not_undone() {
     let moved = [cluster.partitions_of("carts-a"), cluster.partitions_of("carts-b")].concat();
     let moves = moved.iter().map(|id| (id.clone(), Some(name("carts-d"))));
     cluster.apply(Command::MovePartitions { moves: moves.collect(), basis: Basis::default() });
-    cluster.run(60_000);
+    // Later, only a pin keeps a worker at more than twice its share.
+    cluster.run(29_000);
     let owned = cluster.partitions_of("carts-d");
     assert!(moved.iter().all(|id| owned.contains(id)), "{:?}", cluster.counts("carts"));
 }

@@ -1,0 +1,86 @@
+//! The commands of the ownership policies: cordons, pins and holds.
+
+use anyhow::Result;
+use quorate_client::{Error, Response, policies::Hold};
+use quorate_core::{Name, PartitionId};
+use serde_json::json;
+
+use super::Context;
+use crate::output::{
+    policies::{CordonRow, HoldRow},
+    text,
+};
+
+pub(super) async fn cordon(context: &Context, name: &Name) -> Result<()> {
+    let done = context.client()?.cordon_worker(name).await;
+    show(context, done, |moving| format!("worker {name} is cordoned: moving {moving}"))
+}
+
+pub(super) async fn uncordon(context: &Context, name: &Name) -> Result<()> {
+    let done = context.client()?.uncordon_worker(name).await;
+    show(context, done, |_| format!("worker {name} is no longer cordoned"))
+}
+
+pub(super) async fn cordons(context: &Context) -> Result<()> {
+    let names =
+        context.client()?.list_cordons().await.map_err(|error| context.explain(&error))?.value;
+    context
+        .output
+        .rows(&names.into_iter().map(|name| CordonRow { name: name.into() }).collect::<Vec<_>>())
+}
+
+pub(super) async fn pin(context: &Context, ids: &[PartitionId], to: Option<&Name>) -> Result<()> {
+    show(context, context.client()?.pin_partitions(ids, to).await, |changed| {
+        format!("pinned {changed}")
+    })
+}
+
+pub(super) async fn unpin(context: &Context, ids: &[PartitionId]) -> Result<()> {
+    show(context, context.client()?.unpin_partitions(ids).await, |changed| {
+        format!("unpinned {changed}")
+    })
+}
+
+pub(super) async fn resume(context: &Context, ids: &[PartitionId]) -> Result<()> {
+    show(context, context.client()?.resume_partitions(ids).await, |changed| {
+        format!("resumed {changed}")
+    })
+}
+
+pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<()> {
+    let holds =
+        context.client()?.list_holds(network).await.map_err(|error| context.explain(&error))?.value;
+    context.output.rows(&holds.iter().map(HoldRow::from).collect::<Vec<_>>())
+}
+
+/// Returns the answer to a read that only adds to another command's output. It is empty if the cluster is too old for it,
+/// or the caller may not see it.
+pub(super) fn if_available<T: Default>(
+    context: &Context,
+    answer: Result<Response<T>, Error>,
+) -> Result<T> {
+    use quorate_client::Code::{PermissionDenied, Unimplemented};
+    match answer {
+        Ok(answer) => Ok(answer.value),
+        Err(error) if matches!(error.code(), Unimplemented | PermissionDenied) => Ok(T::default()),
+        Err(error) => Err(context.explain(&error)),
+    }
+}
+
+/// Like [`if_available`], as rows.
+pub(super) fn hold_rows(
+    context: &Context,
+    answer: Result<Response<Vec<Hold>>, Error>,
+) -> Result<Vec<HoldRow>> {
+    Ok(if_available(context, answer)?.iter().map(HoldRow::from).collect())
+}
+
+fn show(
+    context: &Context,
+    done: Result<Response<u32>, Error>,
+    line: impl FnOnce(String) -> String,
+) -> Result<()> {
+    let done = done.map_err(|error| context.explain(&error))?;
+    let row = json!({ "changed": done.value, "revision": done.revision().get() });
+    context.output.one(&line(text::count(done.value.into(), "partition")), &row)
+}

@@ -1,0 +1,248 @@
+//! An operator's control over the ownership policies: cordons, pins and holds. The writes require feature level 9.
+
+use std::time::Duration;
+
+use quorate_core::{Name, PartitionId, SessionId};
+use quorate_proto::{
+    ConvertError,
+    convert::{self, write::partition_id},
+    v1,
+};
+
+use crate::{
+    call::{Call, Carried, Operation, Read, Write, rpc},
+    client::Client,
+};
+
+impl Client {
+    /// Drains a worker now, and whenever it registers, until [`Client::uncordon_worker`]. It need not exist. Returns the
+    /// number of partitions that start to move.
+    pub fn cordon_worker(&self, name: &Name) -> Call<CordonWorker> {
+        Call::new(self, CordonWorker { name: name.clone(), uncordon: false })
+    }
+
+    /// Ends a cordon and its drain. Fails with `NotFound` if there is none.
+    pub fn uncordon_worker(&self, name: &Name) -> Call<CordonWorker> {
+        Call::new(self, CordonWorker { name: name.clone(), uncordon: true })
+    }
+
+    /// Lists the cordoned names.
+    pub fn list_cordons(&self) -> Call<ListCordons> {
+        Call::new(self, ListCordons)
+    }
+
+    /// Moves partitions to `worker` and keeps the balancer from moving them away. With `None`, each is pinned to its owner.
+    /// They still fail over, and return afterwards. Returns the number of pins that changed.
+    pub fn pin_partitions(
+        &self,
+        partitions: &[PartitionId],
+        worker: Option<&Name>,
+    ) -> Call<PinPartitions> {
+        Call::new(
+            self,
+            PinPartitions { partitions: texts(partitions), worker: worker.cloned(), unpin: false },
+        )
+    }
+
+    /// Ends pins. Returns how many there were.
+    pub fn unpin_partitions(&self, partitions: &[PartitionId]) -> Call<PinPartitions> {
+        Call::new(self, PinPartitions { partitions: texts(partitions), worker: None, unpin: true })
+    }
+
+    /// Ends the restart grace, backoff or warm-up of partitions, and forgets their crashes and former owners. Returns the
+    /// number of partitions that changed.
+    pub fn resume_partitions(&self, partitions: &[PartitionId]) -> Call<ResumePartitions> {
+        Call::new(self, ResumePartitions { partitions: texts(partitions) })
+    }
+
+    /// Lists what the policies do to the partitions of one network, or of all.
+    pub fn list_holds(&self, network: Option<&Name>) -> Call<ListHolds> {
+        Call::new(self, ListHolds { network: network.cloned(), partition: None })
+    }
+
+    /// Lists what the policies do to one partition.
+    pub fn holds_of(&self, partition: &PartitionId) -> Call<ListHolds> {
+        Call::new(self, ListHolds { network: None, partition: Some(partition.clone()) })
+    }
+}
+
+fn texts(partitions: &[PartitionId]) -> Vec<String> {
+    partitions.iter().map(ToString::to_string).collect()
+}
+
+fn text(value: Option<&impl ToString>) -> String {
+    value.map(ToString::to_string).unwrap_or_default()
+}
+
+/// One policy's effect on one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Hold {
+    /// The partition.
+    pub partition: PartitionId,
+    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin` or `release_deadline`. More may be added.
+    pub policy: String,
+    /// The worker that the partition waits for or belongs to.
+    pub worker: Option<Name>,
+    /// The time until it ends at the latest. `None` if it has no deadline.
+    pub left: Option<Duration>,
+    /// What happens, for people.
+    pub text: String,
+}
+
+/// Sets or ends a cordon.
+#[derive(Debug, Clone)]
+pub struct CordonWorker {
+    name: Name,
+    uncordon: bool,
+}
+
+impl Write for CordonWorker {}
+
+impl Operation for CordonWorker {
+    type Output = u32;
+    rpc!(Write, ownership_service_client::OwnershipServiceClient.cordon(CordonRequest) -> OwnershipResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::CordonRequest::default();
+        (request.name, request.uncordon) = (self.name.to_string(), self.uncordon);
+        request.context = carried.context;
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
+        Ok(answer.changed)
+    }
+}
+
+/// Sets or ends pins.
+#[derive(Debug, Clone)]
+pub struct PinPartitions {
+    partitions: Vec<String>,
+    worker: Option<Name>,
+    unpin: bool,
+}
+
+impl Write for PinPartitions {}
+
+impl Operation for PinPartitions {
+    type Output = u32;
+    rpc!(Write, ownership_service_client::OwnershipServiceClient.pin(PinRequest) -> OwnershipResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::PinRequest::default();
+        (request.partitions, request.worker) =
+            (self.partitions.clone(), text(self.worker.as_ref()));
+        (request.unpin, request.context) = (self.unpin, carried.context);
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
+        Ok(answer.changed)
+    }
+}
+
+/// Ends holds.
+#[derive(Debug, Clone)]
+pub struct ResumePartitions {
+    partitions: Vec<String>,
+}
+
+impl Write for ResumePartitions {}
+
+impl Operation for ResumePartitions {
+    type Output = u32;
+    rpc!(Write, ownership_service_client::OwnershipServiceClient.resume(ResumeRequest) -> OwnershipResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::ResumeRequest::default();
+        (request.partitions, request.context) = (self.partitions.clone(), carried.context);
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
+        Ok(answer.changed)
+    }
+}
+
+/// Reports that a worker has warmed up. Idempotent.
+#[derive(Debug, Clone)]
+pub(crate) struct ReportReady {
+    pub(crate) partition: PartitionId,
+    pub(crate) session: SessionId,
+}
+
+impl Operation for ReportReady {
+    type Output = ();
+    rpc!(Repeatable, ownership_service_client::OwnershipServiceClient.ready(ReadyRequest) -> OwnershipResponse);
+
+    fn request(&self, _carried: Carried) -> Self::Request {
+        let mut request = v1::ReadyRequest::default();
+        (request.partition, request.session) =
+            (self.partition.to_string(), Some(self.session.into()));
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+/// Lists holds.
+#[derive(Debug, Clone)]
+pub struct ListHolds {
+    network: Option<Name>,
+    partition: Option<PartitionId>,
+}
+
+impl Read for ListHolds {}
+
+impl Operation for ListHolds {
+    type Output = Vec<Hold>;
+    rpc!(Read, ownership_service_client::OwnershipServiceClient.holds(ListHoldsRequest) -> ListHoldsResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::ListHoldsRequest::default();
+        (request.network, request.partition) =
+            (text(self.network.as_ref()), text(self.partition.as_ref()));
+        request.read = Some(carried.read.into());
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Vec<Hold>, ConvertError> {
+        let hold = |hold: v1::Hold| {
+            Ok(Hold {
+                partition: partition_id(&hold.partition, "holds.partition")?,
+                worker: (!hold.worker.is_empty())
+                    .then(|| convert::name(&hold.worker, "holds.worker"))
+                    .transpose()?,
+                left: (hold.until_ms > 0).then(|| Duration::from_millis(hold.left_ms)),
+                policy: hold.policy,
+                text: hold.text,
+            })
+        };
+        answer.holds.into_iter().map(hold).collect()
+    }
+}
+
+/// Lists cordons.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ListCordons;
+
+impl Read for ListCordons {}
+
+impl Operation for ListCordons {
+    type Output = Vec<Name>;
+    rpc!(Read, ownership_service_client::OwnershipServiceClient.cordons(ListCordonsRequest) -> ListCordonsResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::ListCordonsRequest::default();
+        request.read = Some(carried.read.into());
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Vec<Name>, ConvertError> {
+        answer.workers.iter().map(|name| convert::name(name, "workers")).collect()
+    }
+}

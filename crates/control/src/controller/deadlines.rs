@@ -1,0 +1,87 @@
+//! Enforces the deadlines of the ownership policies: ends warm-ups, evicts owners that do not release, and forgets what no
+//! longer matters.
+//!
+//! Apply checks each step again, against the state's clock. A new leader first gives every owner its whole release
+//! deadline, since nobody can release during an outage.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Command, Settings, State,
+    internal::policy::{PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
+};
+use quorate_plan::Strategies;
+
+use super::runner::{Action, ActionCount, Controller, Now, Pace, Plan};
+use crate::activity::{ControllerName, HoldReason};
+
+const INTERVAL_MS: u64 = 1_000;
+/// Maximum number of partitions in one command.
+const PARTITIONS_MAX: usize = 1_000;
+
+/// The controller that takes the steps that the policies have made due.
+#[derive(Debug, Default)]
+pub(super) struct Deadlines {
+    /// When this coordinator began to lead, on its monotonic clock.
+    leads_since_ms: Option<u64>,
+}
+
+impl Controller for Deadlines {
+    const NAME: ControllerName = ControllerName::Assigner;
+    const PACE: Pace = Pace::Every(|_| INTERVAL_MS);
+    const ASSISTS: bool = true;
+
+    fn held(_: &Settings) -> Option<HoldReason> {
+        None
+    }
+
+    fn follow(&mut self, state: &State, now: Now) -> bool {
+        self.leads_since_ms.get_or_insert(now.elapsed_ms);
+        of_partitions(state).next().is_some()
+    }
+
+    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        let led_ms = now.elapsed_ms - self.leads_since_ms.unwrap_or(now.elapsed_ms);
+        let (mut known, mut evicted) = (BTreeMap::new(), BTreeSet::new());
+        let (mut advancing, mut acts) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for (id, record) in of_partitions(state) {
+            let Some(partition) = state.partition(&id) else { continue };
+            let options = || {
+                let known = known.entry(id.network.clone());
+                known.or_insert_with(|| ownership_options(state, &id.network)).clone()
+            };
+            let reason =
+                match due(state, (partition, record), options, now.unix_ms.max(state.time_ms())) {
+                    None => continue,
+                    Some(PolicyStep::CancelMove) => "the target of a warm-up accepts no partitions",
+                    Some(PolicyStep::Release) => "a warm-up has timed out",
+                    Some(PolicyStep::Forget) => "former owners and crashes are forgotten",
+                    Some(PolicyStep::Evict(ms)) => {
+                        let owner = partition.owner.as_ref().filter(|_| led_ms >= ms);
+                        if let Some(owner) = owner.filter(|it| evicted.insert(it.session)) {
+                            let reason = format!(
+                                "worker {} has not released {id} within {ms} ms",
+                                owner.worker
+                            );
+                            acts.push(act(PolicyCommand::Enforce(id), reason));
+                        }
+                        continue;
+                    }
+                };
+            advancing.entry(reason).or_default().push(id);
+        }
+        let size = PARTITIONS_MAX
+            .min(usize::try_from(state.settings().command_changes_max).unwrap_or(usize::MAX));
+        for (reason, ids) in advancing {
+            acts.extend(
+                ids.chunks(size)
+                    .map(|ids| act(PolicyCommand::Advance(ids.to_vec()), reason.to_owned())),
+            );
+        }
+        Ok(acts)
+    }
+}
+
+fn act(command: PolicyCommand, reason: String) -> Action {
+    Action { command: Command::Policy(command), reason, tally: ActionCount::Planned(Vec::new()) }
+}

@@ -1,0 +1,277 @@
+//! The commands of the ownership policies, and the facts that other commands record for them.
+//!
+//! Invariant: nothing here ends an ownership or grants one. A policy only delays or requests a release.
+
+use std::collections::BTreeMap;
+
+use super::{
+    draft::Draft,
+    eviction::{self, Eviction},
+    ownership::{self, cancel_move, lacks, partition, request_release},
+    worker::{self, worker},
+};
+use crate::{
+    id::SessionId,
+    key::{Key, PartitionId},
+    name::Name,
+    plan::{Basis, counts_on},
+    policy::{
+        PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_warming_up,
+        of_partition, of_partitions, warms_up,
+    },
+    record::{Partition, PartitionState, Worker, WorkerState},
+    rejection::{Reason, Rejection},
+    reply::Reply,
+    served::serves,
+};
+
+/// How an ownership ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Released,
+    /// The worker left, or closed its session.
+    Stopped,
+    Expired,
+}
+
+pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Reply, Rejection> {
+    match command {
+        PolicyCommand::Cordon(name) => cordon(draft, name),
+        PolicyCommand::Uncordon(name) => uncordon(draft, name),
+        PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
+        PolicyCommand::Unpin(ids) => for_each(draft, ids, |draft, id, _| {
+            draft.remember(PolicyId::Partition(id.clone()), |record| record.pinned = None)
+        }),
+        PolicyCommand::Resume(ids) => for_each(draft, ids, |draft, id, partition| {
+            let forgot = draft.remember(PolicyId::Partition(id.clone()), |it| it.overrule());
+            end_warm_up(draft, id, partition) || forgot
+        }),
+        PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
+        PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
+        PolicyCommand::Enforce(id) => {
+            let owner = draft.state().partition(id).and_then(|it| it.owner.as_ref());
+            match owner.zip(step(draft, id)) {
+                Some((owner, PolicyStep::Evict(_))) => {
+                    eviction::evict(draft, &Eviction::Session(owner.session))?;
+                    Ok(count([true]))
+                }
+                _ => Ok(count([])),
+            }
+        }
+    }
+}
+
+fn count(changes: impl IntoIterator<Item = bool>) -> Reply {
+    Reply::Changed { changed: changes.into_iter().map(u32::from).sum() }
+}
+
+/// Applies `change` to partitions that must exist, and counts those that it has changed.
+fn for_each(
+    draft: &mut Draft<'_>,
+    ids: &[PartitionId],
+    mut change: impl FnMut(&mut Draft<'_>, &PartitionId, &Partition) -> bool,
+) -> Result<Reply, Rejection> {
+    let mut changes = Vec::new();
+    for id in ids {
+        let found = partition(draft, &Key::partition(id));
+        let Some(found) = found.filter(|it| it.state != PartitionState::Deleted) else {
+            return Err(Rejection::new(Reason::NotFound, format!("no partition {id}")));
+        };
+        changes.push(change(draft, id, &found));
+    }
+    Ok(count(changes))
+}
+
+fn cordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    if draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = true) {
+        let (count, max) =
+            (cordons(draft.state()).count() as u64 + 1, draft.settings().workers_max);
+        if count > max {
+            return Err(Rejection::limit("name", "workers_max", count, max));
+        }
+    }
+    match worker(draft, name).is_some_and(|it| it.session.is_some()) {
+        true => worker::drain(draft, name, true),
+        false => Ok(count([])),
+    }
+}
+
+fn uncordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    if !is_cordoned(draft.state(), name) {
+        return Err(Rejection::new(Reason::NotFound, format!("worker {name} is not cordoned")));
+    }
+    draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
+    let session = worker(draft, name).and_then(|it| it.session);
+    // An evicted worker stays drained until its session has expired.
+    match session.is_some_and(|id| !eviction::is_evicted(draft.state(), id)) {
+        true => worker::drain(draft, name, false),
+        false => Ok(count([])),
+    }
+}
+
+fn pin(
+    draft: &mut Draft<'_>,
+    ids: &[PartitionId],
+    target: Option<&Name>,
+) -> Result<Reply, Rejection> {
+    let mut moves = Vec::new();
+    for id in ids {
+        let found = draft.state().partition(id);
+        let to = target.or_else(|| counts_on(found?));
+        if found.is_some() && to.is_none() {
+            let message = format!("partition {id} has no owner: name the worker to pin it to");
+            return Err(Rejection::new(Reason::PreconditionFailed, message));
+        }
+        moves.push((id.clone(), to.cloned()));
+    }
+    ownership::move_partitions(draft, &moves, &Basis::default())?;
+    let pins = moves.into_iter();
+    Ok(count(pins.map(|(id, to)| draft.remember(PolicyId::Partition(id), |it| it.pinned = to))))
+}
+
+/// Records an operator's move. One to another worker ends a pin.
+pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&Name>) {
+    draft.remember(PolicyId::Partition(id.clone()), |record| {
+        record.overrule();
+        record.pinned.take_if(|pinned| Some(&*pinned) != target);
+    });
+}
+
+/// Drops a name's claims. Returns whether it had any.
+pub(super) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
+    let mut had_claims = false;
+    for (id, record) in of_partitions(draft.state()) {
+        let Some(at) = record.former.iter().position(|it| it.worker == *name) else { continue };
+        had_claims |= draft.remember(PolicyId::Partition(id), |record| {
+            record.former.remove(at);
+            record.may_wait &= at < record.former.len();
+        });
+    }
+    had_claims
+}
+
+/// Records why `partition`, as it was, has lost its owner.
+pub(super) fn ownership_ended(
+    draft: &mut Draft<'_>,
+    id: PartitionId,
+    partition: &Partition,
+    ending: Ending,
+) {
+    let state = draft.state();
+    let Some(owner) = &partition.owner else { return };
+    if partition.state == PartitionState::Deleted {
+        return;
+    }
+    let drains = state.worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining);
+    let is_moving = partition.state == PartitionState::Releasing || partition.target.is_some();
+    let (now_ms, ttl_ms) =
+        (state.time_ms(), state.session(owner.session).map_or(0, |it| it.ttl_ms));
+    draft.remember(PolicyId::Partition(id), |record| {
+        if ending == Ending::Expired && !drains {
+            record.crashed(ttl_ms, now_ms);
+        } else if record.has_survived(ttl_ms, now_ms) {
+            record.forget_crashes();
+        }
+        record.moving_ms = None;
+        if drains || ending != Ending::Released {
+            record.add_former(&owner.worker, now_ms);
+            record.may_wait = !drains && !is_moving;
+        }
+    });
+}
+
+/// Returns whether a move must wait for its target.
+pub(super) fn needs_warm_up(
+    draft: &mut Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+    target: &Name,
+) -> bool {
+    partition.state == PartitionState::Assigned
+        && worker(draft, target).is_some_and(|it| warms_up(&it))
+        && draft.options(&id.network).warm_up_ms.is_some()
+}
+
+/// Starts a warm-up, or changes its target. Returns whether the partition has changed.
+pub(super) fn begin_warm_up(
+    draft: &mut Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+    target: Option<&Name>,
+) -> bool {
+    // One timeout covers all targets of a move.
+    let (continues, now_ms) = (is_warming_up(draft.state(), partition), draft.state().time_ms());
+    draft.remember(PolicyId::Partition(id.clone()), |record| {
+        record.moving_ms = record.moving_ms.filter(|_| continues).or(Some(now_ms));
+    });
+    let changes = partition.target.as_ref() != target;
+    if changes {
+        let warming = Partition { target: target.cloned(), ..partition.clone() };
+        ownership::put(draft, &Key::partition(id), warming);
+    }
+    changes
+}
+
+/// Requests the release of a partition that is warming up. Returns whether it was.
+fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
+    let owner = partition.owner.as_ref().filter(|_| is_warming_up(draft.state(), partition));
+    let (key, target) = (Key::partition(id), partition.target.as_ref());
+    owner.is_some_and(|owner| request_release(draft, &key, &owner.worker, target))
+}
+
+fn ready(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId) -> bool {
+    let state = draft.state();
+    let Some(partition) = state.partition(id) else { return false };
+    let target = partition.target.as_ref().and_then(|name| state.worker(name));
+    target.is_some_and(|it| it.session == Some(session) && it.state == WorkerState::Active)
+        && end_warm_up(draft, id, partition)
+}
+
+fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
+    let state = draft.state();
+    let found = (&**state.partition(id)?, of_partition(state, id)?);
+    due(state, found, || draft.options(&id.network), state.time_ms())
+}
+
+fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
+    let state = draft.state();
+    let Some(partition) = state.partition(id) else { return false };
+    match step(draft, id) {
+        Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
+        Some(PolicyStep::Release) => end_warm_up(draft, id, partition),
+        Some(PolicyStep::Forget) => draft.remember(PolicyId::Partition(id.clone()), |record| {
+            *record = record.pruned(state, partition, state.time_ms());
+        }),
+        Some(PolicyStep::Evict(_)) | None => false,
+    }
+}
+
+/// For one drain: whether another worker could warm up for each network.
+#[derive(Default)]
+pub(super) struct Successors(BTreeMap<Name, bool>);
+
+impl Successors {
+    /// Leaves a partition with its draining owner until the balancer has chosen a target and that has warmed up. Returns
+    /// false if it must be released now.
+    pub(super) fn defer_release(&mut self, draft: &mut Draft<'_>, key: &Key, owner: &Name) -> bool {
+        let state = draft.state();
+        let Some((id, partition)) = key.as_partition().zip(partition(draft, key)) else {
+            return false;
+        };
+        let could_warm_up = |(name, worker): (Name, &Worker)| {
+            name != *owner
+                && worker.state == WorkerState::Active
+                && warms_up(worker)
+                && lacks(worker, &partition).is_none()
+                && serves(state, worker, &id.network)
+        };
+        let is_deferred = partition.state == PartitionState::Assigned
+            && partition.owner.as_ref().is_some_and(|it| it.worker == *owner)
+            && draft.options(&id.network).warm_up_ms.is_some()
+            && *self.0.entry(id.network.clone()).or_insert_with(|| state.all().any(could_warm_up));
+        if is_deferred {
+            begin_warm_up(draft, &id, &partition, partition.target.as_ref());
+        }
+        is_deferred
+    }
+}

@@ -1,0 +1,314 @@
+//! What the ownership policies remember: former owners, crashes, pins and cordons.
+//!
+//! Apply records the facts, and the leader derives its holds from them. The records are of the internal kind
+//! [`Kind::Policy`], so they take no revision and appear in no watch.
+//!
+//! Invariants: a partition has at most one record, of bounded size, which is deleted with it. A name that never returns is
+//! forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    apply::eviction::is_evicted,
+    definition::OwnershipOptions,
+    extensible::{Since, extensible},
+    id::SessionId,
+    key::{Key, Kind, PartitionId},
+    kind::{RecordId, RecordValue as _},
+    level::WITH_POLICIES,
+    name::Name,
+    record::{Partition, PartitionState, Record, Versioned, Worker, WorkerState},
+    state::State,
+};
+
+/// How long a former owner is remembered.
+pub const MEMORY_MS: u64 = 3_600_000;
+/// An owner that dies within this time of a grant counts as killed by it.
+const SOON_MS: u64 = 60_000;
+/// Maximum number of former owners of one partition.
+const FORMER_MAX: usize = 4;
+/// The label of a worker that reports when it has warmed up. All others count as always ready.
+pub const WARM_UP_LABEL: (&str, &str) = ("quorate.warm-up", "1");
+
+/// The subject of a [`PolicyRecord`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PolicyId {
+    /// A partition.
+    Partition(PartitionId),
+    /// The name of a cordoned worker.
+    Cordon(Name),
+    /// Marks a cluster that had networks before the policies existed.
+    Upgraded,
+}
+
+/// A worker that stopped, was lost or was drained while it owned a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FormerOwner {
+    /// The worker.
+    pub worker: Name,
+    /// When its ownership ended, on the state's clock.
+    pub left_ms: u64,
+}
+
+impl Since for Vec<FormerOwner> {}
+
+extensible! {
+    /// What the policies remember of one subject. Times are on the state's clock. A default record is not stored.
+    pub struct PolicyRecord {
+        /// The only field of a subject that is not a partition.
+        1 => is_marked: bool, since WITH_POLICIES;
+        /// Oldest first, which is the order of their claims. Never includes the owner.
+        2 => former: Vec<FormerOwner>, since WITH_POLICIES;
+        /// Whether the partition is unowned because its last owner stopped or expired unasked.
+        3 => may_wait: bool, since WITH_POLICIES;
+        /// The worker that an operator has pinned it to.
+        4 => pinned: Option<Name>, since WITH_POLICIES;
+        /// When its release was requested, or before that, when its warm-up began.
+        5 => moving_ms: Option<u64>, since WITH_POLICIES;
+        /// How many owners in a row were lost with it, all but the first soon after their grant.
+        6 => crashes: u32, since WITH_POLICIES;
+        /// When the last of them expired.
+        7 => crashed_ms: u64, since WITH_POLICIES;
+        /// When it was last granted, if that was after a crash.
+        8 => granted_ms: Option<u64>, since WITH_POLICIES;
+    }
+}
+
+/// The payload of [`Command::Policy`](crate::Command::Policy).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PolicyCommand {
+    /// Drains a worker now and whenever it registers.
+    Cordon(Name),
+    /// Ends a cordon, and its drain.
+    Uncordon(Name),
+    /// Moves partitions to a worker and pins them there. `None` pins each to its owner.
+    Pin(Vec<PartitionId>, Option<Name>),
+    /// Removes the pins of partitions.
+    Unpin(Vec<PartitionId>),
+    /// Ends the holds of partitions, and forgets their crashes and former owners.
+    Resume(Vec<PartitionId>),
+    /// The worker of this session has warmed up for a partition.
+    Ready(PartitionId, SessionId),
+    /// Applies what is [`due`] for these partitions, except evictions.
+    Advance(Vec<PartitionId>),
+    /// Evicts a partition's owner, if that is [`due`].
+    Enforce(PartitionId),
+}
+
+/// A step that a partition's policies have made due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PolicyStep {
+    /// The target of a warm-up no longer accepts partitions.
+    CancelMove,
+    /// A warm-up has timed out, or is no longer wanted.
+    Release,
+    /// The owner has missed the release deadline of this many milliseconds.
+    Evict(u64),
+    /// The record holds facts that no longer matter.
+    Forget,
+}
+
+impl PolicyRecord {
+    /// Records that an owner has gone. A full list keeps its oldest claims.
+    pub(crate) fn add_former(&mut self, worker: &Name, left_ms: u64) {
+        self.former.retain(|it| it.worker != *worker);
+        self.former.truncate(FORMER_MAX - 1);
+        self.former.push(FormerOwner { worker: worker.clone(), left_ms });
+    }
+
+    /// Records a grant. It settles the claims of that worker and of all later owners.
+    pub(crate) fn granted(&mut self, worker: &Name, now_ms: u64) {
+        let claim = self.former.iter().position(|it| it.worker == *worker);
+        self.former.truncate(claim.unwrap_or(FORMER_MAX));
+        (self.may_wait, self.moving_ms) = (false, None);
+        self.granted_ms = (self.crashes > 0).then_some(now_ms);
+    }
+
+    /// Records that the owner's session has expired.
+    pub(crate) fn crashed(&mut self, ttl_ms: u64, now_ms: u64) {
+        self.crashes = match self.granted_ms.map(|at_ms| now_ms.saturating_sub(at_ms)) {
+            // Its last keep-alive was long before the grant, so it was dead already.
+            Some(owned_ms) if owned_ms < ttl_ms / 2 => self.crashes,
+            Some(_) if !self.has_survived(ttl_ms, now_ms) => self.crashes.saturating_add(1),
+            _ => 1,
+        };
+        (self.crashed_ms, self.granted_ms) = (now_ms, None);
+    }
+
+    /// Returns whether the owner has lived long enough after the grant to clear the partition of suspicion.
+    pub(crate) fn has_survived(&self, ttl_ms: u64, now_ms: u64) -> bool {
+        self.granted_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) > SOON_MS + ttl_ms)
+    }
+
+    pub(crate) fn forget_crashes(&mut self) {
+        (self.crashes, self.crashed_ms, self.granted_ms) = (0, 0, None);
+    }
+
+    /// Drops the facts that an operator's decision overrides.
+    pub(crate) fn overrule(&mut self) {
+        (self.former, self.may_wait) = (Vec::new(), false);
+        self.forget_crashes();
+    }
+
+    /// Returns the record without the facts that no longer matter.
+    pub(crate) fn pruned(&self, state: &State, partition: &Partition, now_ms: u64) -> Self {
+        let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < MEMORY_MS;
+        let mut pruned = self.clone();
+        pruned.former.retain(|it| is_recent(it.left_ms));
+        pruned.may_wait &= !pruned.former.is_empty();
+        let session = partition.owner.as_ref().and_then(|it| state.session(it.session));
+        if session.map_or(!is_recent(self.crashed_ms), |it| self.has_survived(it.ttl_ms, now_ms)) {
+            pruned.forget_crashes();
+        }
+        if partition.state != PartitionState::Releasing && !is_warming_up(state, partition) {
+            pruned.moving_ms = None;
+        }
+        pruned
+    }
+
+    /// Moves times that are later than `to_ms` back to it.
+    pub(crate) fn set_back(&mut self, to_ms: u64) {
+        let times = self.former.iter_mut().map(|it| &mut it.left_ms);
+        let times = times.chain(&mut self.moving_ms).chain(&mut self.granted_ms);
+        times.chain([&mut self.crashed_ms]).for_each(|at_ms| *at_ms = to_ms.min(*at_ms));
+    }
+}
+
+/// Returns whether a partition is to move, and its owner has not been asked to release it yet. On a draining worker, it
+/// may still lack a target.
+#[must_use]
+pub fn is_warming_up(state: &State, partition: &Partition) -> bool {
+    let owner = || state.worker(&partition.owner.as_ref()?.worker);
+    partition.state == PartitionState::Assigned
+        && (partition.target.is_some()
+            || owner().is_some_and(|it| it.state == WorkerState::Draining))
+}
+
+/// Returns the step that is due for a partition. `options` yields those of its network.
+#[must_use]
+pub fn due(
+    state: &State,
+    (partition, record): (&Partition, &PolicyRecord),
+    options: impl FnOnce() -> OwnershipOptions,
+    now_ms: u64,
+) -> Option<PolicyStep> {
+    let step = record.moving_ms.and_then(|since_ms| {
+        let (options, waited_ms) = (options(), now_ms.saturating_sub(since_ms));
+        if partition.state == PartitionState::Releasing {
+            let is_evicted = is_evicted(state, partition.owner.as_ref()?.session);
+            let missed = options.release_deadline_ms.filter(|ms| waited_ms >= *ms && !is_evicted);
+            return missed.map(PolicyStep::Evict);
+        }
+        let target = partition.target.as_ref().map(|name| state.worker(name));
+        match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
+            _ if !is_warming_up(state, partition) => None,
+            Some(None) => Some(PolicyStep::CancelMove),
+            Some(Some(target)) if !warms_up(target) => Some(PolicyStep::Release),
+            _ => options.warm_up_ms.is_none_or(|ms| waited_ms >= ms).then_some(PolicyStep::Release),
+        }
+    });
+    step.or_else(|| {
+        (record.pruned(state, partition, now_ms) != *record).then_some(PolicyStep::Forget)
+    })
+}
+
+pub(crate) fn warms_up(worker: &Worker) -> bool {
+    worker.labels.get(WARM_UP_LABEL.0).is_some_and(|value| value == WARM_UP_LABEL.1)
+}
+
+/// Returns the record of a partition, if there is one.
+#[must_use]
+pub fn of_partition<'a>(state: &'a State, id: &PartitionId) -> Option<&'a PolicyRecord> {
+    state.policy(&PolicyId::Partition(id.clone()))
+}
+
+/// Returns the records of all partitions that have one, grouped by network.
+pub fn of_partitions(state: &State) -> impl Iterator<Item = (PartitionId, &PolicyRecord)> {
+    state.policies.with_prefix(prefix("partition:")).filter_map(|(key, record)| {
+        let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
+        Some((id, PolicyRecord::of(record)?))
+    })
+}
+
+/// Returns the cordoned names, in order.
+pub fn cordons(state: &State) -> impl Iterator<Item = Name> {
+    state.policies.with_prefix(prefix("cordon:")).filter_map(|(key, _)| {
+        match key.id::<PolicyRecord>()? {
+            PolicyId::Cordon(name) => Some(name),
+            _ => None,
+        }
+    })
+}
+
+/// Returns whether a name is cordoned.
+#[must_use]
+pub fn is_cordoned(state: &State, worker: &Name) -> bool {
+    state.policy(&PolicyId::Cordon(worker.clone())).is_some()
+}
+
+/// Interprets a setting that is 0 for off, 1 for on, and 2 for on in new clusters only.
+#[must_use]
+pub fn is_enabled(state: &State, setting: u64) -> bool {
+    setting == 1 || (setting == 2 && state.policy(&PolicyId::Upgraded).is_none())
+}
+
+/// Returns a number that changes whenever a record does.
+#[must_use]
+pub fn digest(state: &State) -> u64 {
+    state.policies.sum()
+}
+
+fn prefix(text: &'static str) -> Key {
+    Key { kind: Kind::Policy, bytes: text.into() }
+}
+
+impl State {
+    pub(crate) fn policy(&self, id: &PolicyId) -> Option<&PolicyRecord> {
+        PolicyRecord::of(self.policies.get(&Key::of::<PolicyRecord>(id))?)
+    }
+
+    /// Stores a record, or deletes it if it is the default.
+    pub(crate) fn set_policy(&mut self, id: &PolicyId, record: PolicyRecord) {
+        let record = (record != PolicyRecord::default()).then(|| Record::Policy(Arc::new(record)));
+        let at = self.revision;
+        let versioned =
+            |value| Arc::new(Versioned { created: at, modified: at, version: 1, value });
+        self.policies.write(Key::of::<PolicyRecord>(id), record.map(versioned));
+    }
+
+    /// Adds a record from a checkpoint.
+    pub(crate) fn restore_policy(
+        &mut self,
+        key: &Key,
+        record: &Arc<Versioned<Record>>,
+    ) -> Result<(), String> {
+        if key.id::<PolicyRecord>().is_none() || record.value.kind() != Kind::Policy {
+            return Err("is no policy record".into());
+        }
+        self.policies.write(key.clone(), Some(Arc::clone(record)));
+        Ok(())
+    }
+}
+
+impl RecordId for PolicyId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        match str::from_utf8(bytes).ok()?.split_once(':')? {
+            ("partition", id) => PartitionId::parse(id).map(Self::Partition),
+            ("cordon", name) => Name::new(name).ok().map(Self::Cordon),
+            ("upgraded", "") => Some(Self::Upgraded),
+            _ => None,
+        }
+    }
+
+    fn to_key(&self) -> Bytes {
+        match self {
+            Self::Partition(id) => format!("partition:{id}").into(),
+            Self::Cordon(name) => format!("cordon:{name}").into(),
+            Self::Upgraded => "upgraded:".into(),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! The networks that a worker serves, declared by labels such as `quorate.serves:orders=yes`.
+//!
+//! A worker without such labels serves any network.
+
+use std::collections::BTreeMap;
+
+use crate::{level::WITH_POLICIES, name::Name, record::Worker, state::State};
+
+const NETWORK_LABEL: &str = "quorate.serves:";
+/// The value of a label that declares a network.
+pub const NETWORK_VALUE: &str = "yes";
+
+/// Returns the name of the label that declares `network`.
+#[must_use]
+pub fn network_label(network: &Name) -> String {
+    format!("{NETWORK_LABEL}{network}")
+}
+
+/// Returns whether `labels` declare any networks.
+#[must_use]
+pub fn names_networks(labels: &BTreeMap<String, String>) -> bool {
+    let next = labels.range(NETWORK_LABEL.to_owned()..).next();
+    next.is_some_and(|(name, _)| name.starts_with(NETWORK_LABEL))
+}
+
+/// Returns whether a worker accepts partitions of `network`.
+#[must_use]
+pub fn serves(state: &State, worker: &Worker, network: &Name) -> bool {
+    state.level() < WITH_POLICIES
+        || !names_networks(&worker.labels)
+        || worker.labels.contains_key(&network_label(network))
+}
+
+/// Returns the network of a label that declares one, with or without its value.
+pub(crate) fn network_of(label: &str) -> Option<&str> {
+    label.strip_prefix(NETWORK_LABEL)?.split('=').next()
+}
