@@ -108,7 +108,8 @@ impl Draft<'_> {
                     fair.get_or_insert_with(|| self.fair_by_fleet())[&view.fleets[to as usize]];
                 let ceiling = mul_ppm(fair, 1_000_000 + u64::from(self.policy.tolerance.above_ppm));
                 let usage = &self.usage;
-                let has_room = usage.load(to) < fair || usage.load_with(to, partition) <= ceiling;
+                // Beyond this, balancing would undo the move and so make room for the next claim.
+                let has_room = usage.load_with(to, partition) <= ceiling.max(usage.load(from));
                 (tie.is_pinned || (has_room && !usage.crowds(partition, from, to)))
                     && usage.fits(partition, to)
             };
