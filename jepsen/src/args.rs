@@ -109,6 +109,10 @@ pub(crate) struct RunArgs {
     /// `quorate` installed.
     #[arg(long, value_name = "PATH", conflicts_with = "tls")]
     pub(crate) python: Option<PathBuf>,
+    /// In the workloads `ownership` and `shards`: turn on all ownership policies, and cordon, pin and
+    /// resume at random.
+    #[arg(long)]
+    pub(crate) policies: bool,
     /// Save the history as Jepsen's EDN too.
     #[arg(long)]
     pub(crate) edn: bool,

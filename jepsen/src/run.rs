@@ -132,6 +132,7 @@ impl Run {
             binary.to_owned(),
             store.join("files"),
             args.python.clone(),
+            args.policies,
         ));
         let registers = Registers::new(bench.clone());
         let probes = Probes::new(bench.clone(), &registers);

@@ -56,6 +56,7 @@ class Cluster:
         self.folder = pathlib.Path(self.temporary.name)
         self.certificates = self.folder / "dev" / "certificates"
         self.children: list[subprocess.Popen] = []
+        self.restarted: list[subprocess.Popen] = []  # coordinators, which are stopped after all workers
         command = [binary, "--output", "json", "dev", "--processes", "--base-port", "0"]
         command += ["--dir", str(self.folder / "dev"), "--workers", str(workers)]
         output = self.folder / "dev.out"
@@ -134,7 +135,7 @@ class Cluster:
         self.run("network", "apply", str(file))
 
     def stop(self) -> None:
-        for process in [*reversed(self.children), self.process]:
+        for process in [*reversed(self.children), self.process, *self.restarted]:
             stop(process)
         self.temporary.cleanup()
 

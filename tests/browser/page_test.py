@@ -200,6 +200,15 @@ class Views:
 
 
 class Plain(Views, unittest.TestCase):
+    def test_w_holds_and_cordons_are_shown(self) -> None:
+        self.page = self.pages[-1]
+        self.cluster.run("partition", "pin", "visits/0")
+        self.cluster.run("worker", "cordon", "absent")
+        self.show("workers")
+        self.shows("it is pinned to worker", "#holds")
+        self.shows("absent", "#cordons")
+        self.cluster.run("partition", "unpin", "visits/0")
+
     def test_x_a_worker_dies_and_its_partitions_move(self) -> None:
         self.page = self.pages[-1]
         self.show("network/visits")
@@ -232,8 +241,8 @@ class Plain(Views, unittest.TestCase):
             self.until(lambda before=errors: seen("errors") > before + 2, "failed reconnects")
         for member in members:
             command = [self.binary, "serve", "--log", "off", "--config", member["config"]]
-            self.cluster.children.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
-            member["pid"] = self.cluster.children[-1].pid
+            self.cluster.restarted.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+            member["pid"] = self.cluster.restarted[-1].pid
         self.cluster.run("status", "--wait", "60s")
         self.cluster.run("--exactly-once", "kv", "put", "outage/after", "v")
         self.until(lambda: len(seen("keys")) > 1, "the write after the outage")

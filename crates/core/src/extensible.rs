@@ -99,9 +99,10 @@ macro_rules! extensible {
             use $crate::{extensible as ext, level::Level};
 
             impl $name {
-                #[allow(dead_code, reason = "not every struct is parsed from a request")]
                 pub(crate) const FIELDS: ext::Fields = &[$(($tag, stringify!($field))),+];
             }
+            // Counts as a use: not every struct is parsed from a request.
+            const _: ext::Fields = $name::FIELDS;
 
             impl ext::Since for $name {
                 fn since(&self) -> Level {

@@ -217,3 +217,29 @@ def test_a_program_without_a_loop_stops_on_a_signal(programs, client, before):
     output = program.result()
     assert output.count("leaving") == 2 and output.endswith("job ended\n")
     assert client.leader("threads") is None
+
+
+def test_a_move_waits_for_the_warm_up_and_shards_wait_for_a_restart(run):
+    async def work(client):
+        options = {"warm_up": 600, "restart_grace": 600}
+        async with client.shards("warm", 2, address="a:1", identity="a", **options) as first:
+            await until(lambda: len(first.owned()) == 2)
+            async with client.shards("warm", 2, address="b:1", identity="b", zone="z", **options) as second:
+                warm_up = await anext(second.warm_ups())
+                [hold] = await client.holds("warm")
+                assert (hold.partition, hold.policy, hold.worker) == (f"warm/{warm_up.number}", "warm_up", "warm.b")
+                assert len(first.owned()) == 2
+                assert await warm_up.ready()
+            assert "restart_grace" in [it.policy for it in await client.holds("warm")]
+            assert len(first.owned()) == 1
+            await client.resume(hold.partition)
+            await until(lambda: len(first.owned()) == 2)
+            await client.pin(hold.partition)
+            assert [(it.policy, it.worker) for it in await client.holds("warm")] == [("pin", "warm.a")]
+            await client.unpin(hold.partition)
+            await client.cordon("warm.a")
+            await until(lambda: not first.owned())
+            await client.uncordon("warm.a")
+            await until(lambda: len(first.owned()) == 2)
+
+    run(work)

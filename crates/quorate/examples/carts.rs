@@ -9,7 +9,7 @@
 //! curl -L -X POST 127.0.0.1:8081/carts/17
 //! ```
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Path, State},
@@ -75,7 +75,15 @@ async fn main() -> Result<(), Failure> {
     }
     let node = node.start().await?;
     let client = node.client();
-    let shards = client.shards("carts", SHARDS).serve_at(listener.local_addr()?).await?;
+    let set = client.shards("carts", SHARDS).warm_up(Duration::from_secs(1));
+    let shards = set.serve_at(listener.local_addr()?).await?;
+    let warm_ups = shards.warm_ups();
+    tokio::spawn(async move {
+        // A service with a cache would fill it here, while the old owner still serves the shard.
+        while let Some(warm_up) = warm_ups.next().await {
+            drop(warm_up);
+        }
+    });
     let locks = std::array::from_fn(|_| Mutex::new(()));
     let carts = Arc::new(Carts { client, router: shards.router(), locks });
 

@@ -54,6 +54,8 @@ pub(crate) struct Bench {
     pub(crate) dir: PathBuf,
     /// The Python that runs workers. None: they are of the worker library.
     pub(crate) python: Option<PathBuf>,
+    /// Whether the ownership policies are on.
+    pub(crate) has_policies: bool,
     /// While true, clients start no operations.
     pub(super) is_suspended: watch::Sender<bool>,
     next_value: AtomicU64,
@@ -86,6 +88,7 @@ impl Bench {
         binary: PathBuf,
         dir: PathBuf,
         python: Option<PathBuf>,
+        has_policies: bool,
     ) -> Self {
         let (next_value, next_process) = (AtomicU64::new(1), AtomicU64::new(0));
         let is_suspended = watch::Sender::new(false);
@@ -96,6 +99,7 @@ impl Bench {
             binary,
             dir,
             python,
+            has_policies,
             is_suspended,
             next_value,
             next_process,

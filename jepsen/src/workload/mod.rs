@@ -18,6 +18,7 @@ pub(crate) mod lock;
 pub(crate) mod messages;
 pub(crate) mod once;
 pub(crate) mod ownership;
+mod policies;
 pub(crate) mod probe;
 pub(crate) mod register;
 pub(crate) mod set;

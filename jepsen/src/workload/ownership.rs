@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Load, Patience, Settling,
     bench::{Bench, apart},
+    policies,
 };
 use crate::history::{
     What,
@@ -120,11 +121,13 @@ impl Load for Ownership {
         }
         let seed = self.bench.habits.first().map_or(0, |habit| habit.seed);
         clients.spawn(moves(self.bench.clone(), seed, stop.clone()));
+        clients.spawn(policies::operate(self.bench.clone(), NETWORK, stop.clone()));
     }
 
     /// Waits until every partition has an owner and all of that was told.
     fn settle(&mut self, patience: Patience) -> Settling<'_> {
         Box::pin(async move {
+            policies::withdraw(&self.bench, NETWORK, &patience).await;
             if let Ok(client) = self.bench.library() {
                 while patience.is_left() && !self.all_owned(&client).await {
                     sleep(LOOK_EVERY).await;

@@ -209,8 +209,15 @@ mod tests {
     fn group() -> (Arc<Group>, tempfile::TempDir) {
         let directory = tempfile::tempdir().unwrap();
         let recorder = Recorder::create(&directory.path().join("history.jsonl")).unwrap();
-        let bench =
-            Bench::new(recorder, Vec::new(), Vec::new(), "quorate".into(), "files".into(), None);
+        let bench = Bench::new(
+            recorder,
+            Vec::new(),
+            Vec::new(),
+            "quorate".into(),
+            "files".into(),
+            None,
+            false,
+        );
         (Registers::new(Arc::new(bench)).group(), directory)
     }
 

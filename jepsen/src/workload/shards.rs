@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Load, Patience, Settling,
     bench::{Actor, Bench, Habit},
+    policies,
 };
 use crate::{
     check::shards::is_spread,
@@ -30,6 +31,8 @@ use crate::{
     net::{Port, endpoint},
 };
 
+/// The shard set of the service.
+const NETWORK: &str = "carts";
 /// Half of the requests go to so many carts, so that requests for one cart overlap.
 const HOT_CARTS: usize = 8;
 const REDIRECTS_MAX: usize = 4;
@@ -137,6 +140,7 @@ impl Load for Carts {
         for habit in &self.bench.habits {
             clients.spawn(self.clone().client(*habit, stop.clone()));
         }
+        clients.spawn(policies::operate(self.bench.clone(), NETWORK, stop.clone()));
         let (carts, stop) = (self.clone(), stop.clone());
         clients.spawn(async move {
             while stop.run_until_cancelled(carts.record_roster()).await.is_some() {
@@ -147,6 +151,7 @@ impl Load for Carts {
 
     fn settle(&mut self, patience: Patience) -> Settling<'_> {
         Box::pin(async move {
+            policies::withdraw(&self.bench, NETWORK, &patience).await;
             while patience.is_left() {
                 let is_served = self.sweep().await;
                 if self.record_roster().await && is_served {

@@ -93,6 +93,7 @@ fn of_people(all: &mut Requests) {
 }
 
 /// Networks, partitions and connections.
+#[expect(clippy::needless_update, reason = "some requests have no field")]
 fn of_networks(all: &mut Requests) {
     requests! { all:
         // On the wire, these requests begin with the same fields as NetworkService's.
@@ -114,6 +115,14 @@ fn of_networks(all: &mut Requests) {
         "Network/Plan": PlanNetworkRequest { name: n(), spec: Some(v1::NetworkSpec::default()) };
         "Network/PlanScale": PlanScaleRequest { name: n() };
         "Network/Scale": ScaleNetworkRequest { name: n() };
+        // The same on the wire as the requests of OwnershipService.
+        "Ownership/Cordon": DrainWorkerRequest { name: n() };
+        "Ownership/Cordons": StatusRequest {};
+        "Ownership/Holds": StatusRequest {};
+        "Ownership/Loads": StatusRequest {};
+        "Ownership/Pin": MovePartitionsRequest { partitions: vec![p()] };
+        "Ownership/Ready": ReleasePartitionRequest { partition: p(), epoch: epoch() };
+        "Ownership/Resume": MovePartitionsRequest { partitions: vec![p()] };
         "Partition/Balance": BalanceRequest {};
         "Partition/Explain": ExplainPartitionRequest { partition: p() };
         "Partition/List": ListPartitionsRequest {};

@@ -23,6 +23,7 @@ mod network;
 mod offline;
 mod pipelining;
 mod plan;
+mod policies;
 mod pool;
 mod portable;
 mod private;

@@ -338,17 +338,7 @@ impl ActionCount {
             };
             [None].into_iter().chain(ConnectionState::ALL.map(Some)).map(sample).collect()
         });
-        let amounts = |resources: &Resources| -> Vec<_> {
-            let sample = |(name, amount): (&quorate_core::Name, u64)| {
-                gauge_sample(&[("resource", name.as_str())], float(amount))
-            };
-            resources
-                .iter()
-                .filter(|(name, _)| self.resources.contains(*name))
-                .map(sample)
-                .collect()
-        };
-        vec![
+        [
             gauges("quorate_partitions", "Partitions by network and state.", partitions),
             gauges("quorate_workers", "Workers by state.", workers.to_vec()),
             gauges(
@@ -361,12 +351,27 @@ impl ActionCount {
                 "Largest and mean load that the owners of a network's partitions have reported; 1 is fully busy.",
                 observed,
             ),
+            gauges("quorate_connection_status", "Connections by network and state.", connections),
+        ].into_iter().chain(self.resource_families()).collect()
+    }
+
+    fn resource_families(&self) -> Vec<MetricFamily> {
+        let amounts = |resources: &Resources| -> Vec<_> {
+            let sample = |(name, amount): (&quorate_core::Name, u64)| {
+                gauge_sample(&[("resource", name.as_str())], float(amount))
+            };
+            resources
+                .iter()
+                .filter(|(name, _)| self.resources.contains(*name))
+                .map(sample)
+                .collect()
+        };
+        vec![
             gauges(
                 "quorate_resource_observed_usage",
                 "What all partitions need times their reported loads, in the unit of the resource.",
                 amounts(&self.observed),
             ),
-            gauges("quorate_connection_status", "Connections by network and state.", connections),
             gauges(
                 "quorate_resource_usage",
                 "Resources in use, in the unit of the resource: what is granted of a pool or, without a \

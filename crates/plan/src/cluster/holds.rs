@@ -132,7 +132,9 @@ impl Holds {
                 continue;
             }
             self.crash_loops.insert(id.clone(), record.crashes);
-            if backs_off && partition.state == PartitionState::Unassigned {
+            // A partition that its last owner released in good order does not wait.
+            let has_just_crashed = record.granted_ms.is_none();
+            if backs_off && has_just_crashed && partition.state == PartitionState::Unassigned {
                 let factor = 2_u64.saturating_pow(record.crashes - LOOP_CRASHES);
                 let backoff_ms = BACKOFF_MS_MIN.saturating_mul(factor).min(BACKOFF_MS_MAX);
                 self.hold(

@@ -5,6 +5,7 @@
 mod follow;
 mod guest;
 mod node;
+mod policies;
 mod rig;
 mod secured;
 mod shards;

@@ -42,7 +42,7 @@ pub(super) fn validate(actions: &RecoveryActions, check: &mut Check) {
         let is_empty = matches!(action, RecoveryAction::Command(it) if it.first().is_none_or(String::is_empty));
         check.require(
             !is_empty,
-            &format!("health.actions.{name}.command"),
+            format!("health.actions.{name}.command"),
             "a program and its arguments",
             "[]",
         );

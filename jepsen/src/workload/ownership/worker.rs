@@ -107,7 +107,8 @@ impl Worker {
     async fn life(&mut self) -> Option<Remains> {
         let client = self.bench.library().ok()?;
         let profile = WorkerProfile { address: "10.99.0.254:1".into(), ..Default::default() };
-        let mut ownership = client.own_partitions(&self.name, profile, SessionOptions::new(TTL));
+        let mut ownership =
+            client.own_partitions(&self.name, profile, SessionOptions::new(TTL)).with_warm_up();
         let session = self.register(&mut ownership).await?;
         let blow = match self.rng.random_range(0..3) {
             0 => Blow::Paused,
@@ -280,6 +281,10 @@ impl Life<'_> {
                 ownership.release(&partition);
             }
             Told::Lost(partition) => self.stop(partition.id()),
+            // The other moves wait for their timeout.
+            Told::WarmUp(partition) if self.worker.rng.random_bool(0.7) => {
+                ownership.ready(partition.id())
+            }
             _ => {}
         }
     }

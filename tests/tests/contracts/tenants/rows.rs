@@ -188,6 +188,16 @@ fn of_networks(world: &World) -> Vec<Row> {
         Owner "connection/report" { "session": world.payroll.session, "reports": [report] }
         Operators "connection/report" { "session": world.shop.session, "reports": [report] }
         Owner "connection/retry" { "connection": connection }
+        Operators "ownership/holds" {}
+        Owner "ownership/holds" { "network": "payroll" }
+        Owner "ownership/holds" { "partition": "payroll/0" }
+        Filtered "ownership/holds" { "network": "shop", "partition": "payroll/0" }
+        Operators "ownership/loads" {}
+        Owner "ownership/loads" { "network": "payroll" }
+        Accounts "ownership/loads" { "network": "shop" }
+        Owner "ownership/pin" { "partitions": ["payroll/0"] }
+        Owner "ownership/resume" { "partitions": ["payroll/0"] }
+        Owner "ownership/ready" { "partition": "payroll/0", "session": world.payroll.session }
         Operators "partition/list" {}
         Owner "partition/list" { "network": "payroll" }
         Accounts "partition/move" { "partitions": ["shop/0"], "target": "wb" }
@@ -214,6 +224,8 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "worker/report" { "session": foreign, "loads": [{ "of": "wb", "load_ppm": 1 }] }
         Operators "worker/report" { "session": own, "loads": [{ "of": "payroll/0", "load_ppm": 1 }] }
         Operators "worker/report" { "session": own, "throughput": [{ "partition": "payroll/0", "throughput": {} }] }
+        Accounts "ownership/cordons" {}
+        Owner "ownership/cordon" { "name": "wb" }
         Owner "worker/drain" { "name": "wb" }
         Operators "session/list" {}
         Accounts "session/open" { "ttl_ms": 600_000 }

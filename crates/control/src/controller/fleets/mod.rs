@@ -183,9 +183,14 @@ impl Story {
 
 #[test]
 fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
-    let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..20".to_owned());
-    let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
-    let seeds = from.parse::<u64>().unwrap()..to.parse().unwrap();
+    let seeds: Vec<u64> = match std::env::var("QUORATE_SEEDS") {
+        Ok(range) => {
+            let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
+            (from.parse().unwrap()..to.parse().unwrap()).collect()
+        }
+        // 395 moves a partition that is on probation. In 668, many claims wait for room.
+        Err(_) => (0..18).chain([395, 668]).collect(),
+    };
     let fails = |seed: &u64| {
         let told = panic::catch_unwind(|| {
             let mut story = Story::new(*seed);
@@ -195,7 +200,7 @@ fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
         });
         told.inspect_err(|_| eprintln!("seed {seed} failed")).is_err()
     };
-    let failed: Vec<u64> = seeds.clone().filter(fails).collect();
-    println!("fleets: seeds={} failed={}", seeds.count(), failed.len());
+    let failed: Vec<u64> = seeds.iter().copied().filter(fails).collect();
+    println!("fleets: seeds={} failed={}", seeds.len(), failed.len());
     assert_eq!(failed, [0; 0]);
 }

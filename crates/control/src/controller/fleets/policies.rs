@@ -108,7 +108,8 @@ fn with_a_restart_grace_no_partition_changes_its_owner() {
 
 #[test]
 fn a_restart_grace_ends_by_time_or_by_an_operator() {
-    let ends: [(fn(&mut World), u64); 5] = [
+    type End = fn(&mut World);
+    let ends: [(End, u64); 5] = [
         (|_| {}, 30_000),
         (|it| drop(it.apply(Command::LeaveWorker { name: name("w0"), session: None })), 500),
         (|it| drop(it.policy(PolicyCommand::Cordon(name("w0")))), 500),

@@ -6,13 +6,13 @@ use quorate_core::{
     AlertContent, ApplyNetwork, Command, Grant, Holder, Load, LoadId, LogIndex, MemberId,
     NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
     RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, Severity, Stamp,
-    State, StateHash, Term, Transaction, apply,
+    State, StateHash, Term, Transaction, apply, component,
     fixtures::{empty_state, name},
 };
 use quorate_replica::members::{MemberInfo, Standing};
 use quorate_storage::Mark;
 
-use super::{age::Ages, connection, machine, partition, pool, replica, worker};
+use super::{age::Ages, connection, machine, ownership, partition, pool, replica, worker};
 use crate::health::check::{Findings, HealthContext};
 
 fn run(state: &mut State, time_ms: u64, command: &Command) -> Reply {
@@ -40,6 +40,10 @@ fn with_network() -> State {
 }
 
 fn register(state: &mut State, text: &str) -> SessionId {
+    register_with(state, text, BTreeMap::new())
+}
+
+fn register_with(state: &mut State, text: &str, labels: BTreeMap<String, String>) -> SessionId {
     let open = Command::OpenSession { ttl_ms: 5_000, label: "".into() };
     let Reply::OpenSession { id: session, .. } = run(state, 1_000, &open) else { panic!("none") };
     let worker = RegisterWorker {
@@ -47,7 +51,7 @@ fn register(state: &mut State, text: &str) -> SessionId {
         session,
         address: "127.0.0.1:1".into(),
         capacity: Resources::default(),
-        labels: BTreeMap::new(),
+        labels,
     };
     run(state, 1_000, &Command::RegisterWorker(worker));
     session
@@ -348,4 +352,21 @@ fn space_runs_low_before_it_runs_out() {
     assert_eq!(machine::low(99, 100).unwrap().severity, Severity::Warning);
     assert_eq!(machine::low(24, 100).unwrap().severity, Severity::Critical);
     assert_eq!(machine::low(0, 0), None, "0 turns it off");
+}
+
+#[test]
+fn a_silent_owner_is_found_if_other_workers_declare_the_components() {
+    let (mut state, mut ages) = (with_network(), Ages::default());
+    let stranger = register(&mut state, "stranger");
+    grant(&mut state, 0, "stranger", stranger);
+    let mut found = |state: &State, now_ms| ownership::not_run(&seen(state, now_ms), &mut ages);
+    assert!(found(&state, 60_000).is_empty(), "workers need not declare anything");
+
+    let label = (component::component_label("test"), component::COMPONENT_VALUE.to_owned());
+    let own = register_with(&mut state, "own", BTreeMap::from([label]));
+    grant(&mut state, 1, "own", own);
+    assert!(found(&state, 2_000).is_empty());
+    let findings = found(&state, 60_000);
+    assert_eq!(findings.keys().collect::<Vec<_>>(), ["n/0"]);
+    assert!(findings["n/0"].message.contains("its owner stranger"));
 }

@@ -217,9 +217,9 @@ class Client:
         The last three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
         waits for `Shards.warm_ups`, and after how long a copy that does not release is evicted.
         """
-        copy = {"ttl": ttl, "handoff_timeout": handoff_timeout, "identity": identity, "capacity": capacity, "zone": zone}
+        copy = {"identity": identity, "capacity": capacity, "zone": zone}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
-        return Shards(self.native, name, count, address, {**copy, **policies})
+        return Shards(self.native, name, count, address, ttl, handoff_timeout, **copy, **policies)
 
     def cordon(self, worker: str) -> None:
         """Drains a worker now and whenever it registers. It need not exist."""

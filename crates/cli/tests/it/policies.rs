@@ -1,0 +1,158 @@
+//! The ownership policies, observed loads and recovery actions, as an operator uses them.
+
+use std::fs;
+
+use quorate_client::{Client, ClientConfig};
+use quorate_core::{LoadId, PartitionId, SessionId};
+use quorate_node::config::ReservedPort;
+use serde_json::{Value, json};
+
+use crate::harness::{Cluster, NETWORK, Running, command, eventually, run};
+
+fn register(cluster: &Cluster, name: &str, more: &[&str]) -> Running {
+    let mut command = command();
+    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
+    let worker = Running::start(command.args(["worker", "register", "--name", name]).args(more));
+    worker.json_where(|line| line["type"] == "registered");
+    worker
+}
+
+/// Applies a network of two partitions, and returns its file.
+fn apply(cluster: &Cluster, name: &str, ownership: &str) -> String {
+    let file = cluster.dir().join(format!("{name}.toml"));
+    fs::write(&file, format!("[policy]\npartitions = 2\n[ownership]\n{ownership}\n{NETWORK}"))
+        .unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap()]);
+    file.to_str().unwrap().to_owned()
+}
+
+#[track_caller]
+fn owners_become(cluster: &Cluster, expected: &Value) {
+    eventually(&format!("the owners are {expected}"), || {
+        let rows = cluster.json(&["partition", "list"]);
+        (rows.iter().map(|it| it["owner"].clone()).collect::<Value>() == *expected).then_some(())
+    });
+}
+
+#[test]
+fn a_cordon_and_a_pin_outlast_restarts() {
+    let cluster = Cluster::start();
+    cluster.run(&["worker", "cordon", "w2"]).text(0);
+    let (mut first, mut second) = (register(&cluster, "w1", &[]), register(&cluster, "w2", &[]));
+    apply(&cluster, "net", "");
+    owners_become(&cluster, &json!(["w1", "w1"]));
+    second.stop();
+    assert_eq!(cluster.json(&["worker", "cordons"]), [json!({ "name": "w2" })]);
+    let _second = register(&cluster, "w2", &[]);
+    assert_eq!(cluster.json(&["worker", "list"])[1]["state"], "draining");
+
+    cluster.run(&["partition", "pin", "net/0", "net/1"]).text(0);
+    cluster.run(&["worker", "uncordon", "w2"]).text(0);
+    cluster.run(&["worker", "uncordon", "w2"]).fails(3, &["NOT_FOUND"]);
+    first.stop();
+    owners_become(&cluster, &json!(["w2", "w2"]));
+    let _first = register(&cluster, "w1", &[]);
+    owners_become(&cluster, &json!(["w1", "w1"]));
+    assert!(
+        cluster.run(&["partition", "explain", "net/0"]).text(0).contains("pinned to worker w1")
+    );
+    assert_eq!(cluster.json(&["partition", "unpin", "net/0", "net/1"])[0]["changed"], 2);
+    assert_eq!(cluster.json(&["partition", "holds"]), [Value::Null; 0]);
+}
+
+#[test]
+fn a_restart_grace_is_shown_with_its_deadline_and_an_operator_ends_it() {
+    let cluster = Cluster::start();
+    let mut first = register(&cluster, "w1", &[]);
+    let file = apply(&cluster, "net", "restart_grace_ms = 600000");
+    owners_become(&cluster, &json!(["w1", "w1"]));
+    first.stop();
+    let _second = register(&cluster, "w2", &[]);
+    let shown: [&[&str]; 2] = [&["partition", "explain", "net/0"], &["network", "plan", &file]];
+    for command in shown {
+        let hold = cluster.json(command)[0]["holds"][0].clone();
+        assert_eq!((&hold["policy"], &hold["worker"]), (&"restart_grace".into(), &"w1".into()));
+        assert!((1..=600_000).contains(&hold["left_ms"].as_u64().unwrap()), "{hold}");
+        assert!(cluster.run(command).text(0).contains("waits for worker w1 to restart"));
+    }
+    cluster.run(&["partition", "resume", "net/0"]).text(0);
+    owners_become(&cluster, &json!(["w2", null]));
+    cluster.run(&["worker", "leave", "w1"]).text(0);
+    owners_become(&cluster, &json!(["w2", "w2"]));
+
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(&file, text.replace("600000", "0")).unwrap();
+    assert!(cluster.run(&["network", "apply", &file]).stderr.contains("restart_grace_ms"));
+}
+
+#[test]
+fn a_worker_gets_only_the_networks_that_it_serves() {
+    let cluster = Cluster::start();
+    let _ours = register(&cluster, "ours", &["--networks", "own"]);
+    apply(&cluster, "foreign", "");
+    apply(&cluster, "own", "");
+    owners_become(&cluster, &json!([null, null, "ours", "ours"]));
+    let _theirs = register(&cluster, "theirs", &["--networks", "foreign"]);
+    owners_become(&cluster, &json!(["theirs", "theirs", "ours", "ours"]));
+}
+
+#[test]
+fn reported_loads_are_listed_beside_the_declared_ones() {
+    let cluster = Cluster::start();
+    let _worker = register(&cluster, "w1", &[]);
+    apply(&cluster, "net", "");
+    owners_become(&cluster, &json!(["w1", "w1"]));
+    let session =
+        SessionId::parse(cluster.json(&["worker", "list"])[0]["session"].as_str().unwrap())
+            .unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::new(ClientConfig::new(cluster.endpoints.split(','))).unwrap();
+        let load = (LoadId::Partition(PartitionId::parse("net/0").unwrap()), 950_000);
+        client.report_loads(session, vec![load]).await.unwrap();
+    });
+    for list in [["partition", "list"], ["worker", "list"]] {
+        assert_eq!(cluster.json(&list)[0]["observed_load_ppm"], 950_000);
+        assert!(cluster.run(&list).text(0).contains("95.0%"));
+    }
+}
+
+#[test]
+fn configured_actions_run_once_for_an_alert_and_are_recorded() {
+    let (dir, ports) =
+        (tempfile::tempdir().unwrap(), [(); 2].map(|()| ReservedPort::new().unwrap()));
+    let [client, peer] = ports.each_ref().map(ReservedPort::address);
+    let config = format!(
+        r#"
+        node.id = 1
+        listen = {{ client = "{client}", peer = "{peer}", metrics = "127.0.0.1:0" }}
+        cluster.initial_members = [{{ id = 1, peer = "{peer}", client = "{client}" }}]
+        [health]
+        health_interval_ms = 100
+        health_down_ms_max = 0
+        health_unowned_ms_max = 0
+        health_recovery_interval_ms = 500
+        [health.actions]
+        worker_down = "cordon"
+        partition_unowned = {{ command = ["sh", "-c", "echo $ALERT_SUBJECT >> ran; exit 7"] }}
+        "#
+    );
+    fs::write(dir.path().join("node.toml"), config).unwrap();
+    fs::write(dir.path().join("net.toml"), format!("[policy]\npartitions = 1\n{NETWORK}")).unwrap();
+    let _node =
+        Running::start(command().current_dir(&dir).args(["serve", "--config", "node.toml"]));
+    let endpoint = client.to_string();
+    let text = |args: &[&str]| run(&endpoint, args, b"").text(0).to_owned();
+    text(&["status", "--wait", "60s"]);
+    let register = ["--output", "json", "worker", "register", "--name", "w1", "--ttl", "2s"];
+    let worker = Running::start(command().args(["--endpoints", &endpoint]).args(register));
+    worker.json_where(|line| line["type"] == "registered");
+    drop(worker);
+    text(&["network", "apply", dir.path().join("net.toml").to_str().unwrap()]);
+    eventually("both actions are among the events", || {
+        let events = text(&["--output", "json", "events"]);
+        let outcomes = ["the action cordon ran", "the action command failed: exit status: 7"];
+        outcomes.iter().all(|it| events.contains(it)).then_some(())
+    });
+    assert!(text(&["worker", "cordons"]).contains("w1"));
+    assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "net/0\n");
+}
