@@ -56,10 +56,16 @@ pub fn components<'a>(
     })
 }
 
+/// Stands for a label in an obstacle: required spread needs a zone without the partition whose id follows.
+pub(crate) const ZONE_WITHOUT_LABEL: &str = "quorate.zone-without=";
+
 /// Describes a label for messages: "label zone=a", or "component score".
 pub(crate) fn label_text(label: &str) -> String {
     if let Some(permission) = permission_text(label) {
         return permission.to_owned();
+    }
+    if let Some(other) = label.strip_prefix(ZONE_WITHOUT_LABEL) {
+        return format!("a zone without {other}, of the same anti-affinity group");
     }
     if let Some(network) = crate::served::network_of(label) {
         return format!("network {network} among those that it serves");

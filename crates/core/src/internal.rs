@@ -49,6 +49,14 @@ pub mod policy {
         },
         served::{NETWORK_VALUE, names_networks, network_label, serves},
     };
+
+    /// The obstacle to a partition whose network requires spread, in the zone of `other`.
+    #[must_use]
+    pub fn zone_is_taken(other: &crate::PartitionId) -> crate::plan::Obstacle {
+        crate::plan::Obstacle::Label {
+            label: format!("{}{other}", crate::component::ZONE_WITHOUT_LABEL),
+        }
+    }
 }
 
 /// The entries through which a running network is changed.

@@ -225,21 +225,14 @@ impl Node {
         services: Handle,
     ) -> Result<Self, StartError> {
         let (addresses, etcd) = (Addresses::of(&listeners)?, server.etcd_limits());
-        let ServerConfig {
-            http,
-            silence_ms_max,
-            webhook_request,
-            health_actions,
-            memory_bytes,
-            ..
-        } = server;
+        let ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. } = server;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
 
         let config = replica.inner.config().clone();
         replica.inner.set_silence(silence_ms_max);
         replica.control.webhook_request = webhook_request;
-        replica.control.actions = health_actions;
+        replica.control.actions = server.health_actions;
         replica.services = Some(services.clone());
         let replica = Arc::new(replica);
         let peers = security.of_peers().map_err(security_error)?;

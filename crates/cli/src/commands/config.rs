@@ -5,7 +5,7 @@ use std::{iter, path::Path};
 use anyhow::Result;
 use quorate_node::{
     config::{ConfigError, ServerConfig},
-    internal::open_certificates,
+    internal::{open_certificates, why_unusable},
 };
 use quorate_tls::internal::Members;
 use serde_json::json;
@@ -32,10 +32,19 @@ pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
 /// # Errors
 /// Fails with a usage [`Failure`] that names the file.
 pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
-    ServerConfig::load(file).map_err(|error| match error {
+    let server = ServerConfig::load(file).map_err(|error| match error {
         ConfigError::Read { .. } => Failure::usage(error.to_string()),
         _ => Failure::usage(format!("{}: {error}", file.display())),
-    })
+    })?;
+    for (check, action) in &server.health_actions {
+        if let Some(why) = why_unusable(check, action) {
+            return Err(Failure::usage(format!(
+                "{}: health.actions.{check}: {why}",
+                file.display()
+            )));
+        }
+    }
+    Ok(server)
 }
 
 /// Loads a configuration for a command that needs `node.id`. `instead` is the hint to show if the

@@ -7,7 +7,7 @@ use quorate_core::{LoadId, PartitionId, SessionId};
 use quorate_node::config::ReservedPort;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, NETWORK, Running, command, eventually, run};
+use crate::harness::{Cluster, NETWORK, NOWHERE, Running, command, eventually, run};
 
 fn register(cluster: &Cluster, name: &str, more: &[&str]) -> Running {
     let mut command = command();
@@ -37,7 +37,7 @@ fn owners_become(cluster: &Cluster, expected: &Value) {
 #[test]
 fn a_cordon_and_a_pin_outlast_restarts() {
     let cluster = Cluster::start();
-    cluster.run(&["worker", "cordon", "w2"]).text(0);
+    assert!(cluster.run(&["worker", "cordon", "w2"]).stderr.contains("there is no worker w2"));
     let (mut first, mut second) = (register(&cluster, "w1", &[]), register(&cluster, "w2", &[]));
     apply(&cluster, "net", "");
     owners_become(&cluster, &json!(["w1", "w1"]));
@@ -111,7 +111,9 @@ fn reported_loads_are_listed_beside_the_declared_ones() {
         client.report_loads(session, vec![load]).await.unwrap();
     });
     for list in [["partition", "list"], ["worker", "list"]] {
-        assert_eq!(cluster.json(&list)[0]["observed_load_ppm"], 950_000);
+        eventually("the report is written", || {
+            (cluster.json(&list)[0]["observed_load_ppm"] == 950_000).then_some(())
+        });
         assert!(cluster.run(&list).text(0).contains("95.0%"));
     }
 }
@@ -136,23 +138,75 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
         partition_unowned = {{ command = ["sh", "-c", "echo $ALERT_SUBJECT >> ran; exit 7"] }}
         "#
     );
-    fs::write(dir.path().join("node.toml"), config).unwrap();
+    let file = dir.path().join("node.toml");
+    for (typo, why) in [("worker_dwn =", "no such check"), ("disk_space =", "does not apply")] {
+        fs::write(&file, config.replace("worker_down =", typo)).unwrap();
+        run(NOWHERE, &["config", "check", file.to_str().unwrap()], b"").fails(2, &[why]);
+    }
+    fs::write(&file, config).unwrap();
     fs::write(dir.path().join("net.toml"), format!("[policy]\npartitions = 1\n{NETWORK}")).unwrap();
     let _node =
         Running::start(command().current_dir(&dir).args(["serve", "--config", "node.toml"]));
     let endpoint = client.to_string();
     let text = |args: &[&str]| run(&endpoint, args, b"").text(0).to_owned();
     text(&["status", "--wait", "60s"]);
-    let register = ["--output", "json", "worker", "register", "--name", "w1", "--ttl", "2s"];
-    let worker = Running::start(command().args(["--endpoints", &endpoint]).args(register));
-    worker.json_where(|line| line["type"] == "registered");
-    drop(worker);
+    let workers = ["w1", "w2"].map(|name| {
+        let register = ["--output", "json", "worker", "register", "--name", name, "--ttl", "2s"];
+        let worker = Running::start(command().args(["--endpoints", &endpoint]).args(register));
+        worker.json_where(|line| line["type"] == "registered");
+        worker
+    });
+    drop(workers);
+    eventually("both have expired", || {
+        (!text(&["worker", "list"]).contains("active")).then_some(())
+    });
     text(&["network", "apply", dir.path().join("net.toml").to_str().unwrap()]);
-    eventually("both actions are among the events", || {
+    eventually("all actions are among the events", || {
         let events = text(&["--output", "json", "events"]);
-        let outcomes = ["the action cordon ran", "the action command failed: exit status: 7"];
+        let outcomes = [
+            "the action cordon ran",
+            "the action cordon failed: more than half",
+            "the action command failed: exit status: 7",
+        ];
         outcomes.iter().all(|it| events.contains(it)).then_some(())
     });
-    assert!(text(&["worker", "cordons"]).contains("w1"));
+    assert_eq!(text(&["--output", "json", "worker", "cordons"]).lines().count(), 1);
     assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "net/0\n");
+}
+
+#[test]
+fn a_pin_follows_a_partition_that_a_merge_renumbers() {
+    let cluster = Cluster::start();
+    let (_first, _second) = (register(&cluster, "w1", &[]), register(&cluster, "w2", &[]));
+    let file = apply(&cluster, "net", "");
+    let third = "[[processes]]\nid = \"c\"\ncomponent = \"test\"\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace("= 2", "= 3") + third).unwrap();
+    cluster.json(&["network", "apply", &file]);
+    cluster.run(&["partition", "pin", "net/2", "--to", "w2"]).text(0);
+    cluster.run(&["partition", "merge", "net/0", "net/1"]).text(0);
+    let holds = cluster.json(&["partition", "holds"]);
+    let pins: Vec<_> = holds.iter().filter(|it| it["policy"] == "pin").collect();
+    assert_eq!((pins.len(), &pins[0]["partition"]), (1, &"net/1".into()));
+}
+
+#[test]
+fn a_move_that_would_break_required_spread_is_refused_and_explained() {
+    let cluster = Cluster::start();
+    let _workers = [("a1", "zone=a"), ("a2", "zone=a"), ("b1", "zone=b")]
+        .map(|(name, zone)| register(&cluster, name, &["--labels", zone]));
+    let replicas = NETWORK.replace("component", "anti_affinity = \"g\"\ncomponent");
+    let file = cluster.dir().join("net.toml");
+    fs::write(&file, format!("[ownership]\nspread = \"required\"\n{replicas}")).unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap(), "--partitions", "2"]);
+    let id = eventually("both are placed", || {
+        let rows = cluster.json(&["partition", "list"]);
+        let in_b = rows.iter().find(|it| it["owner"] == "b1")?["id"].as_str()?.to_owned();
+        rows.iter().all(|it| it["state"] == "assigned").then_some(in_b)
+    });
+    for command in ["move", "pin"] {
+        for target in ["a1", "a2"] {
+            cluster.run(&["partition", command, &id, "--to", target]).fails(1, &["of the group g"]);
+        }
+    }
+    assert!(cluster.run(&["partition", "explain", &id]).text(0).contains("lacks a zone without"));
 }

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use quorate_replica::{clock::Clock, config::RecoveryActions, tasks::Tasks};
 use tokio_util::sync::CancellationToken;
 
+pub use self::action::why_unusable;
 pub use self::check::{
     Checks, ChecksExt, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
 };

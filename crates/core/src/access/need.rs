@@ -122,8 +122,7 @@ impl Command {
             Self::DeleteNetwork { name } => one(Admin, Key::network(name)),
             Self::ScaleProcesses(command) => one(Admin, Key::network(&command.network)),
             Self::MovePartitions { moves, basis: _ } => {
-                let moves = moves.iter().map(|(id, _)| Need::of(Admin, Key::partition(id)));
-                (moves.collect(), vec![])
+                (moves.iter().map(|(id, _)| Need::of(Admin, Key::partition(id))).collect(), vec![])
             }
             Self::RetryConnection { id } => one(Write, Key::connection(id)),
             Self::ReportConnections { session, reports } => {

@@ -55,6 +55,30 @@ impl GroupMembers {
         })
     }
 
+    /// Like [`Self::find_conflict`], for the whole zone of `worker`.
+    pub(super) fn find_in_zone(
+        &mut self,
+        draft: &Draft<'_>,
+        id: &PartitionId,
+        partition: &Partition,
+        worker: &Name,
+    ) -> Option<(Name, String)> {
+        let at = self.at;
+        let index = self.index.get_or_insert_with(|| build_index(draft, at));
+        let zone = |name| draft.state().worker(name).and_then(|it| it.labels.get("zone"));
+        let own = Key::partition(id).bytes;
+        partition.apart.iter().find_map(|group| {
+            let is_member =
+                |it: &&(Name, Name, Name, Bytes)| (&it.0, &it.1) == (&id.network, group);
+            let middle = (id.network.clone(), group.clone(), worker.clone(), Bytes::new());
+            let before = index.range(..&middle).rev().take_while(is_member);
+            let mut members = before.chain(index.range(&middle..).take_while(is_member));
+            let (.., key) =
+                members.find(|(.., at, key)| *key != own && zone(at) == zone(worker))?;
+            Some((group.clone(), String::from_utf8_lossy(key).into_owned()))
+        })
+    }
+
     /// Updates the index after a partition has changed.
     pub(super) fn changed(&mut self, id: &PartitionId, before: &Partition, after: &Partition) {
         let (at, Some(index)) = (self.at, &mut self.index) else { return };

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{draft::Draft, ownership, pool, requirement};
+use super::{draft::Draft, ownership, policy, pool, requirement};
 use crate::{
     command::ApplyNetwork,
     connection::Connection,
@@ -103,6 +103,7 @@ fn make(
         [&partitions, &connections, &[(key.clone(), network.clone())].into()],
     )?;
     draft.put(&key, network);
+    policy::renumber_pins(draft, name, &partitions);
     let leaving = tombstones_for_moved_processes(draft, name, &partitions);
     partitions.extend(leaving);
     replace(draft, &KeyRange::in_network(Kind::Partition, name), partitions);

@@ -34,6 +34,7 @@ use crate::{
     access::{Need, Right},
     command::Grant,
     component,
+    definition::Spread,
     id::{Epoch, SessionId},
     key::{Key, KeyRange, Kind, LoadId, PartitionId},
     level::{WITH_COMPONENTS, WITH_ISOLATION},
@@ -174,11 +175,10 @@ pub(super) fn move_partitions(
         };
         if let Some(target) = target {
             takes_partition(draft, target, id, &partition)?;
-            if let Some((group, other)) = groups.find_conflict(draft, id, &partition, target) {
-                let message = format!("worker {target} has {other} of the group {group}");
-                let rejection = Rejection::new(Reason::PreconditionFailed, message);
-                return Err(Rejection { field: "target".into(), ..rejection });
-            }
+            // The leader's plans may swap zones.
+            let is_strict =
+                *basis == Basis::default() && draft.options(&id.network).spread == Spread::Required;
+            stays_apart(draft, &mut groups, (id, &partition), target, is_strict)?;
         }
         let before = changed;
         let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
@@ -213,6 +213,28 @@ pub(super) fn move_partitions(
     }
     fit(draft, &targets)?;
     Ok(Reply::Changed { changed })
+}
+
+/// Checks that `target`, or its zone if `is_strict`, has no other partition of the same anti-affinity groups.
+fn stays_apart(
+    draft: &Draft<'_>,
+    groups: &mut GroupMembers,
+    (id, partition): (&PartitionId, &Partition),
+    target: &Name,
+    is_strict: bool,
+) -> Result<(), Rejection> {
+    let message = match groups.find_conflict(draft, id, partition, target) {
+        Some((group, other)) => format!("worker {target} has {other} of the group {group}"),
+        None => {
+            match is_strict.then(|| groups.find_in_zone(draft, id, partition, target)).flatten() {
+                Some((group, other)) => format!(
+                    "the zone of worker {target} has {other} of the group {group}, and spread is required"
+                ),
+                None => return Ok(()),
+            }
+        }
+    };
+    Err(Rejection { field: "target".into(), ..Rejection::new(Reason::PreconditionFailed, message) })
 }
 
 /// Checks that no record in the plan's basis has changed. Must be called before the draft is

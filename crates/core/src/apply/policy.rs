@@ -13,13 +13,14 @@ use super::{
 use crate::{
     id::SessionId,
     key::{Key, PartitionId},
+    kind::RecordValue as _,
     name::Name,
     plan::{Basis, counts_on},
     policy::{
         PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_warming_up,
         of_partition, of_partitions, warms_up,
     },
-    record::{Partition, PartitionState, Worker, WorkerState},
+    record::{Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     reply::Reply,
     served::serves,
@@ -127,6 +128,36 @@ fn pin(
     ownership::move_partitions(draft, &moves, &Basis::default())?;
     let pins = moves.into_iter();
     Ok(count(pins.map(|(id, to)| draft.remember(PolicyId::Partition(id), |it| it.pinned = to))))
+}
+
+/// Lets each pin follow its partition, if the network's new `partitions` have it unchanged under another number.
+pub(super) fn renumber_pins(
+    draft: &mut Draft<'_>,
+    network: &Name,
+    partitions: &BTreeMap<Key, Record>,
+) {
+    let state = draft.state();
+    let processes =
+        |it: &Partition| it.processes.iter().map(|it| it.id.clone()).collect::<Vec<_>>();
+    let of_network = of_partitions(state).filter(|(id, _)| id.network == *network);
+    let pinned: BTreeMap<_, _> = of_network
+        .filter_map(|(id, record)| {
+            let worker = record.pinned.clone()?;
+            Some((processes(state.partition(&id)?), (id, worker)))
+        })
+        .collect();
+    let renumbered = |(key, record): (&Key, &Record)| {
+        let (from, worker) = pinned.get(&processes(Partition::of(record)?))?;
+        key.as_partition().filter(|to| to != from).map(|to| (from, to, worker))
+    };
+    let moved: Vec<_> =
+        partitions.iter().take_while(|_| !pinned.is_empty()).filter_map(renumbered).collect();
+    for (from, ..) in &moved {
+        draft.remember(PolicyId::Partition((*from).clone()), |it| it.pinned = None);
+    }
+    for (_, to, worker) in moved {
+        draft.remember(PolicyId::Partition(to), |it| it.pinned = Some(worker.clone()));
+    }
 }
 
 /// Records an operator's move. One to another worker ends a pin.

@@ -92,7 +92,7 @@ pub fn routes_with(
     etcd: Option<&dyn Fn(SharedServices) -> axum::Router>,
 ) -> Routes {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
-    let limits = &config.limits;
+    let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
     tasks.spawn(coordinator.store().critical("changes of leader", shutdown, following));
     let (reader, writer) = (Reader::new(context), Writer::new(context));
@@ -102,7 +102,7 @@ pub fn routes_with(
     let store = Store {
         reader: reader.clone(),
         writer: writer.clone(),
-        response_bytes_max: limits.response_bytes_max,
+        response_bytes_max,
         pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
     };
     let cluster = Cluster {
@@ -113,7 +113,6 @@ pub fn routes_with(
         shutdown: shutdown.clone(),
     };
     let sessions = session_service(context, reader.clone(), writer.clone());
-    let response_bytes_max = limits.response_bytes_max;
     let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
     let networks = Networks { reader: reader.clone(), writer: writer.clone() };
     let loads = LoadReports::start(coordinator.clone(), tasks, shutdown.clone());

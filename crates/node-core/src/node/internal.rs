@@ -2,6 +2,7 @@
 //! Not part of the released API.
 
 use quorate_control::coordinator::HasStore;
+pub use quorate_control::health::why_unusable;
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::config::{Listeners, ServerConfig};
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};

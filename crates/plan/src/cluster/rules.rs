@@ -3,7 +3,7 @@
 //! Invariant: names are resolved only on request. Checking the rules takes time linear in the
 //! partition's labels, groups and resources.
 
-use quorate_core::plan::Obstacle;
+use quorate_core::{internal::policy::zone_is_taken, plan::Obstacle};
 
 use super::usage::Usage;
 
@@ -82,6 +82,9 @@ impl<'a> Usage<'a> {
         match rule {
             Rule::NotActive => Obstacle::NotActive,
             Rule::Label(name, value) => Obstacle::Label { label: format!("{name}={value}") },
+            Rule::AntiAffinity { group, partition } if self.view.ties.strict.contains(&group) => {
+                zone_is_taken(&self.view.partitions[partition as usize].id)
+            }
             Rule::AntiAffinity { group, partition } => Obstacle::AntiAffinity {
                 group: self.view.groups.name(group).clone(),
                 partition: self.view.partitions[partition as usize].id.clone(),

@@ -181,7 +181,7 @@ async fn two_live_processes_cannot_serve_at_one_address() {
     let _first = serve(&node.client(), 1, 0).await;
     let second = remote(&node).with_session_ttl(Duration::from_secs(1));
     let error = second.shards("carts", 1).serve_at("copy0:80").await.unwrap_err().to_string();
-    assert_eq!(error, "another live process serves carts at copy0:80");
+    assert_eq!(error, "another live process serves carts at copy0:80, or as carts.copy0-80");
     assert_eq!(
         node.client().list_workers().await.unwrap().value.len(),
         1,
