@@ -4,9 +4,9 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_core::{
-    ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, MemberId, Name, NetworkSpec,
-    Operation, PartitionPolicy, Pool, Process, ProcessEdge, Record, RegisterWorker, Reply,
-    Resources, SessionId, State, Tenant, Transaction,
+    ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, Load, LoadId, MemberId, Name,
+    NetworkSpec, Operation, PartitionId, PartitionPolicy, Pool, Process, ProcessEdge, Record,
+    RegisterWorker, Reply, Resources, SessionId, State, Tenant, Transaction,
     internal::{QuotaId, disk_budget, set_quota},
 };
 use quorate_node::{
@@ -110,7 +110,10 @@ async fn happen(node: &Node) -> Result<()> {
     let pool = Pool { capacity, tenants, ..Pool::default() };
     done(node, Command::PutPool { name: name("pool"), pool }).await?;
     done(node, Command::CloseSession { id: lost }).await?;
-    until(node, "an alert", |state| state.records_of(Kind::Alert).next().is_some()).await
+    until(node, "an alert", |state| state.records_of(Kind::Alert).next().is_some()).await?;
+    let partition = PartitionId { network: name("net"), index: 0 };
+    let loads = vec![(LoadId::Partition(partition), Load { load_ppm: 500_000 })];
+    done(node, Command::ReportLoads { loads }).await.map(drop)
 }
 
 async fn worker(node: &Node, text: &str) -> Result<SessionId> {

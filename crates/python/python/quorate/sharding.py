@@ -142,7 +142,8 @@ class Shards:
     def __init__(
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
-        self._client, self._options = client, (name, count, address, {"ttl": ttl, "handoff_timeout": handoff_timeout, **options})
+        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **options}
+        self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
         self._last: _native.Shard | None = None
 
