@@ -12,6 +12,7 @@ use super::holds::{Cause, Held, Holds, SUSPECT_CRASHES};
 
 /// One policy's effect on one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct DescribedHold {
     /// The partition.
     pub partition: PartitionId,

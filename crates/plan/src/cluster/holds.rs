@@ -43,6 +43,7 @@ pub enum Cause {
 
 /// The hold on one unowned partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Held {
     /// The policy.
     pub cause: Cause,
@@ -52,6 +53,7 @@ pub struct Held {
 
 /// A fleet that has lost most of its workers.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct MassLoss {
     /// The fleet's first network, which names it.
     pub network: Name,

@@ -13,6 +13,7 @@ use super::{
 
 /// What restrains a plan, other than the policy and cooldowns.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub struct Restraints<'a> {
     /// Active workers that neither get nor give partitions for balance.
     pub excluded: &'a BTreeSet<Name>,
@@ -22,8 +23,17 @@ pub struct Restraints<'a> {
     pub now_ms: u64,
 }
 
+impl<'a> Restraints<'a> {
+    /// Takes the fields in their order.
+    #[must_use]
+    pub fn new(excluded: &'a BTreeSet<Name>, in_flight: &'a [Name], now_ms: u64) -> Self {
+        Self { excluded, in_flight, now_ms }
+    }
+}
+
 /// A plan, and what has restrained it.
 #[derive(Debug, Clone)]
+#[non_exhaustive]
 pub struct Restrained {
     /// The plan.
     pub plan: Plan,

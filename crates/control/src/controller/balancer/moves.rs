@@ -105,7 +105,7 @@ pub(super) fn plan(
     let cooling_down = ledger.rest(state, timeline, now_ms);
     let is_uneven = cooling_down > 0 && ledger.relieve(state, timeline, now_ms);
     let in_flight = ledger.in_flight(state, now_ms);
-    let restraints = Restraints { excluded, in_flight: &in_flight, now_ms };
+    let restraints = Restraints::new(excluded, &in_flight, now_ms);
     let planned =
         rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
     let plan = MovePlan::of(&planned.plan);

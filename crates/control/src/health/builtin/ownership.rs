@@ -35,7 +35,7 @@ pub(super) fn crash_loops(context: &HealthContext, _: &mut Ages) -> Findings {
 
 /// Finds fleets that have lost most of their workers.
 pub(super) fn mass_losses(context: &HealthContext, _: &mut Ages) -> Findings {
-    let finding = |MassLoss { network, lost, workers, cap }| {
+    let finding = |MassLoss { network, lost, workers, cap, .. }| {
         let message = format!(
             "{lost} of its {workers} workers expired together, so each survivor takes at most {cap} partitions for now; \
              `quorate partition holds` shows what waits"
