@@ -8,10 +8,13 @@
 //! again converges. Partitions that are being moved count at their target, and those without an owner count where
 //! they would be granted. Cooldowns and move budgets do not apply.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use quorate_core::{
-    Name, PartitionId, State,
+    Name, PartitionId, State, WorkerState,
     plan::{Move, MoveReason},
 };
 
@@ -175,6 +178,18 @@ impl Thresholds {
     }
 }
 
+/// Returns how many partitions each worker has in an even spread, if only reported loads make that uneven. A joiner with
+/// that many is left to the balancer and its cooldown, so that noise in the reports moves nothing after a restart.
+fn even_count(view: &ClusterView) -> Option<RangeInclusive<usize>> {
+    let active: Vec<_> = view.workers.iter().filter(|it| it.state == WorkerState::Active).collect();
+    let (partitions, first) = (&view.partitions, active.first()?);
+    let applies = partitions.iter().any(|it| it.observed_ppm.is_some())
+        && partitions.iter().all(|it| it.demand == partitions[0].demand)
+        && active.iter().all(|it| it.capacity == first.capacity);
+    let (fewest, most) = (partitions.len() / active.len(), partitions.len().div_ceil(active.len()));
+    applies.then(|| fewest.max(1)..=most)
+}
+
 fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
@@ -186,13 +201,20 @@ fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Mov
     let is_joiner = |worker| due.contains(&worker) || expected.contains(&worker);
     draft.return_home(is_joiner);
     draft.spread(is_joiner);
-    let takers = due.union(&expected).filter(|it| draft.usage.load(**it) < thresholds.start);
-    let takers = takers.copied().collect();
+    let even = even_count(view);
+    let count = |draft: &Draft<'_>, worker: u32| draft.usage.members(worker).len();
+    let is_short = |it: &u32| {
+        draft.usage.load(*it) < thresholds.start
+            && even.as_ref().is_none_or(|even| count(&draft, *it) < *even.start())
+    };
+    let takers = due.union(&expected).copied().filter(is_short).collect();
     let mut cache = CandidateCache::default();
     take(&mut draft, &mut cache, takers, thresholds.stop);
     let unstable = numbers(&joiners.unstable);
     for &joiner in &due {
-        if draft.usage.load(joiner) > thresholds.excess {
+        if draft.usage.load(joiner) > thresholds.excess
+            && even.as_ref().is_none_or(|even| count(&draft, joiner) > *even.end())
+        {
             give_back(&mut draft, &mut cache, joiner, &unstable);
         }
     }

@@ -107,6 +107,21 @@ fn with_a_restart_grace_no_partition_changes_its_owner() {
 }
 
 #[test]
+fn noise_in_reported_loads_moves_nothing_in_a_rolling_restart() {
+    for grace_ms in [None, Some(30_000)] {
+        let mut world = fleet(3, 12, |it| it.restart_grace_ms = grace_ms);
+        let (before, busier) = (world.owners(), world.owned_by("w1"));
+        for worker in names(&world) {
+            world.report(|id| if busier.contains(id) { 30_000 } else { 0 });
+            world.stop(&worker, Some(500));
+            world.run(4_000);
+        }
+        world.run(60_000);
+        assert_eq!(world.owners(), before, "{grace_ms:?}");
+    }
+}
+
+#[test]
 fn a_restart_grace_ends_by_time_or_by_an_operator() {
     type End = fn(&mut World);
     let ends: [(End, u64); 5] = [
