@@ -188,11 +188,18 @@ impl State {
     /// Raises the level in effect to `to`, unless it is already higher.
     pub(crate) fn raise_level(&mut self, to: Level) {
         let is_in_use = || self.records_of(Kind::Network).next().is_some();
-        if self.level < WITH_POLICIES && to >= WITH_POLICIES && is_in_use() {
+        if self.level < WITH_POLICIES && to >= WITH_POLICIES && is_in_use() && !self.is_new() {
             let marked = PolicyRecord { is_marked: true, ..PolicyRecord::default() };
             self.set_policy(&PolicyId::Upgraded, marked);
         }
         self.level = self.level.max(to);
+    }
+
+    /// Returns whether the cluster's first revision is at most a minute old. A new cluster serves for a moment before its
+    /// level is raised.
+    fn is_new(&self) -> bool {
+        let first = self.history.from(self.history.oldest()).next();
+        first.is_some_and(|it| it.revision.0 == 1 && self.time_ms.abs_diff(it.time_ms) <= 60_000)
     }
 }
 

@@ -281,6 +281,14 @@ fn an_upgraded_cluster_names_a_poison_partition_and_holds_nothing_back() {
 }
 
 #[test]
+fn a_new_cluster_that_gets_a_network_before_its_level_is_raised_is_not_an_upgraded_one() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::ApplyNetwork(chain("n", 10)));
+    accept(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
+    assert!(quorate_core::internal::policy::is_enabled(&state, 2));
+}
+
+#[test]
 fn a_bad_build_a_mass_expiry_and_restarts_quarantine_nothing() {
     let faults: [fn(&mut World, u64); 4] = [
         |world, _| world.agents.values_mut().for_each(|it| it.lives_ms = Some(0)),
