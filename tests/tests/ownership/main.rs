@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientConfig, Reason};
-use quorate_core::{Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
+use quorate_core::{Key, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
 use quorate_tests::{
     cluster::{Cluster, HEALTHY_WITHIN, POLL},
     ownership::{Write, violations},
@@ -219,6 +219,13 @@ async fn no_two_sessions_own_a_partition() -> Result<()> {
     let mut field = Field { client: client.clone(), fleet, late: Vec::new(), late_refused: 0 };
     for (worker, _) in WORKERS {
         field.fleet.start(worker)?;
+    }
+    // Killing owners in turn is a crash loop, and a backoff would leave fewer grants to check.
+    let (backoff, give_up) =
+        (Key::setting(&name("partition_crash_backoff")), Instant::now() + HEALTHY_WITHIN);
+    while let Err(error) = client.put(&backoff, "0").await {
+        ensure!(Instant::now() < give_up, "the feature level was not raised: {error}");
+        sleep(POLL).await;
     }
     client.apply_network(&name("net"), spec()).await?;
     field.until_owners(|owners| owners.iter().all(Option::is_some)).await?;
