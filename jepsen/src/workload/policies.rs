@@ -21,7 +21,7 @@ pub(super) async fn allow_crashes(bench: Arc<Bench>, stop: CancellationToken) {
         return;
     };
     let set = async {
-        while client.put(&Key::setting(&name), "0").await.is_err() {
+        while client.put(Key::setting(&name), "0").await.is_err() {
             sleep(RETRY_AFTER).await;
         }
     };
