@@ -293,9 +293,9 @@ impl World {
         let poisoned: BTreeSet<SessionId> = poisoned.collect();
         let dies = |agent: &Agent| {
             let is_old = agent.lives_ms.is_some_and(|ms| self.now_ms - agent.started_ms >= ms);
-            agent.session.is_some_and(|id| {
-                is_old || poisoned.contains(&id) || (agent.hangs && is_evicted(&self.state, id))
-            })
+            agent
+                .session
+                .is_some_and(|id| is_old || poisoned.contains(&id) || is_evicted(&self.state, id))
         };
         let dying: Vec<Name> =
             self.agents.iter().filter(|(_, it)| dies(it)).map(|(name, _)| name.clone()).collect();
