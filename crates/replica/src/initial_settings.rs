@@ -17,6 +17,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed attempt.
 const BACKOFF: Duration = Duration::from_millis(100);
 
+/// The origin of the write.
+pub(crate) fn origin() -> Origin {
+    Origin::new("configuration", "initial settings of the cluster")
+}
+
 /// Writes the settings if the cluster is new, then logs those that differ from the cluster's
 /// values.
 pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
@@ -32,8 +37,7 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
                 sleep(BACKOFF).await;
             }
         }
-        let origin = Origin::new("configuration", "initial settings of the cluster");
-        let request = Request { origin, ..Request::from(command) };
+        let request = Request { origin: origin(), ..Request::from(command) };
         loop {
             match store.propose(request.clone(), Instant::now() + TIMEOUT).await {
                 Ok(committed) => {

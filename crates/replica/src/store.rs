@@ -9,7 +9,7 @@ mod membership;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -32,11 +32,12 @@ use crate::{
     consensus::{
         Raft,
         contact::Contact,
-        membership::Members,
+        membership::{Members, is_before_first_raise},
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
         responses::in_contact,
     },
+    initial_settings,
     members::MemberContact,
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
     overload::Flow,
@@ -48,6 +49,10 @@ use crate::{
 /// The first readiness condition after a start, as text that completes "waiting for".
 pub(crate) const CATCHING_UP: &str =
     "a leader: a majority of the voters must run and reach each other";
+
+/// How long the writes to a new cluster wait for its feature level, which an older or unreachable
+/// member holds back.
+const FIRST_RAISE_MAX: Duration = Duration::from_secs(3);
 
 /// The shared state behind a [`Store`].
 pub(crate) struct Parts {
@@ -69,6 +74,8 @@ pub(crate) struct Parts {
     pub(crate) reads_asked: AtomicU64,
     /// What this coordinator waits for before it is ready: see `presence`. `None`: it is ready.
     pub(crate) pending: watch::Sender<Option<&'static str>>,
+    /// When writes stop waiting for a new cluster's feature level.
+    pub(crate) first_raise_by: OnceLock<Instant>,
 }
 
 /// A cloneable handle for reading and writing the replicated state through one coordinator.
@@ -147,11 +154,17 @@ impl Store {
         let (proposer, encoded) = (&self.parts.proposer, EncodedRequest::new(&request));
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
+        let is_early = self.level_known() > Level::RELEASED
+            && is_before_first_raise(&self.view().state)
+            && request.origin != initial_settings::origin();
         drop(request);
         let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
             self.wait_for_leader(wait_until).await?;
+            if is_early {
+                Box::pin(self.wait_for_first_raise(deadline)).await;
+            }
             let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
             let refused = match self.report_failure(self.outcome(waiting, deadline).await) {
                 Err(error) if error.is_retryable() => error,
@@ -162,6 +175,23 @@ impl Store {
                 return Err(refused);
             }
             backoff.wait().await;
+        }
+    }
+
+    /// A new cluster starts at the first release's level. Without this wait, its first writes would
+    /// be applied by that release's rules.
+    async fn wait_for_first_raise(&self, deadline: Instant) {
+        let now = Instant::now();
+        let until = *self.parts.first_raise_by.get_or_init(|| now + FIRST_RAISE_MAX);
+        let until = until.min(now + deadline.saturating_duration_since(now) / 2);
+        let mut applied = self.published.subscribe();
+        while is_before_first_raise(&self.view().state) {
+            tokio::select! {
+                biased;
+                Ok(()) = applied.changed() => {}
+                () = tokio::time::sleep_until(until) => return,
+                () = self.parts.contact.lost() => return,
+            }
         }
     }
 

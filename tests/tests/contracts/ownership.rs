@@ -24,7 +24,10 @@ pub(crate) async fn propose(
     coordinator: &Coordinator,
     command: Command,
 ) -> Result<Reply, Rejection> {
-    coordinator.propose(command, deadline()).await.unwrap().outcome.result
+    let committed = coordinator.propose(command, deadline()).await.unwrap();
+    // Callers inspect this coordinator's state next, and it may be a follower.
+    until(coordinator, |state| state.revision() >= committed.outcome.revision).await;
+    committed.outcome.result
 }
 
 pub(crate) async fn done(coordinator: &Coordinator, command: Command) -> Reply {

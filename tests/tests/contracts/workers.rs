@@ -63,6 +63,7 @@ async fn workers_register_are_listed_drain_and_leave() {
     let mut first = clients.next().unwrap();
     let mut second = clients.next().unwrap();
     let session = open(one).await;
+    assert_eq!(one.view().state.level(), quorate_core::Level::NEWEST, "from the first write on");
     network(one, 2).await;
     first.register(registration("w", Some(session))).await.unwrap();
     let revision = |header: Option<v1::ResponseHeader>| header.unwrap().revision;

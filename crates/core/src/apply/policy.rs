@@ -11,6 +11,7 @@ use super::{
     worker::{self, worker},
 };
 use crate::{
+    definition::ownership::ownership_options,
     id::SessionId,
     key::{Key, PartitionId},
     kind::RecordValue as _,
@@ -168,17 +169,20 @@ pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&
     });
 }
 
-/// Drops a name's claims. Returns whether it had any.
+/// Drops a name's claims. Returns whether a partition with a restart grace was waiting for it.
 pub(super) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
-    let mut had_claims = false;
+    let mut was_awaited = false;
     for (id, record) in of_partitions(draft.state()) {
         let Some(at) = record.former.iter().position(|it| it.worker == *name) else { continue };
-        had_claims |= draft.remember(PolicyId::Partition(id), |record| {
+        was_awaited = was_awaited
+            || record.may_wait
+                && ownership_options(draft.state(), &id.network).restart_grace_ms.is_some();
+        draft.remember(PolicyId::Partition(id), |record| {
             record.former.remove(at);
             record.may_wait &= at < record.former.len();
         });
     }
-    had_claims
+    was_awaited
 }
 
 /// Records why `partition`, as it was, has lost its owner.

@@ -103,6 +103,7 @@ impl Replica {
             leader_wait_max: self.config.raft.leader_wait_max(),
             reads_asked: AtomicU64::new(0),
             pending: watch::Sender::new(Some(CATCHING_UP)),
+            first_raise_by: std::sync::OnceLock::new(),
         };
         (parts, serving)
     }

@@ -14,7 +14,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
-use quorate_core::{Command, Level, MemberId, Origin, Request};
+use quorate_core::{Command, Level, MemberId, Origin, Request, Revision, State};
 use quorate_proto::v1;
 use quorate_storage::{EncodedRequest, Membership};
 use tokio_util::sync::CancellationToken;
@@ -28,8 +28,8 @@ use crate::{
 
 /// How often the leader polls the members.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// Poll interval with seeds, where members are not ready while a raise is pending.
-const ASK_SEEDED_EVERY: Duration = Duration::from_millis(100);
+/// Poll interval while others wait for the raise: members with seeds, or a new cluster's writes.
+const ASK_AWAITED_EVERY: Duration = Duration::from_millis(100);
 
 /// The highest feature level that each member supports. `None`: it did not respond.
 type Known = BTreeMap<MemberId, Option<Level>>;
@@ -37,7 +37,7 @@ type Known = BTreeMap<MemberId, Option<Level>>;
 /// The background task that raises the feature level while this member leads.
 pub(crate) struct LevelKeeper {
     members: Members,
-    interval: Duration,
+    has_seeds: bool,
     /// Handles to members, by id and address.
     peers: BTreeMap<(MemberId, String), Arc<dyn Peer>>,
     /// The members that held the level back, as last logged.
@@ -46,8 +46,7 @@ pub(crate) struct LevelKeeper {
 
 impl LevelKeeper {
     pub(crate) fn new(members: Members, has_seeds: bool) -> Self {
-        let interval = if has_seeds { ASK_SEEDED_EVERY } else { ASK_EVERY };
-        Self { members, interval, peers: BTreeMap::new(), held_back: String::new() }
+        Self { members, has_seeds, peers: BTreeMap::new(), held_back: String::new() }
     }
 
     /// Runs until the cluster reaches the highest level that this coordinator supports, or until
@@ -55,7 +54,9 @@ impl LevelKeeper {
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let raised = async {
             while self.members.published.load().state.level() < self.members.level_known {
-                tokio::time::sleep(self.interval).await;
+                let is_awaited =
+                    self.has_seeds || is_before_first_raise(&self.members.published.load().state);
+                tokio::time::sleep(if is_awaited { ASK_AWAITED_EVERY } else { ASK_EVERY }).await;
                 if leading_term(&self.members.raft).is_some() {
                     self.reconcile().await;
                 }
@@ -129,6 +130,11 @@ impl Members {
             log::info!(level = to.get(), "the cluster's feature level was raised");
         }
     }
+}
+
+/// Whether a cluster is at its initial level, and holds nothing but its initial settings.
+pub(crate) fn is_before_first_raise(state: &State) -> bool {
+    state.level() == Level::RELEASED && state.revision() <= Revision(1)
 }
 
 /// The voters and learners, with their peer addresses.

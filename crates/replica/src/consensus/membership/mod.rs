@@ -43,7 +43,7 @@ use tokio::{
 pub(crate) use addresses::{AddressKeeper, AddressParts, Announced};
 pub(crate) use autopilot::{Autopilot, policy, spares};
 pub(crate) use leadership::transfer_leadership;
-pub(crate) use level::LevelKeeper;
+pub(crate) use level::{LevelKeeper, is_before_first_raise};
 
 use super::{
     Raft, contact::Contact, leader_of, peer_errors, proposer::Proposer, reads::Reads,
