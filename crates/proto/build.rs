@@ -5,10 +5,11 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 9] = [
+const EXTENSIBLE: [&str; 10] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
+    "quorate/v1/list.proto",
     "quorate/v1/ownership.proto",
     "quorate/v1/quota.proto",
     "quorate/v1/readmission.proto",
@@ -37,6 +38,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             let path = format!(".{}.{}", file.package(), message.name());
             builder = builder.message_attribute(path, "#[non_exhaustive]");
         }
+    }
+    for oneof in [".quorate.v1.ListPageRequest.list", ".quorate.v1.ListPageResponse.list"] {
+        builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
     Ok(())

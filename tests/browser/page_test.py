@@ -31,6 +31,12 @@ EVENT_SOURCE = """
     source.onerror = () => seen.errors++;
     source.onmessage = ({ data }) => seen.keys.push(...JSON.parse(data).changes.map((it) => it.key));
 """
+READ_ALL = """
+    const [done] = arguments;
+    const { readAll } = await import(new URL("page/store.js", location));
+    const records = await readAll("entry", { name: "paged/", isPrefix: true }).catch(() => []);
+    done(records.map((it) => it.key));
+"""
 # Opens many streams, then makes a call. Returns the distinct statuses and protocols.
 MANY_STREAMS = """
     const [token, done] = arguments;
@@ -164,6 +170,14 @@ class Views:
             self.show("locks")
             self.shows("^locks/primary ", "tbody")
         self.cluster.call("session/close", {"session": session})
+
+    def test_v_a_list_of_several_pages_is_joined(self) -> None:
+        keys = [f"paged/{at}" for at in range(3)]
+        self.addCleanup(self.cluster.run, "kv", "delete", "--prefix", "paged/")
+        for key in keys:
+            self.cluster.call("store/put", {"key": key, "value": "v" * 600_000})
+        for _ in self.each_page():
+            self.assertEqual(self.until(lambda: self.browser.execute_async_script(READ_ALL), "keys"), keys)
 
     def test_a_long_key_is_shortened(self) -> None:
         for _ in self.each_page():

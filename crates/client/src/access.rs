@@ -165,6 +165,7 @@ impl Operation for ListAccess {
     type Output = FoundAccess;
     rpc!(
         Read,
+        in pages,
         access_service_client::AccessServiceClient.list(ListAccessRequest) -> ListAccessResponse
     );
 

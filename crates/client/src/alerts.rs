@@ -45,6 +45,7 @@ impl Operation for ListAlerts {
     type Output = Vec<FoundAlert>;
     rpc!(
         Read,
+        in pages,
         cluster_service_client::ClusterServiceClient.list_alerts(ListAlertsRequest)
             -> ListAlertsResponse
     );

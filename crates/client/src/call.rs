@@ -18,6 +18,7 @@
 //! that sequence number.
 
 mod attempts;
+pub(crate) mod pages;
 mod probe;
 
 use std::{
@@ -33,6 +34,7 @@ use quorate_proto::{
     convert::{Consistency, Header},
     v1,
 };
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::{
@@ -122,6 +124,12 @@ pub trait Operation: Clone + Send + Sync + 'static {
     /// # Errors
     /// Returns [`ConvertError`] if the response is malformed.
     fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError>;
+
+    /// Runs a call. Lists override this to read in pages.
+    #[doc(hidden)]
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
+        async move { Attempts::new(&call)?.run().await }.boxed()
+    }
 }
 
 /// A read-only operation.
@@ -136,8 +144,17 @@ pub trait Audited: Operation {}
 impl<O: Write> Audited for O {}
 
 /// Implements the parts of [`Operation`] that identify the RPC. `with others` allows the request on
-/// the pipelining stream.
+/// the pipelining stream. `in pages` reads a list through [`pages`].
 macro_rules! rpc {
+    (Read, in pages, $($procedure:tt)+) => {
+        crate::call::rpc!(@procedure Read, unary, $($procedure)+);
+
+        fn run_call(
+            call: crate::Call<Self>,
+        ) -> futures::future::BoxFuture<'static, Result<crate::Response<Self::Output>, crate::Error>> {
+            Box::pin(crate::call::pages::whole(call))
+        }
+    };
     ($safety:ident, with others, $($procedure:tt)+) => {
         crate::call::rpc!(@procedure $safety, pipelined, $($procedure)+);
     };
@@ -188,6 +205,8 @@ pub struct Call<O> {
 struct Options {
     consistency: Consistency,
     timeout: Option<Duration>,
+    /// When the timeout began, if several calls share it.
+    started: Option<Instant>,
     via: Option<Endpoint>,
     reason: Option<Arc<str>>,
 }
@@ -249,6 +268,6 @@ impl<O: Operation> IntoFuture for Call<O> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        async move { Attempts::new(&self)?.run().await }.boxed()
+        O::run_call(self)
     }
 }

@@ -102,6 +102,7 @@ impl Operation for ListConnections {
     type Output = Vec<FoundConnection>;
     rpc!(
         Read,
+        in pages,
         connection_service_client::ConnectionServiceClient.list(ListConnectionsRequest)
             -> ListConnectionsResponse
     );

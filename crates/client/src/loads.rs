@@ -34,7 +34,7 @@ impl Read for ListLoads {}
 
 impl Operation for ListLoads {
     type Output = Observations;
-    rpc!(Read, ownership_service_client::OwnershipServiceClient.loads(ListLoadsRequest) -> ListLoadsResponse);
+    rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.loads(ListLoadsRequest) -> ListLoadsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::ListLoadsRequest::default();

@@ -157,6 +157,7 @@ impl Operation for ListNetworks {
     type Output = Vec<NetworkNumbers>;
     rpc!(
         Read,
+        in pages,
         network_service_client::NetworkServiceClient.list(ListNetworksRequest)
             -> ListNetworksResponse
     );
@@ -219,6 +220,7 @@ impl Operation for ListPartitions {
     type Output = Vec<FoundPartition>;
     rpc!(
         Read,
+        in pages,
         partition_service_client::PartitionServiceClient.list(ListPartitionsRequest)
             -> ListPartitionsResponse
     );

@@ -199,7 +199,7 @@ impl Read for ListHolds {}
 
 impl Operation for ListHolds {
     type Output = Vec<Hold>;
-    rpc!(Read, ownership_service_client::OwnershipServiceClient.holds(ListHoldsRequest) -> ListHoldsResponse);
+    rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.holds(ListHoldsRequest) -> ListHoldsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::ListHoldsRequest::default();
@@ -234,7 +234,7 @@ impl Read for ListCordons {}
 
 impl Operation for ListCordons {
     type Output = Vec<Name>;
-    rpc!(Read, ownership_service_client::OwnershipServiceClient.cordons(ListCordonsRequest) -> ListCordonsResponse);
+    rpc!(Read, in pages, ownership_service_client::OwnershipServiceClient.cordons(ListCordonsRequest) -> ListCordonsResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::ListCordonsRequest::default();

@@ -17,8 +17,13 @@ use quorate_proto::{
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Write, rpc},
+    call::{
+        Call, Carried, Operation, Read, Response, Write,
+        pages::{self, Continued},
+        rpc,
+    },
     client::Client,
+    error::Error,
 };
 
 #[expect(deprecated, reason = "released paths")]
@@ -182,6 +187,7 @@ impl Operation for ListPools {
     type Output = Vec<FoundPool>;
     rpc!(
         Read,
+        in pages,
         resource_service_client::ResourceServiceClient.list_pools(ListPoolsRequest)
             -> ListPoolsResponse
     );
@@ -341,6 +347,28 @@ impl Operation for ListAllocations {
         let records = keyed_records(answer.allocations, "allocations")?;
         let allocations = records.into_iter().map(found).collect::<Result<_, _>>()?;
         Ok(AllocationPage { allocations, more: answer.more })
+    }
+}
+
+impl Continued for ListAllocations {
+    type Item = FoundAllocation;
+
+    fn items(page: AllocationPage) -> (Vec<Self::Item>, bool) {
+        (page.allocations, page.more)
+    }
+
+    fn continue_after(&mut self, last: &Self::Item) {
+        self.after = Some(last.id.clone());
+    }
+}
+
+impl Call<ListAllocations> {
+    /// Reads this page and all later ones at one revision, like `all` of [`Client::range`].
+    ///
+    /// # Errors
+    /// Fails if a page cannot be read.
+    pub async fn all(self) -> Result<Response<Vec<FoundAllocation>>, Error> {
+        pages::all(self, 0).await
     }
 }
 

@@ -76,7 +76,7 @@ impl Read for ListQuotas {}
 
 impl Operation for ListQuotas {
     type Output = Vec<Quota>;
-    rpc!(Read, quota_service_client::QuotaServiceClient.list(ListQuotasRequest) -> ListQuotasResponse);
+    rpc!(Read, in pages, quota_service_client::QuotaServiceClient.list(ListQuotasRequest) -> ListQuotasResponse);
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::ListQuotasRequest::default();

@@ -15,7 +15,11 @@ use quorate_proto::{
 };
 
 use crate::{
-    call::{Call, Carried, Operation, Read, Response, Write, rpc},
+    call::{
+        Call, Carried, Operation, Read, Response, Write,
+        pages::{self, Continued},
+        rpc,
+    },
     client::Client,
     error::Error,
 };
@@ -260,6 +264,18 @@ impl Operation for Range {
     }
 }
 
+impl Continued for Range {
+    type Item = KeyedRecord;
+
+    fn items(page: Page) -> (Vec<Self::Item>, bool) {
+        (page.records, page.more)
+    }
+
+    fn continue_after(&mut self, last: &Self::Item) {
+        self.range = rest(&self.range, &last.0);
+    }
+}
+
 impl Call<Range> {
     /// Limits the number of records. 0 means the cluster's limit (setting `range_records_max`).
     pub fn limit(mut self, records: u32) -> Self {
@@ -274,11 +290,24 @@ impl Call<Range> {
         self
     }
 
+    /// Reads all records in the range, or the first [`Self::limit`], in pages at one revision. The
+    /// timeout applies to each page.
+    ///
+    /// It reads like [`Self::pages`] if the coordinator is too old for that, or, with a warning in
+    /// the log, if the revision expires three times.
+    ///
+    /// # Errors
+    /// Fails if a page cannot be read.
+    pub async fn all(self) -> Result<Response<Vec<KeyedRecord>>, Error> {
+        let limit = self.operation.limit;
+        pages::all(self.without_count(), limit).await
+    }
+
     /// Streams all records in the range, page by page. [`Self::limit`] sets the page size.
     ///
     /// The pages are not a consistent snapshot. Each is read at or after the revision of the
     /// previous page, so a record that changes in between appears as of its own page's read. To
-    /// read everything at one revision, use a watch that starts with a snapshot.
+    /// read everything at one revision, use [`Self::all`].
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -374,7 +403,28 @@ impl Operation for Keys {
     }
 }
 
+impl Continued for Keys {
+    type Item = (Key, Versioned<()>);
+
+    fn items(page: KeyPage) -> (Vec<Self::Item>, bool) {
+        (page.keys, page.more)
+    }
+
+    fn continue_after(&mut self, last: &Self::Item) {
+        self.range = rest(&self.range, &last.0);
+    }
+}
+
 impl Call<Keys> {
+    /// Reads all keys in the range, or the first [`Self::limit`], like `all` of [`Client::range`].
+    ///
+    /// # Errors
+    /// Fails if a page cannot be read.
+    pub async fn all(self) -> Result<Response<Vec<(Key, Versioned<()>)>>, Error> {
+        let limit = self.operation.limit;
+        pages::all(self.without_count(), limit).await
+    }
+
     /// Limits the number of keys. 0 means the cluster's limit (setting `range_records_max`).
     pub fn limit(mut self, keys: u32) -> Self {
         self.operation.limit = keys;

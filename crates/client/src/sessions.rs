@@ -60,6 +60,7 @@ impl Operation for ListSessions {
     type Output = Vec<FoundSession>;
     rpc!(
         Read,
+        in pages,
         session_service_client::SessionServiceClient.list(ListSessionsRequest)
             -> ListSessionsResponse
     );

@@ -310,6 +310,7 @@ impl Operation for ListWorkers {
     type Output = Vec<FoundWorker>;
     rpc!(
         Read,
+        in pages,
         worker_service_client::WorkerServiceClient.list(ListWorkersRequest)
             -> ListWorkersResponse
     );

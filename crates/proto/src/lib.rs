@@ -27,5 +27,11 @@ pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
+/// Sorts records by `id`, which compares numbers numerically, unlike key order.
+#[doc(hidden)]
+pub fn sort_by_id<I: Ord>(records: &mut [v1::Record], id: fn(&quorate_core::Key) -> Option<I>) {
+    records.sort_by_cached_key(|record| id(&record.key.clone()?.try_into().ok()?));
+}
+
 /// The descriptors of all services, for server reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

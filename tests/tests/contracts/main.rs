@@ -17,6 +17,7 @@ mod errors;
 mod etcd;
 mod http;
 mod interface;
+mod lists;
 mod membership;
 mod monitor;
 mod overload;

@@ -95,6 +95,9 @@ fn of_people(all: &mut Requests) {
 /// Networks, partitions and connections.
 #[expect(clippy::needless_update, reason = "some requests have no field")]
 fn of_networks(all: &mut Requests) {
+    let mut page = v1::ListPageRequest::default();
+    page.list = Some(v1::list_page_request::List::Partitions(Default::default()));
+    all.insert("List/Page", page.encode_to_vec());
     requests! { all:
         // On the wire, these requests begin with the same fields as NetworkService's.
         "Definition/Apply": ApplyNetworkRequest { name: n(), spec: Some(v1::NetworkSpec::default()) };

@@ -8,15 +8,14 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use futures::TryStreamExt;
-use quorate_client::{IntoRange as _, Page, Reason, Response, entries};
-use quorate_core::{Key, KeyRange, Record};
+use quorate_client::{IntoRange as _, Reason, entries};
+use quorate_core::{Key, KeyRange, Record, Versioned};
 use quorate_json::bytes_field;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
     Context,
-    bulk::{Bulk, bounds, partly_done, prefix_end},
+    bulk::{Bulk, partly_done},
     follow, txn,
 };
 use crate::{
@@ -102,85 +101,27 @@ async fn list(context: &Context, args: KvList) -> Result<()> {
         let KvList { prefix, keys_only, .. } = args;
         return follow::follow(context, follow::Entries { prefix, keys_only }).await;
     }
-    let rows =
-        if args.keys_only { keys(context, &args).await? } else { values(context, &args).await? };
+    let (client, range) = (context.client()?, entries(args.prefix));
+    let limit = args.limit.map_or(0, |limit| u32::try_from(limit).unwrap_or(u32::MAX));
+    let explain = |error| context.explain(&error);
+    let rows: Vec<_> = if args.keys_only {
+        let found = client.keys(range).limit(limit).consistency(args.consistency).all().await;
+        found.map_err(explain)?.value.into_iter().map(key_row).collect()
+    } else {
+        let found = client.range(range).limit(limit).consistency(args.consistency).all().await;
+        let found = found.map_err(explain)?.value.into_iter();
+        found.map(|(key, record)| EntryRow::new(key.bytes, &record)).collect()
+    };
     context.output.rows(&rows)
 }
 
-/// Reads keys and values page by page, up to `--limit`.
-async fn values(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
-    let call = context.client()?.range(entries(args.prefix.clone())).consistency(args.consistency);
-    let limit = Limit::new(args.limit);
-    let mut rows = Vec::new();
-    let mut pages = std::pin::pin!(call.without_count().limit(limit.page).pages());
-    while let Some(page) = next(context, &mut pages).await? {
-        let records = page.value.records.iter().take(limit.left(rows.len()));
-        rows.extend(records.map(|(key, record)| EntryRow::new(key.bytes.clone(), record)));
-        if limit.left(rows.len()) == 0 {
-            break;
-        }
-    }
-    Ok(rows)
-}
-
-async fn next(
-    context: &Context,
-    pages: &mut (impl futures::Stream<Item = Result<Response<Page>, quorate_client::Error>> + Unpin),
-) -> Result<Option<Response<Page>>> {
-    pages.try_next().await.map_err(|error| context.explain(&error))
-}
-
-/// Reads only the keys, page by page, up to `--limit`.
-async fn keys(context: &Context, args: &KvList) -> Result<Vec<EntryRow>> {
-    let client = context.client()?;
-    let (limit, prefix) = (Limit::new(args.limit), args.prefix.as_bytes());
-    let mut rows: Vec<EntryRow> = Vec::new();
-    let mut range = entries(args.prefix.clone());
-    loop {
-        let call =
-            client.keys(range).without_count().limit(limit.page).consistency(args.consistency);
-        let page = call.await.map_err(|error| context.explain(&error))?.value;
-        let left = limit.left(rows.len());
-        rows.extend(page.keys.iter().take(left).map(|(key, revisions)| EntryRow {
-            key: key.bytes.clone(),
-            value: None,
-            created: revisions.created.get(),
-            modified: revisions.modified.get(),
-            version: revisions.version,
-        }));
-        match page.keys.last().filter(|_| page.more && limit.left(rows.len()) > 0) {
-            Some((last, _)) => range = after(last, prefix),
-            None => return Ok(rows),
-        }
-    }
-}
-
-/// Returns the keys of `prefix` after `last`. The range must end with the prefix, because the
-/// account may have no permission to read beyond it.
-fn after(last: &Key, prefix: &[u8]) -> KeyRange {
-    bounds([&last.bytes[..], &[0]].concat().into(), prefix_end(prefix))
-}
-
-/// The total row limit and the page size of a listing.
-struct Limit {
-    total: Option<u64>,
-    page: u32,
-}
-
-impl Limit {
-    /// The maximum page size to request. A limit of 0 would select the cluster's own.
-    const PAGE_MAX: u64 = 1_000;
-
-    fn new(total: Option<u64>) -> Self {
-        let page = total.unwrap_or(Self::PAGE_MAX).min(Self::PAGE_MAX);
-        Self { total, page: u32::try_from(page).unwrap_or(u32::MAX) }
-    }
-
-    fn left(&self, have: usize) -> usize {
-        match self.total {
-            Some(total) => usize::try_from(total).unwrap_or(usize::MAX).saturating_sub(have),
-            None => usize::MAX,
-        }
+fn key_row((key, revisions): (Key, Versioned<()>)) -> EntryRow {
+    EntryRow {
+        key: key.bytes,
+        value: None,
+        created: revisions.created.get(),
+        modified: revisions.modified.get(),
+        version: revisions.version,
     }
 }
 

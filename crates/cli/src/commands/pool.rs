@@ -72,19 +72,9 @@ async fn delete(context: &Context, name: &Name) -> Result<()> {
     context.output.one(&format!("pool {name} deleted at revision {}", row.revision), &row)
 }
 
-/// Lists allocations page by page. The result is not a snapshot: it may miss concurrent changes.
 async fn list_allocations(context: &Context, pool: Option<&Name>) -> Result<()> {
-    let client = context.client()?;
-    let mut found: Vec<FoundAllocation> = Vec::new();
-    loop {
-        let call = client.list_allocations(pool, found.last().map(|last| &last.id));
-        let page = call.await.map_err(|error| context.explain(&error))?.value;
-        let more = page.more && !page.allocations.is_empty();
-        found.extend(page.allocations);
-        if !more {
-            break;
-        }
-    }
+    let found = context.client()?.list_allocations(pool, None).all().await;
+    let mut found = found.map_err(|error| context.explain(&error))?.value;
     // Sort the ids numerically, which differs from key order.
     found.sort_by(|a, b| a.id.cmp(&b.id));
     let row = |found: &FoundAllocation| AllocationRow::new(&found.id, &found.allocation.value);

@@ -86,7 +86,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
             Safety::Read | Safety::Probe => Effect::None,
             Safety::Write | Safety::Control | Safety::Repeatable => Effect::Write,
         };
-        let started = Instant::now();
+        let started = call.options.started.unwrap_or_else(Instant::now);
         let timeout = call.options.timeout.unwrap_or(call.client.config().timeout);
         Ok(Self {
             call,

@@ -9,6 +9,7 @@ mod freshness;
 mod messages;
 mod once;
 mod ownership;
+mod pages;
 mod server;
 mod sessions;
 mod streams;

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::{
-    AccessChange, Account, Command, Key, KeyRange, Kind, Need, RecordValue as _, Role, State, Token,
-};
+use quorate_core::{AccessChange, Account, Command, Key, RecordValue as _, Role, State, Token};
 use quorate_proto::{
     ConvertError,
     convert::{
         self, Header,
         access::{account_name, roles},
-        record::record,
     },
     v1::{self, access_service_server::AccessService},
 };
@@ -18,6 +15,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{
     caller::Caller,
+    lists,
     read::Reader,
     write::{Sender, Writer},
 };
@@ -117,19 +115,7 @@ impl AccessService for Access {
         &self,
         request: Request<v1::ListAccessRequest>,
     ) -> Result<Response<v1::ListAccessResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let needs = [Need::read(KeyRange::all(Kind::Role))];
-        let build = || async {
-            let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-            let all =
-                |kind| view.state.records_of(kind).map(|(key, found)| record(key, found)).collect();
-            Ok(v1::ListAccessResponse {
-                header: Some(header.into()),
-                roles: all(Kind::Role),
-                accounts: all(Kind::Account),
-            })
-        };
-        caller.fit(build).await.map(Response::new)
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 
     async fn who_am_i(

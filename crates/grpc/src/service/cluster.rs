@@ -7,7 +7,7 @@ use quorate_control::coordinator::HasStore;
 use quorate_core::{Area, KeyRange, Kind, LogIndex, MemberId, Need, Right};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
-    convert::{record::record, write::origin},
+    convert::write::origin,
     v1::{self, cluster_service_server::ClusterService},
 };
 use quorate_replica::{
@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{caller::Caller, read::Reader, write::not_attributed};
+use super::{caller::Caller, lists, read::Reader, write::not_attributed};
 use crate::rpc::status;
 
 /// Interval between updates on a `Vitals` stream.
@@ -171,12 +171,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<v1::ListAlertsRequest>,
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let needs = [Need::read(KeyRange::all(Kind::Alert))];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let alerts = view.state.records_of(Kind::Alert);
-        let alerts = alerts.map(|(key, found)| record(key, found)).collect();
-        Ok(Response::new(v1::ListAlertsResponse { header: Some(header.into()), alerts }))
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 }
 

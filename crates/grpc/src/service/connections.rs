@@ -1,21 +1,20 @@
 //! `ConnectionService`: the connections between partitions and their status.
 
-use quorate_core::{
-    Command, ConnectionId, ConnectionState, Key, KeyRange, Kind, Need, Reply, State,
-};
+use quorate_core::{Command, ConnectionId, Key, KeyRange, Need, Reply, State};
 use quorate_proto::{
-    ConvertError, ErrorDetails, Reason,
+    ErrorDetails, Reason,
     convert::{
-        connection::{connection_id, reports, state, with_status},
-        write::{partition_id, required_session},
+        connection::{connection_id, reports, with_status},
+        write::required_session,
     },
+    sort_by_id,
     v1::{self, connection_service_server::ConnectionService},
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    partitions::range,
-    read::{Extent, Reader},
+    lists,
+    read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 
@@ -31,15 +30,9 @@ impl ConnectionService for Connections {
         &self,
         request: Request<v1::ListConnectionsRequest>,
     ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let wanted = Wanted::read(&request)?;
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &wanted.range, Extent::ALL).await?;
-            let connections = wanted.of(&view.state);
-            Ok(v1::ListConnectionsResponse { header: Some(header.into()), connections })
-        };
-        caller.fit(build).await.map(Response::new)
+        let mut response = lists::whole(&self.reader, request.get_ref().read, request).await?;
+        sort_by_id(&mut response.get_mut().connections, Key::as_connection);
+        Ok(response)
     }
 
     async fn get(
@@ -92,46 +85,7 @@ impl ConnectionService for Connections {
     }
 }
 
-/// The filter of a list request.
-struct Wanted {
-    range: KeyRange,
-    partition: Option<quorate_core::PartitionId>,
-    /// The states to match, where `None` is pending. Empty matches any state.
-    states: Vec<Option<ConnectionState>>,
-}
-
-impl Wanted {
-    fn read(request: &v1::ListConnectionsRequest) -> Result<Self, ConvertError> {
-        let partition = match request.partition.as_str() {
-            "" => None,
-            text => Some(partition_id(text, "partition")?),
-        };
-        let states = request.states.iter().enumerate();
-        let states = states
-            .map(|(at, number)| state(*number).map_err(|it| it.within(&format!("states[{at}]"))));
-        let range = range(Kind::Connection, &request.network)?;
-        Ok(Self { range, partition, states: states.collect::<Result<_, _>>()? })
-    }
-
-    /// Returns the matching connections sorted by id, which compares numbers numerically, unlike
-    /// key order.
-    fn of(&self, state: &State) -> Vec<v1::Record> {
-        let mut ids: Vec<ConnectionId> = match &self.partition {
-            Some(partition) => state.connections_of(partition),
-            None => state.range(&self.range).filter_map(|(key, _)| key.as_connection()).collect(),
-        };
-        ids.retain(|id| self.range.contains(&Key::connection(id)) && self.in_state(state, id));
-        ids.sort_unstable();
-        ids.iter().filter_map(|id| message(state, id)).collect()
-    }
-
-    fn in_state(&self, state: &State, id: &ConnectionId) -> bool {
-        self.states.is_empty()
-            || self.states.contains(&state.connection_status(id).map(|status| status.state))
-    }
-}
-
-fn message(state: &State, id: &ConnectionId) -> Option<v1::Record> {
+pub(super) fn message(state: &State, id: &ConnectionId) -> Option<v1::Record> {
     let key = Key::connection(id);
     let connection = state.get(&key)?;
     let status = state.connection_status(id);

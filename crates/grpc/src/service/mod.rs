@@ -25,6 +25,7 @@ mod drawing;
 mod evictions;
 mod forming;
 mod health;
+mod lists;
 mod load_reports;
 mod network;
 mod ownership;

@@ -1,6 +1,6 @@
 //! `NetworkService`: networks of processes.
 
-use quorate_control::network::{dry_run_with, summaries, summary};
+use quorate_control::network::{dry_run_with, summary};
 use quorate_core::{
     AccountName, Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision,
     Right, State, WorkerState,
@@ -23,7 +23,8 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{
     caller::Caller,
     drawing::Graph,
-    read::{Extent, Reader},
+    lists,
+    read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 use crate::rpc::status;
@@ -73,15 +74,7 @@ impl NetworkService for Networks {
         &self,
         request: Request<v1::ListNetworksRequest>,
     ) -> Result<Response<v1::ListNetworksResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let range = KeyRange::all(Kind::Network);
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-            let networks = summaries(&view.state).iter().map(Into::into).collect();
-            Ok(v1::ListNetworksResponse { header: Some(header.into()), networks })
-        };
-        caller.fit(build).await.map(Response::new)
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 
     async fn draw(

@@ -28,10 +28,19 @@ pub(super) fn room(bytes_max: usize, rest: &impl Message) -> usize {
 }
 
 /// Returns the encoded size of a record within a response.
-pub(super) fn bytes_of(record: &v1::Record) -> usize {
+pub(super) fn bytes_of(record: &impl Message) -> usize {
     let len = record.encoded_len();
     // Responses hold their records in a low-numbered field, whose tag is a single byte.
     1 + prost::length_delimiter_len(len) + len
+}
+
+/// Returns the caller's limit capped by the setting `most`. A limit of 0 means the setting.
+pub(super) fn records_max(asked: u32, most: u64) -> usize {
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
+    match usize::try_from(asked) {
+        Ok(0) | Err(_) => most,
+        Ok(asked) => asked.min(most),
+    }
 }
 
 /// How much of each record to return.
@@ -98,14 +107,14 @@ fn show(detail: Detail, key: &Key, found: &Versioned<Record>) -> Option<v1::Reco
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use quorate_core::{
         ClusterId, Command, Identity, Kind, Operation, RestoreEpoch, Stamp, Transaction, apply,
     };
 
     use super::*;
 
-    fn state(values: &[(&'static str, usize)]) -> State {
+    pub(crate) fn state(values: &[(&'static str, usize)]) -> State {
         let identity = Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) };
         let mut state = State::new(identity);
         for (key, len) in values {
@@ -127,6 +136,13 @@ mod tests {
 
     const ALL: KeyRange = KeyRange::all(Kind::Entry);
     const WIDE: Bounds = Bounds { records_max: 100, bytes_max: 1 << 20, counts_all: true };
+
+    #[test]
+    fn a_limit_is_within_the_setting() {
+        assert_eq!(records_max(0, 10), 10);
+        assert_eq!(records_max(3, 10), 3);
+        assert_eq!(records_max(30, 10), 10);
+    }
 
     #[test]
     fn records_are_bounded_and_counted() {

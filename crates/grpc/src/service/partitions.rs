@@ -2,23 +2,24 @@
 
 use quorate_control::{controller::balancer::MovePlan, coordinator::HasStore, planner::PLANS_MAX};
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Need, Reply, Right, State, rejection::Reason::StalePlan,
+    Command, Key, KeyRange, Kind, Need, Reply, Right, rejection::Reason::StalePlan,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
     convert::{
         self,
-        record::record,
         write::{partition_id, required_epoch},
     },
+    sort_by_id,
     v1::{self, partition_service_server::PartitionService},
 };
 use quorate_replica::header;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
+    lists,
     placement::PlacementQuery,
-    read::{Extent, Reader},
+    read::Reader,
     split_merge::{merge, split},
     write::{Sender, Writer, wrong_reply},
 };
@@ -35,15 +36,9 @@ impl PartitionService for Partitions {
         &self,
         request: Request<v1::ListPartitionsRequest>,
     ) -> Result<Response<v1::ListPartitionsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let range = range(Kind::Partition, &request.network)?;
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-            let partitions = sorted(&view.state, &range);
-            Ok(v1::ListPartitionsResponse { header: Some(header.into()), partitions })
-        };
-        caller.fit(build).await.map(Response::new)
+        let mut response = lists::whole(&self.reader, request.get_ref().read, request).await?;
+        sort_by_id(&mut response.get_mut().partitions, Key::as_partition);
+        Ok(response)
     }
 
     async fn r#move(
@@ -219,11 +214,4 @@ pub(super) fn range(kind: Kind, network: &str) -> Result<KeyRange, ConvertError>
     }
     let network = convert::name(network, "network")?;
     Ok(KeyRange::in_network(kind, &network))
-}
-
-/// Returns the partitions sorted by id, which compares numbers numerically, unlike key order.
-fn sorted(state: &State, range: &KeyRange) -> Vec<v1::Record> {
-    let mut found: Vec<_> = state.range(range).collect();
-    found.sort_by_cached_key(|(key, _)| key.as_partition());
-    found.into_iter().map(|(key, found)| record(key, found)).collect()
 }

@@ -1,18 +1,16 @@
 //! `QuotaService`: quotas of the store and of key prefixes.
 
-use std::{iter, time::Duration};
+use std::time::Duration;
 
 use quorate_control::coordinator::Coordinator;
-use quorate_core::{
-    Area, MemberId, Need, Right,
-    internal::{QuotaId, QuotaUsage, prefix_quotas, set_quota, store_capacity, store_quota},
-};
+use quorate_core::internal::{QuotaId, set_quota, store_capacity};
 use quorate_proto::v1::{self, quota_service_server::QuotaService};
 use quorate_replica::{log, outcome::Unanswered};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
+    lists,
     read::Reader,
     write::{Sender, Writer},
 };
@@ -60,15 +58,7 @@ impl QuotaService for Quotas {
         &self,
         request: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let needs = [Need::of_area(Right::Read, Area::Settings)];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let capacity = store_capacity(&view.state).unwrap_or_default();
-        let all = iter::once(store_quota(&view.state)).chain(prefix_quotas(&view.state));
-        let mut response = v1::ListQuotasResponse::default();
-        response.header = Some(header.into());
-        response.quotas = all.map(|usage| message(usage, &capacity)).collect();
-        Ok(Response::new(response))
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 }
 
@@ -82,14 +72,4 @@ pub(super) async fn record_backup(coordinator: Coordinator, taken_ms: u64) {
             log::warn!(%error, "the backup is complete, but its time was not recorded")
         }
     }
-}
-
-fn message(usage: QuotaUsage, capacity: &(u64, String)) -> v1::Quota {
-    let mut quota = v1::Quota::default();
-    quota.prefix = usage.prefix;
-    quota.used_bytes = usage.used_bytes;
-    quota.bytes_max = usage.bytes_max.unwrap_or(0);
-    quota.derived_from_member = usage.derived_from.map_or(0, MemberId::get);
-    (quota.capacity_bytes, quota.capacity_source) = capacity.clone();
-    quota
 }

@@ -128,26 +128,6 @@ impl Reader {
         Ok((view, header))
     }
 
-    /// Like [`Reader::view`], for a range read. A heavy read waits for a scan permit (`Turn`), and
-    /// holds it while it builds its response.
-    pub(super) async fn scan(
-        &self,
-        options: Option<v1::ReadOptions>,
-        caller: &Caller,
-        range: &KeyRange,
-        extent: Extent,
-    ) -> Result<(Arc<View>, Header, Option<Turn>), Status> {
-        let needs = [Need::read(range.clone())];
-        let (view, header) = self.view(options, caller, &needs).await?;
-        let Some(cost) = extent.cost(&view.state, range) else { return Ok((view, header, None)) };
-        // Holding the view while queued would keep an old state in memory. A newer view is fresh
-        // enough too.
-        drop(view);
-        let (view, turn) = Box::pin(self.acquire_permit(cost, caller, &needs)).await?;
-        let header = header::of_view(self.coordinator.member_id(), &view);
-        Ok((view, header, Some(turn)))
-    }
-
     /// Waits for a scan permit for a heavy read, and returns it with the latest view.
     pub async fn acquire_permit(
         &self,

@@ -1,25 +1,20 @@
 //! `ResourceService`: resource pools and their allocations.
 
-use std::{ops::Bound, sync::Arc};
-
-use quorate_core::{
-    AllocationId, Command, Key, KeyRange, Kind, Need, Pool, PoolUse, Reason, Record, Rejection,
-    Reply, RequestAllocation, State, Versioned,
-};
+use quorate_core::{Command, Pool, Reply, RequestAllocation};
 use quorate_proto::{
-    ConvertError, ErrorDetails,
+    ConvertError,
     convert::{
         self,
-        pool::{allocation_id, required_holder, sums},
-        record::{record, resources},
+        pool::{allocation_id, required_holder},
+        record::resources,
     },
     v1::{self, resource_service_server::ResourceService},
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    page::{bytes_of, room},
-    read::{Extent, Reader},
+    lists,
+    read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 
@@ -61,23 +56,7 @@ impl ResourceService for Pools {
         &self,
         request: Request<v1::ListPoolsRequest>,
     ) -> Result<Response<v1::ListPoolsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let range = match request.name.as_str() {
-            "" => KeyRange::all(Kind::Pool),
-            text => KeyRange::Single(Key::pool(&convert::name(text, "name")?)),
-        };
-        let build = || async {
-            let (view, header) =
-                self.reader.view(request.read, &caller, &[Need::read(range.clone())]).await?;
-            let pools: Vec<_> =
-                view.state.range(&range).filter_map(|found| summary(&view.state, found)).collect();
-            if pools.is_empty() && matches!(range, KeyRange::Single(_)) {
-                let message = format!("no pool {}", request.name);
-                return Err(ErrorDetails::from(Rejection::new(Reason::NotFound, message)).into());
-            }
-            Ok(v1::ListPoolsResponse { header: Some(header.into()), pools })
-        };
-        caller.fit(build).await.map(Response::new)
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 
     async fn request(
@@ -120,86 +99,6 @@ impl ResourceService for Pools {
         &self,
         request: Request<v1::ListAllocationsRequest>,
     ) -> Result<Response<v1::ListAllocationsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let prefix = match request.pool.as_str() {
-            "" => String::new(),
-            text => format!("{}/", convert::name(text, "pool")?),
-        };
-        let after = match request.after.as_str() {
-            "" => None,
-            text => Some(allocation_id(text, "after")?),
-        };
-        let range = KeyRange::Prefix(Kind::Allocation, prefix.into());
-        let extent = Extent::page(request.limit);
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &range, extent).await?;
-            let most = view.state.settings().range_records_max;
-            let limit = if request.limit == 0 { most } else { most.min(request.limit.into()) };
-            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-            let header = Some(header.into());
-            let rest = v1::ListAllocationsResponse { header, allocations: vec![], more: true };
-            let bytes_max = room(self.response_bytes_max, &rest);
-            let (allocations, more) = page(&view.state, &range, after.as_ref(), limit, bytes_max);
-            Ok(v1::ListAllocationsResponse { header, allocations, more })
-        };
-        caller.fit(build).await.map(Response::new)
-    }
-}
-
-fn summary(
-    state: &State,
-    (key, found): (&Key, &Arc<Versioned<Record>>),
-) -> Option<v1::PoolSummary> {
-    let name = key.id::<Pool>()?;
-    let none = PoolUse::default();
-    let in_use = state.pool_use(&name).unwrap_or(&none);
-    let tenants = in_use.tenants.iter().map(|(name, tenant)| {
-        let granted = Some(sums(&tenant.granted));
-        (name.to_string(), v1::TenantUse { granted, allocations: tenant.allocations })
-    });
-    Some(v1::PoolSummary {
-        pool: Some(record(key, found)),
-        granted: Some(sums(&in_use.granted)),
-        grants: in_use.grants,
-        waiting: in_use.allocations - in_use.grants,
-        tenants: tenants.collect(),
-    })
-}
-
-/// Returns the page of `range` that follows `after`, and whether more records remain. The cost is
-/// proportional to the page size.
-fn page(
-    state: &State,
-    range: &KeyRange,
-    after: Option<&AllocationId>,
-    limit: usize,
-    bytes_max: usize,
-) -> (Vec<v1::Record>, bool) {
-    let after = after.map(Key::allocation);
-    let start = after.clone().map_or_else(|| first(range), |after| after.max(first(range)));
-    let end = bytes::Bytes::new();
-    let from = KeyRange::Bounds { kind: Kind::Allocation, start: start.bytes, end };
-    let found = state.range(&from).take_while(|(key, _)| range.contains(key));
-    let mut found = found.skip_while(|(key, _)| Some(*key) == after.as_ref()).peekable();
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    while let Some((key, one)) = found.peek() {
-        let shown = record(key, one);
-        bytes += bytes_of(&shown);
-        if !records.is_empty() && (records.len() >= limit || bytes > bytes_max) {
-            break;
-        }
-        records.push(shown);
-        found.next();
-    }
-    let more = found.peek().is_some();
-    (records, more)
-}
-
-/// Returns the lowest possible key of a range.
-fn first(range: &KeyRange) -> Key {
-    match range.start() {
-        Bound::Included(key) | Bound::Excluded(key) => key,
-        Bound::Unbounded => Key { kind: range.kind(), bytes: bytes::Bytes::new() },
+        lists::allocations(&self.reader, request, self.response_bytes_max).await
     }
 }

@@ -11,6 +11,7 @@ use quorate_proto::{
         connection_service_server::{self, ConnectionServiceServer},
         definition_service_server::{self, DefinitionServiceServer},
         eviction_service_server::{self, EvictionServiceServer},
+        list_service_server::{self, ListServiceServer},
         network_service_server::{self, NetworkServiceServer},
         ownership_service_server::{self, OwnershipServiceServer},
         partition_service_server::{self, PartitionServiceServer},
@@ -30,18 +31,19 @@ use tonic::{Status, service::Routes};
 
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
-    connections::Connections, evictions::Evictions, health, load_reports::LoadReports,
-    network::Networks, ownership::Policies, partitions::Partitions, pipeline::Pipelines,
-    quotas::Quotas, read::Reader, request_memory::RequestMemory, request_size::network_bytes_max,
-    resources::Pools, senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store,
-    workers::Workers, write::Writer,
+    connections::Connections, evictions::Evictions, health, lists::Lists,
+    load_reports::LoadReports, network::Networks, ownership::Policies, partitions::Partitions,
+    pipeline::Pipelines, quotas::Quotas, read::Reader, request_memory::RequestMemory,
+    request_size::network_bytes_max, resources::Pools, senders::Senders, sessions::Sessions,
+    snapshot::Snapshots, store::Store, workers::Workers, write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 18] = [
+const SERVICES: [&str; 19] = [
     "",
     store_service_server::SERVICE_NAME,
+    list_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
     session_service_server::SERVICE_NAME,
     eviction_service_server::SERVICE_NAME,
@@ -105,13 +107,7 @@ pub fn routes_with(
         response_bytes_max,
         pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
     };
-    let cluster = Cluster {
-        reader: reader.clone(),
-        cluster_name: config.cluster.name.as_str().to_owned(),
-        endpoint: config.client_address(),
-        vitals,
-        shutdown: shutdown.clone(),
-    };
+    let cluster = cluster_service(context, reader.clone(), vitals);
     let sessions = session_service(context, reader.clone(), writer.clone());
     let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
     let networks = Networks { reader: reader.clone(), writer: writer.clone() };
@@ -124,6 +120,7 @@ pub fn routes_with(
     let policies = Policies { reader: reader.clone(), writer: writer.clone() };
     let evictions = Evictions { writer: writer.clone() };
     let senders = Senders::new(reader.clone(), security);
+    let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
 
     let layer = call_layer(context, audit.clone(), memory);
@@ -137,6 +134,7 @@ pub fn routes_with(
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(WatchServer::new(watches))
+        .add_service(ListServiceServer::new(lists).max_decoding_message_size(bytes_max))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
         .add_service(EvictionServiceServer::new(evictions).max_decoding_message_size(bytes_max))
         .add_service(NetworkServiceServer::new(networks.clone()).max_decoding_message_size(large))
@@ -154,6 +152,16 @@ pub fn routes_with(
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
     Routes::from(router.merge(etcd)).prepare()
+}
+
+fn cluster_service(context: &Context, reader: Reader, vitals: Vitals) -> Cluster {
+    Cluster {
+        reader,
+        cluster_name: context.config.cluster.name.as_str().to_owned(),
+        endpoint: context.config.client_address(),
+        vitals,
+        shutdown: context.shutdown.clone(),
+    }
 }
 
 fn session_service(context: &Context, reader: Reader, writer: Writer) -> Sessions {

@@ -4,8 +4,7 @@ use futures::{Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, KeyRange, Kind, Rejection, Reply, Session, SessionId, State,
-    internal::authorize_holdings,
+    Command, Rejection, Reply, Session, SessionId, State, internal::authorize_holdings,
 };
 use quorate_proto::{
     ErrorDetails,
@@ -21,7 +20,8 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
     caller::owns_sessions,
-    read::{Extent, Reader},
+    lists,
+    read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 use crate::{identity::Identity, metrics::SessionMetrics, rpc::status};
@@ -89,25 +89,7 @@ impl SessionService for Sessions {
         &self,
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let range = KeyRange::all(Kind::Session);
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-            let sessions = view.state.sessions().filter_map(|(id, held)| {
-                let session = view.state.session(id)?;
-                Some(v1::SessionSummary {
-                    id: Some(id.into()),
-                    ttl_ms: session.ttl_ms,
-                    label: session.own_label().to_owned(),
-                    account: session.account().unwrap_or_default().to_owned(),
-                    held: u32::try_from(held.len()).unwrap_or(u32::MAX),
-                })
-            });
-            let sessions = sessions.collect();
-            Ok(v1::ListSessionsResponse { header: Some(header.into()), sessions })
-        };
-        caller.fit(build).await.map(Response::new)
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 }
 

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{
     caller::Caller,
-    page::{Bounds, Detail, Page, page, room},
+    page::{Bounds, Detail, Page, page, records_max, room},
     pipeline::{self, Pipelines},
     read::{Extent, Reader},
     served_body::panicked,
@@ -229,26 +229,5 @@ impl StoreService for Store {
         let (requests, Caller { identity, share, .. }) = self.reader.open(request);
         let served = pipeline::serve(Arc::new(self.clone()), identity, share.clone(), requests);
         Ok(framed::respond(served, &share))
-    }
-}
-
-/// Returns the caller's limit capped by the setting `most`. A limit of 0 means the setting.
-fn records_max(asked: u32, most: u64) -> usize {
-    let most = usize::try_from(most).unwrap_or(usize::MAX);
-    match usize::try_from(asked) {
-        Ok(0) | Err(_) => most,
-        Ok(asked) => asked.min(most),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_limit_is_within_the_setting() {
-        assert_eq!(records_max(0, 10), 10);
-        assert_eq!(records_max(3, 10), 3);
-        assert_eq!(records_max(30, 10), 10);
     }
 }

@@ -1,19 +1,14 @@
 //! `WorkerService`: registration, draining and load reports of workers.
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Load, LoadId, Name, Reason, Record, RegisterWorker, Rejection,
-    Reply, Right, SessionId, State, Versioned, Worker, level::WITH_THROUGHPUT,
+    Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, Right, SessionId,
+    State, level::WITH_THROUGHPUT,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
-    convert::{
-        self,
-        record::{record, resources},
-        throughput::reports,
-        write::required_session,
-    },
+    convert::{self, record::resources, throughput::reports, write::required_session},
     v1::{self, worker_service_server::WorkerService},
 };
 use quorate_replica::{header, outcome::Freshness};
@@ -22,10 +17,11 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
+    lists,
     load_reports::{LoadReports, fits, holds},
     partitions::placement,
     placement::PlacementQuery,
-    read::{Extent, Reader},
+    read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
 use crate::rpc::status;
@@ -134,15 +130,7 @@ impl WorkerService for Workers {
         &self,
         request: Request<v1::ListWorkersRequest>,
     ) -> Result<Response<v1::ListWorkersResponse>, Status> {
-        let (request, caller) = self.reader.open(request);
-        let range = KeyRange::all(Kind::Worker);
-        let build = || async {
-            let (view, header, _turn) =
-                self.reader.scan(request.read, &caller, &range, Extent::ALL).await?;
-            let workers = summaries(&view.state);
-            Ok(v1::ListWorkersResponse { header: Some(header.into()), workers })
-        };
-        caller.fit(build).await.map(Response::new)
+        lists::whole(&self.reader, request.get_ref().read, request).await
     }
 
     async fn what_if_lost(
@@ -204,39 +192,4 @@ fn admit(
     }
     loads.retain(|(id, _)| holds(state, session, id));
     Ok(loads)
-}
-
-fn summaries(state: &State) -> Vec<v1::WorkerSummary> {
-    let all = KeyRange::all(Kind::Worker);
-    let owned = owned(state);
-    let summary = |(key, found): (&Key, &Arc<Versioned<Record>>)| {
-        let name = key.id::<Worker>()?;
-        Some(v1::WorkerSummary {
-            worker: Some(record(key, found)),
-            partitions: owned.get(&name).copied().unwrap_or(0),
-            load_ppm: load(state, name),
-        })
-    };
-    state.range(&all).filter_map(summary).collect()
-}
-
-/// Counts the partitions that each worker owns, including those being released.
-fn owned(state: &State) -> HashMap<Name, u32> {
-    let mut counts = HashMap::new();
-    let all = KeyRange::all(Kind::Partition);
-    for (_, found) in state.range(&all) {
-        if let Record::Partition(partition) = &found.value
-            && let Some(owner) = &partition.owner
-        {
-            *counts.entry(owner.worker.clone()).or_default() += 1;
-        }
-    }
-    counts
-}
-
-fn load(state: &State, name: Name) -> u64 {
-    match state.get(&Key::load(&LoadId::Worker(name))).map(|record| &record.value) {
-        Some(Record::Load(load)) => load.load_ppm,
-        _ => 0,
-    }
 }

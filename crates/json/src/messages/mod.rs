@@ -5,6 +5,7 @@
 //! `--output json`.
 
 mod event;
+mod list;
 mod query;
 mod request;
 mod response;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, MethodDescriptor, ServiceDescriptor,
+    DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, ServiceDescriptor,
     prost_types::method_options::IdempotencyLevel,
 };
 use quorate_proto::{ConvertError, DESCRIPTORS};
@@ -40,7 +41,11 @@ pub struct Methods(BTreeMap<String, Method>);
 
 /// A gRPC method that can be called with JSON.
 #[derive(Debug, Clone)]
-pub struct Method(MethodDescriptor);
+pub struct Method(
+    MethodDescriptor,
+    /// For a list that is read in pages, its field in `ListPageRequest`.
+    Option<FieldDescriptor>,
+);
 
 /// One JSON document of a response: the whole response, or one event of a change stream.
 #[derive(Debug, Clone, PartialEq)]
@@ -57,7 +62,7 @@ impl Default for Methods {
         let services =
             pool.services().filter(|service| !INTERNAL_SERVICES.contains(&service.name()));
         let of = |service: ServiceDescriptor| service.methods().collect::<Vec<_>>();
-        Self(services.flat_map(of).map(|method| (path(&method), Method(method))).collect())
+        Self(services.flat_map(of).map(|method| (path(&method), Method(method, None))).collect())
     }
 }
 
@@ -83,9 +88,21 @@ fn path(method: &MethodDescriptor) -> String {
 }
 
 impl Method {
+    /// Returns the method that serves `request`: the paginated form of a list if it asks for a page,
+    /// and otherwise this one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_request(&self, request: &Value) -> Self {
+        let is_paged = list::PAGE_FIELDS.iter().any(|name| request.get(name).is_some());
+        Self(self.0.clone(), is_paged.then(|| list::field_for(&self.0.input())).flatten())
+    }
+
     /// Returns the method's gRPC path.
     #[must_use]
     pub fn grpc_path(&self) -> String {
+        if self.1.is_some() {
+            return list::GRPC_PATH.to_owned();
+        }
         format!("/{}/{}", self.0.parent_service().full_name(), self.0.name())
     }
 
@@ -105,7 +122,13 @@ impl Method {
     /// Returns the names of the request's fields.
     #[must_use]
     pub fn fields(&self) -> Vec<String> {
-        self.0.input().fields().map(|field| field.name().to_owned()).collect()
+        let input = self.0.input();
+        let page = list::field_for(&input).map(|_| list::PAGE_FIELDS.map(str::to_owned));
+        input
+            .fields()
+            .map(|field| field.name().to_owned())
+            .chain(page.into_iter().flatten())
+            .collect()
     }
 
     /// Converts a JSON request to encoded protobuf.
@@ -113,7 +136,11 @@ impl Method {
     /// # Errors
     /// [`ConvertError`] for an unknown field or an invalid value.
     pub fn request(&self, json: &Value) -> Result<Vec<u8>, ConvertError> {
-        Ok(request::message(&self.0.input(), json)?.encode_to_vec())
+        let message = match &self.1 {
+            Some(field) => list::page_request(field, &self.0.input(), json)?,
+            None => request::message(&self.0.input(), json)?,
+        };
+        Ok(message.encode_to_vec())
     }
 
     /// Converts an encoded response to JSON. A change stream response gives one part per event.
@@ -124,9 +151,17 @@ impl Method {
         if self.0.output().name() == "WatchResponse" {
             return event::parts(encoded);
         }
-        let answer = DynamicMessage::decode(self.0.output(), encoded);
-        let answer = answer.map_err(|error| ConvertError::new("", error.to_string()))?;
-        Ok(vec![Part { json: text(&response::message(&answer)?), resume: None }])
+        let output = self.0.output();
+        let json = match &self.1 {
+            Some(field) => list::page_response(field, &output, encoded)?,
+            None if list::field_for(&self.0.input()).is_some() => {
+                list::itemwise(&output, encoded, None)?
+            }
+            None => text(&response::message(
+                &DynamicMessage::decode(output, encoded).map_err(list::malformed)?,
+            )?),
+        };
+        Ok(vec![Part { json, resume: None }])
     }
 }
 

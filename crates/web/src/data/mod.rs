@@ -110,6 +110,7 @@ impl Gateway {
         if path == "watch" {
             resume_from_last_event(&mut asked, &headers);
         }
+        let method = &method.for_request(&asked);
         let framed = frame(&method.request(&asked).map_err(ErrorDetails::from)?);
         drop(asked);
         let share = other.outlet.json_share();
@@ -122,7 +123,7 @@ impl Gateway {
         }
         let answer = first_message(response.into_body()).await?;
         written(method, answer, &share, |parts| {
-            parts.iter().map(|it| format!("{}\n", it.json)).collect()
+            parts.into_iter().map(|it| it.json + "\n").collect()
         })
         .await
         .map(json_response)

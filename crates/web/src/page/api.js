@@ -10,6 +10,8 @@ const GIVE_UP_MS = 3_000;
 const SILENT_MS = 8_000;
 /** Time limit of a call. */
 const CALL_MS = 15_000;
+/** Items in one page of a list. */
+const PAGE_SIZE = 2_000;
 /** The shortest pause between polls. A slow poll is followed by a longer one, to limit the load of an open tab. */
 const POLL_MS = 1_500;
 const POLL_PAUSE_FACTOR = 4;
@@ -61,6 +63,8 @@ class Refused extends Error {
   constructor(status, details) {
     super(details.error ?? `HTTP status ${status}`);
     this.status = status;
+    this.reason = details.reason;
+    this.field = details.field;
   }
 }
 
@@ -86,6 +90,26 @@ export async function call(path, body = {}, signal) {
     } catch (error) {
       if (!(error instanceof Refused) || error.status !== 401) throw error;
     }
+  }
+}
+
+/** Reads a list in pages at one revision, and joins them. If it cannot finish, `retry` and `poll` restart it. */
+export async function callList(path, body, signal) {
+  const page = (token) => call(path, { ...body, page_size: PAGE_SIZE, page_token: token }, signal);
+  let list;
+  try {
+    list = await page("");
+    for (let next = list; next.next_page_token; ) {
+      next = await page(next.next_page_token);
+      for (const [name, items] of Object.entries(next)) if (Array.isArray(items)) list[name].push(...items);
+    }
+    return list;
+  } catch (error) {
+    // Behind a proxy, a coordinator of an older release may respond during an upgrade.
+    const isOlder = error.field === "page_size";
+    if (isOlder) list = await call(path, body, signal);
+    if (isOlder && !list.more) return list;
+    throw isOlder || error.reason === "COMPACTED" ? new Refused(503, { error: error.message }) : error;
   }
 }
 

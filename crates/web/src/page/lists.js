@@ -1,6 +1,6 @@
 // Tables of workers, pools, sessions, locks and past changes.
 
-import { call, follow, poll, retry } from "./api.js";
+import { call, callList, follow, poll, retry } from "./api.js";
 import { el, pairs, percent, soon } from "./dom.js";
 import { describeHolds, expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
@@ -30,10 +30,10 @@ export async function workers(place, signal, access) {
   const cordoned = el("p", { class: "warn", id: "cordons" });
   const holds = el("div", { id: "holds" });
   place.append(el("h1", {}, "Workers"), table.element, cordoned, holds);
-  const ofNetworks = (path, body) => access.readsAll("networks") && call(path, body, signal);
+  const ofNetworks = (path, body) => access.readsAll("networks") && callList(path, body, signal);
   await poll(async () => {
     const [list, cordons, loads, held] = await Promise.all([
-      call("worker/list", {}, signal), call("ownership/cordons", {}, signal),
+      callList("worker/list", {}, signal), callList("ownership/cordons", {}, signal),
       ofNetworks("ownership/loads", { workers_only: true }), ofNetworks("ownership/holds", {}),
     ]);
     const observed = new Map((loads.workers ?? []).map((it) => [it.of, it]));
@@ -93,7 +93,7 @@ export async function locks(place, signal, access) {
   await poll(async () => {
     const found = await Promise.all(lockScopes(access).map((scope) => readAll("entry", scope, signal)));
     const queues = Map.groupBy(found.flat().filter((it) => it.session), (it) => keyText(it).replace(/^lock\/|(\/\d+\.\d+)?\/[^/]*$/g, ""));
-    const sessions = queues.size && access.readsAll("members") ? (await call("session/list", {}, signal)).sessions : [];
+    const sessions = queues.size && access.readsAll("members") ? (await callList("session/list", {}, signal)).sessions : [];
     const holders = new Map(sessions.map(({ id, account, label }) => [id, [account, label].filter((it) => it).join(": ")]));
     table.update([...queues].map(([name, queue]) => {
       const [{ session }] = queue.sort((one, other) => one.created - other.created);

@@ -1,7 +1,7 @@
 // The list of networks, with the health of each.
 
 import { prefixScope } from "./access.js";
-import { call, poll } from "./api.js";
+import { callList, poll } from "./api.js";
 import { readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, el, number } from "./dom.js";
@@ -50,7 +50,7 @@ export async function networkTable(place, signal, access, { hasTools }) {
 }
 
 async function list(access, signal) {
-  if (access.readsAll("networks")) return (await call("network/list", {}, signal)).networks;
+  if (access.readsAll("networks")) return (await callList("network/list", {}, signal)).networks;
   const found = await Promise.all(access.scopes("networks").map((scope) => readAll("network", scope, signal)));
   return found.flat().map(({ key, value }) => ({ name: key, processes: value.processes.length, partitions: value.partitions }));
 }

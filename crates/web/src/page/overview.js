@@ -1,6 +1,6 @@
 // The overview: the health of networks, and for operators also members, alerts, traffic and recent events.
 
-import { call, follow, otherPages, retry, setPages } from "./api.js";
+import { call, callList, follow, otherPages, retry, setPages } from "./api.js";
 import { bytes, el, number, soon, svg, update } from "./dom.js";
 import { networkTable } from "./networks.js";
 import { Records } from "./records.js";
@@ -47,7 +47,7 @@ async function events(place, signal) {
   const list = place.appendChild(el("ul", { class: "plain", id: "events" }));
   const notices = [];
   const show = soon(() => update(list, notices.length ? notices.map(notice) : [el("li", { class: "soft" }, "No events.")]));
-  const read = () => Promise.all([call("network/list", {}, signal), call("cluster/status", {}, signal)]);
+  const read = () => Promise.all([callList("network/list", {}, signal), call("cluster/status", {}, signal)]);
   const [{ networks, revision }, { oldest_revision: oldest }] = await retry(read, signal);
   const partitions = networks.reduce((sum, it) => sum + it.partitions, 0);
   const from = partitions > PARTITIONS_MAX ? revision + 1 : Math.max(1, oldest, revision - REVISIONS);

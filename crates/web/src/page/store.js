@@ -1,6 +1,6 @@
 // Reads records of the store. Keys may be binary, so they are handled as strings of bytes.
 
-import { call } from "./api.js";
+import { call, callList } from "./api.js";
 
 /** Text as a string of its UTF-8 bytes. */
 export const toBytes = (text) => Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
@@ -34,13 +34,6 @@ export function readPage(kind, [start, end], options, signal) {
 
 /** All records in a scope (see access.js). */
 export async function readAll(kind, { name, isPrefix }, signal, options = {}) {
-  if (!isPrefix) return (await call("store/range", { selector: { kind, key: name }, ...options }, signal)).records;
-  const pages = [];
-  const end = after(toBytes(name));
-  for (let start = toBytes(name); ; ) {
-    const { records, more } = await readPage(kind, [start, end], options, signal);
-    pages.push(records);
-    if (!more) return pages.flat();
-    start = `${keyBytes(records.at(-1))}\0`;
-  }
+  const selector = { kind, [isPrefix ? "prefix" : "key"]: name };
+  return (await callList("store/range", { selector, without_count: true, ...options }, signal)).records;
 }

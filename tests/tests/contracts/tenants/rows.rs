@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use self::Access::{Accounts, Filtered, Operators, Owner, Public};
 use super::world::{World, spec};
+use crate::raw::METHODS;
 
 /// Who may make a request. No response may show `shop` what is `payroll`'s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +52,19 @@ pub(super) fn all(world: &World) -> Vec<Row> {
     let kinds = Kind::ALL.into_iter().flat_map(of_kind);
     let parts = [of_cluster(), of_watches(), of_store(world), of_pools(world), of_plans()];
     let last = [of_networks(world), of_workers(world)];
-    kinds.chain(parts.into_iter().chain(last).flatten()).collect()
+    let rows = kinds.chain(parts.into_iter().chain(last).flatten());
+    rows.flat_map(|row| paged(&row).into_iter().chain([row])).collect()
+}
+
+/// The same request through `ListService`, if it is that of a list.
+fn paged(row: &Row) -> Option<Row> {
+    METHODS.get(row.method)?.fields().iter().find(|name| *name == "page_token")?;
+    let list = match row.method.split_once('/')? {
+        ("access", _) => "access".to_owned(),
+        (service, "list") => format!("{service}s"),
+        (_, method) => method.trim_start_matches("list-").to_owned(),
+    };
+    Some(Row { method: "list/page", request: json!({ list: row.request }), access: row.access })
 }
 
 /// Every way to read all records of a kind.

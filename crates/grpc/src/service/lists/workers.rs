@@ -1,0 +1,105 @@
+//! The lists of workers, cordons and sessions.
+
+use std::collections::HashMap;
+
+use quorate_core::{
+    Key, KeyRange, Kind, LoadId, Name, Record, SessionId, State, Worker, internal::policy::cordons,
+};
+use quorate_proto::{ConvertError, convert::record::record, v1};
+
+use super::{
+    Header, List, Outcome,
+    pager::{Pager, skip_to},
+};
+
+impl List for v1::ListWorkersRequest {
+    type Response = v1::ListWorkersResponse;
+
+    fn range(&self) -> Result<KeyRange, ConvertError> {
+        Ok(KeyRange::all(Kind::Worker))
+    }
+
+    fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let mut sessions = HashMap::new();
+        let workers = pager.records(state, &self.range()?, |key, found| {
+            let (name, session) = (key.id::<Worker>()?, found.value.session());
+            let counts = session.map(|id| sessions.entry(id).or_insert_with(|| owned(state, id)));
+            Some(v1::WorkerSummary {
+                worker: Some(record(key, found)),
+                partitions: counts.and_then(|it| it.get(&name).copied()).unwrap_or(0),
+                load_ppm: load(state, name),
+            })
+        });
+        Ok(v1::ListWorkersResponse { header, workers })
+    }
+}
+
+impl List for v1::ListCordonsRequest {
+    type Response = v1::ListCordonsResponse;
+
+    fn range(&self) -> Result<KeyRange, ConvertError> {
+        Ok(KeyRange::all(Kind::Worker))
+    }
+
+    fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let names = cordons(state).map(|name| (name.to_string(), String::from(name)));
+        let mut response = Self::Response::default();
+        response.header = header;
+        response.workers = pager.section(|start| skip_to(start, names));
+        Ok(response)
+    }
+}
+
+impl List for v1::ListSessionsRequest {
+    type Response = v1::ListSessionsResponse;
+
+    fn range(&self) -> Result<KeyRange, ConvertError> {
+        Ok(KeyRange::all(Kind::Session))
+    }
+
+    fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let sessions = pager.section(|start| {
+            let start = str::from_utf8(&start).ok().and_then(SessionId::parse);
+            let ids = start.into_iter().chain(state.sessions_after(start).map(|(id, _)| id));
+            ids.map(|id| (id.to_string().into(), session(state, id)))
+        });
+        Ok(v1::ListSessionsResponse { header, sessions })
+    }
+}
+
+fn session(state: &State, id: SessionId) -> Option<v1::SessionSummary> {
+    let session = state.session(id)?;
+    Some(v1::SessionSummary {
+        id: Some(id.into()),
+        ttl_ms: session.ttl_ms,
+        label: session.own_label().to_owned(),
+        account: session.account().unwrap_or_default().to_owned(),
+        held: u32::try_from(state.bound_to(id)?.len()).unwrap_or(u32::MAX),
+    })
+}
+
+/// Counts the partitions that each worker of a session owns, including those being released.
+fn owned(state: &State, session: SessionId) -> HashMap<Name, u32> {
+    let bound =
+        |kind| state.bound_to(session).into_iter().flatten().filter(move |key| key.kind == kind);
+    let mut workers = bound(Kind::Worker).filter_map(Key::id::<Worker>);
+    if let (Some(only), None) = (workers.next(), workers.next()) {
+        return [(only, u32::try_from(bound(Kind::Partition).count()).unwrap_or(u32::MAX))].into();
+    }
+    let mut counts = HashMap::new();
+    for found in bound(Kind::Partition).filter_map(|key| state.get(key)) {
+        if let Record::Partition(partition) = &found.value
+            && let Some(owner) = &partition.owner
+        {
+            *counts.entry(owner.worker.clone()).or_default() += 1;
+        }
+    }
+    counts
+}
+
+fn load(state: &State, name: Name) -> u64 {
+    match state.get(&Key::load(&LoadId::Worker(name))).map(|record| &record.value) {
+        Some(Record::Load(load)) => load.load_ppm,
+        _ => 0,
+    }
+}
