@@ -76,11 +76,12 @@ pub mod store {
     };
 }
 
-/// For the Python package only. Not part of the released API.
+/// For the Python package and the sidecar only. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
         handle::{from_raw, with_probe},
         host::Probe,
+        shards::external::{OwnerMap, PartitionOwner, enroll, exists, shard_number},
     };
 }

@@ -38,6 +38,10 @@ impl LiveMirror {
         self.mirror.records().get(key).map(|record| &record.value)
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.mirror.records().keys()
+    }
+
     pub(crate) fn values(&self) -> impl Iterator<Item = &Record> {
         self.mirror.records().values().map(|record| &record.value)
     }

@@ -21,6 +21,7 @@ mod recover;
 mod security;
 mod session;
 mod settings;
+mod sidecar;
 mod snapshot;
 mod state;
 mod values;
@@ -57,6 +58,7 @@ pub(crate) use self::{
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
+    sidecar::Sidecar,
     snapshot::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     state::{NetworkRename, NetworkReset, NetworkRewind},
     values::endpoint,
@@ -241,6 +243,8 @@ pub(crate) enum Command {
     Health,
     /// Take a lock, run a command, release the lock
     Lock(Lock),
+    /// Run a program in any language that owns shards or partitions, through JSON lines
+    Sidecar(Sidecar),
     /// Create, update, inspect, scale and delete networks of processes
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -435,6 +439,10 @@ mod tests {
             "quorate pool create a --capacity cpu",
             "quorate allocation request p --tenant a --amount cpu=1",
             "quorate allocation release 17",
+            "quorate sidecar a -- true",
+            "quorate sidecar a --shards 4",
+            "quorate sidecar a --follow --name w -- true",
+            "quorate sidecar a --name w --warm-up 1s -- true",
             "quorate serve",
             "quorate member add",
             "quorate member add 0 --peer a:1 --client a:2",

@@ -33,6 +33,7 @@ mod scale;
 mod serve;
 mod session;
 mod settings;
+mod sidecar;
 mod snapshot;
 mod state;
 mod status;
@@ -77,8 +78,9 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         return Err(Failure::usage(message.to_owned()).into());
     }
     let done = match command {
-        // Exits with the code of the command that it runs.
+        // These exit with the code of the command that they run.
         Command::Lock(args) => return lock::run(context, args).await,
+        Command::Sidecar(args) => return sidecar::run(context, args).await,
         // Exits with 1 if an alert is critical.
         Command::Health => return health::run(context).await,
         Command::Dev(args) => dev::run(context, args).await,

@@ -35,6 +35,7 @@ mod serve;
 mod serving;
 mod session;
 mod settings;
+mod sidecar;
 mod state;
 mod status;
 mod watch;

@@ -32,14 +32,8 @@ impl Map {
         own: Option<Name>,
         table: Arc<Table>,
     ) -> Result<Self, Error> {
-        let (network, key_prefix) =
-            (Some(definition.name.clone()), definition.worker_prefix().into());
-        let partitions = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
-        let workers = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
-        let (partitions, workers) = tokio::try_join!(
-            LiveMirror::open(client, partitions),
-            LiveMirror::open(client, workers)
-        )?;
+        let (partitions, workers) =
+            mirrors(client, &definition.name, definition.worker_prefix()).await?;
         let map = Self { definition, own, partitions, workers, table };
         map.publish_all();
         Ok(map)
@@ -107,4 +101,16 @@ impl Drop for Map {
     fn drop(&mut self) {
         self.table.stop();
     }
+}
+
+/// Loads a network's partitions, and the workers whose names start with `worker_prefix`.
+pub(super) async fn mirrors(
+    client: &Client,
+    network: &Name,
+    worker_prefix: String,
+) -> Result<(LiveMirror, LiveMirror), Error> {
+    let (network, key_prefix) = (Some(network.clone()), worker_prefix.into());
+    let partitions = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
+    let workers = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
+    tokio::try_join!(LiveMirror::open(client, partitions), LiveMirror::open(client, workers))
 }

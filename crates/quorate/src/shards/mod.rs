@@ -11,6 +11,7 @@
 
 mod definition;
 mod events;
+pub(crate) mod external;
 mod map;
 mod owner;
 mod router;
@@ -148,9 +149,7 @@ impl ShardSet {
             return Err(Error::Stopped);
         }
         let definition = Definition::new(&self.name, self.count)?;
-        let (worker, profile) = definition.worker(address, &self.copy)?;
-        definition.create(&self.client).await?;
-        let options = definition.configure(&self.client, &self.ownership).await?;
+        let (worker, profile, options) = external::enroll(self, address).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
         let warm_ups = WarmUps::new(stop.clone());

@@ -1,0 +1,82 @@
+//! Arguments of `sidecar`.
+
+use std::{ffi::OsString, time::Duration};
+
+use clap::Args;
+use quorate_core::{Name, Resources};
+
+use super::{node::Logging, values};
+
+/// Runs a program that owns partitions.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Sidecar {
+    /// Name of the network, or with --shards of the shard set
+    #[arg(value_name = "NETWORK", value_parser = values::name)]
+    pub(crate) network: Name,
+    /// Number of shards, 1 to 4096; the first copy creates the set
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) shards: Option<u32>,
+    /// Name of the worker, or this copy's identity in a shard set [default there: its address]
+    #[arg(long, value_name = "NAME", value_parser = values::name,
+        required_unless_present_any = ["shards", "follow"])]
+    pub(crate) name: Option<Name>,
+    /// Also send the owners of all partitions, for routing
+    #[arg(long)]
+    pub(crate) map: bool,
+    /// Own nothing, and only send the owners
+    #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace"])]
+    pub(crate) follow: bool,
+    /// Capacity, such as cpu=4,memory=8GiB; a shard needs cpu=1 [default: unlimited]
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
+    pub(crate) capacity: Option<Resources>,
+    /// Labels of the worker, such as zone=a
+    #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
+    pub(crate) labels: Vec<(String, String)>,
+    /// TTL of the session, and timeout for the program's `pong`
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
+    pub(crate) ttl: Duration,
+    /// Timeout for the program's `started`
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = values::duration)]
+    pub(crate) start_timeout: Duration,
+    /// Timeout for the program's `released`, and for its exit
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
+    pub(crate) handoff_timeout: Duration,
+    /// For the whole shard set: how long a planned move waits for its target's `ready`
+    #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
+    pub(crate) warm_up: Option<Duration>,
+    /// For the whole shard set: how long shards wait, unserved, for a copy that restarts
+    #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
+    pub(crate) restart_grace: Option<Duration>,
+    /// Program to run, with its arguments
+    #[arg(value_name = "COMMAND", last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+    /// What is logged
+    #[command(flatten)]
+    pub(crate) logging: Logging,
+}
+
+const EXAMPLES: &str = r#"The program reads one JSON object per line on standard input, replies on standard output, and logs
+to standard error. It must flush each reply. By the "type" of the line:
+
+  start      reply {"type":"started","address":"10.0.0.7:8080"} when you can serve
+  ping       reply {"type":"pong"}
+  prepare    warm up, then reply {"type":"ready","partition":"carts/7"}
+  cancelled  discard what you prepared
+  gained     serve the partition, and fence your writes with its "epoch"
+  leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
+  lost       stop immediately, then reply as to leaving
+  map        route by these "owners" (--map, --follow)
+  error      a line of yours was ignored; see "message"
+
+It may report loads from 0 to 1: {"type":"load","partition":"carts/7","load":0.8}
+
+A program that does not reply in time is killed before its partitions are granted to another, even
+if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.
+
+Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed.
+
+Examples:
+  quorate sidecar carts --shards 64 --map -- node carts.mjs
+  quorate sidecar carts --shards 64 --follow -- node gateway.mjs
+  quorate sidecar orders --name w1 --labels zone=a -- ./worker"#;

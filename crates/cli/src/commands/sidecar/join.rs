@@ -1,0 +1,75 @@
+//! Checks the network or shard set that the sidecar is to serve, and declares its worker.
+
+use quorate::{Error, ShardSet, internal};
+use quorate_client::{Client, ErrorKind, WorkerProfile};
+use tokio::{runtime::Handle, time::sleep};
+
+use super::{
+    protocol::Mode,
+    worker::{RETRY_AFTER, Worker, is_transient},
+};
+use crate::args::Sidecar as Args;
+
+/// Fails if the cluster is unreachable or contradicts the arguments.
+pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
+    let network = &args.network;
+    let is_missing = match shard_set(client, args) {
+        Some(set) => !internal::exists(&set).await? && args.follow,
+        None => match client.get_network(network).await {
+            Ok(found) => {
+                let first = found.value.network.value.spec.processes.first();
+                if let Some(count) =
+                    first.and_then(|it| it.requires.get(&format!("shards:{network}")))
+                {
+                    let message = format!("{network} is a shard set: add --shards {count}");
+                    return Err(Error::Invalid(message));
+                }
+                false
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => true,
+            Err(error) => return Err(error.into()),
+        },
+    };
+    if is_missing {
+        tracing::warn!(%network, "the network does not exist yet; waiting for it");
+    }
+    Ok(())
+}
+
+/// Returns the worker for a program that serves at `address`. Creates a missing shard set.
+pub(super) async fn worker(client: &Client, args: &Args, address: String) -> Result<Worker, Error> {
+    let (name, mut profile, mode) = if let Some(set) = shard_set(client, args) {
+        let (name, profile, _) = loop {
+            match internal::enroll(&set, &address).await {
+                Err(Error::Call(error)) if is_transient(&error) => {
+                    tracing::warn!(%error, "cannot join the shard set; retrying");
+                    sleep(RETRY_AFTER).await;
+                }
+                enrolled => break enrolled?,
+            }
+        };
+        (name, profile, Mode::ShardSet)
+    } else {
+        let name = args.name.clone().expect("the parser requires --name without --shards");
+        let profile = WorkerProfile { address, ..WorkerProfile::default() };
+        (name, profile.serving([&args.network]), Mode::Network)
+    };
+    profile.capacity = args.capacity.clone().unwrap_or_default();
+    profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
+    Ok(Worker::new(client.clone(), &name, profile, args.ttl, mode))
+}
+
+fn shard_set(client: &Client, args: &Args) -> Option<ShardSet> {
+    let client = internal::from_raw(client.clone(), Handle::current()).with_session_ttl(args.ttl);
+    let mut set = client.shards(args.network.as_str(), args.shards?);
+    if let Some(name) = &args.name {
+        set = set.identity(name.as_str());
+    }
+    if let Some(timeout) = args.warm_up {
+        set = set.warm_up(timeout);
+    }
+    if let Some(grace) = args.restart_grace {
+        set = set.restart_grace(grace);
+    }
+    Some(set)
+}

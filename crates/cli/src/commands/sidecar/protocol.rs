@@ -1,0 +1,136 @@
+//! The JSON lines between the sidecar and its program. Pure.
+//!
+//! Both sides ignore unknown fields, so a reply may be its event with another `type`.
+
+use quorate::internal::{PartitionOwner, shard_number};
+use quorate_core::{Epoch, Name, PartitionId, PlacedProcess};
+use serde::{Deserialize, Serialize};
+
+/// The maximum length of a program's line.
+pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// A line to the program.
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub(super) enum Event {
+    Start { network: String, shards: Option<u32> },
+    Ping,
+    Prepare(Subject),
+    Cancelled(Subject),
+    Gained(Subject),
+    Leaving(Subject),
+    Lost(Subject),
+    Map { owners: Vec<Owner> },
+    Error { message: String, line: String },
+}
+
+/// The partition that an event is about.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Subject {
+    partition: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    epoch: Option<String>,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Content {
+    Shard(Option<u32>),
+    Processes(Vec<Process>),
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Process {
+    id: String,
+    parallelism: u32,
+}
+
+/// Whether partitions are described by their shard or by their processes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Mode {
+    ShardSet,
+    Network,
+}
+
+impl Mode {
+    pub(super) fn subject(
+        self,
+        id: &PartitionId,
+        epoch: Option<Epoch>,
+        processes: &[PlacedProcess],
+    ) -> Subject {
+        let process =
+            |it: &PlacedProcess| Process { id: it.id.to_string(), parallelism: it.parallelism };
+        let content = match self {
+            Self::ShardSet => Content::Shard(shard_number(processes)),
+            Self::Network => Content::Processes(processes.iter().map(process).collect()),
+        };
+        Subject { partition: id.to_string(), epoch: epoch.map(|it| it.to_string()), content }
+    }
+}
+
+/// An entry of the map.
+#[derive(Debug, Serialize)]
+pub(super) struct Owner {
+    partition: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<u32>,
+    worker: Option<String>,
+    address: Option<String>,
+}
+
+impl Event {
+    pub(super) fn map(owners: Vec<PartitionOwner>) -> Self {
+        let entry = |it: PartitionOwner| {
+            let (worker, address) = it.worker.map(|(name, at)| (name.to_string(), at)).unzip();
+            Owner { partition: it.partition.to_string(), shard: it.shard, worker, address }
+        };
+        Self::Map { owners: owners.into_iter().map(entry).collect() }
+    }
+}
+
+/// A line from the program.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub(super) enum Reply {
+    Started { address: Option<String> },
+    Pong {},
+    Ready { partition: String },
+    Released { partition: String, epoch: String },
+    Load { partition: String, load: f64 },
+}
+
+impl Reply {
+    /// Parses a line. The error is a message for the program's author.
+    pub(super) fn parse(line: &[u8]) -> Result<Self, String> {
+        if line.len() > LINE_BYTES_MAX {
+            return Err(format!("a line must have at most {LINE_BYTES_MAX} bytes"));
+        }
+        if !line.trim_ascii_start().starts_with(b"{") {
+            return Err("expected a JSON object; write logs to standard error".to_owned());
+        }
+        let is_epoch = |text: &str| {
+            text.split_once('.')
+                .is_some_and(|(a, b)| a.parse::<u64>().and(b.parse::<u64>()).is_ok())
+        };
+        match serde_json::from_slice(line).map_err(|error| error.to_string())? {
+            Self::Load { load, .. } if !(0.0..=1.0).contains(&load) => {
+                Err("`load` must be from 0 to 1".to_owned())
+            }
+            Self::Released { epoch, .. } if !is_epoch(&epoch) => {
+                Err("`epoch` must be that of the event, such as \"0.74\"".to_owned())
+            }
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// Parses the id of one of the network's partitions.
+pub(super) fn partition_id(network: &Name, text: &str) -> Result<PartitionId, String> {
+    let index =
+        text.strip_prefix(network.as_str()).and_then(|it| it.strip_prefix('/')?.parse().ok());
+    let id = index.map(|index| PartitionId { network: network.clone(), index });
+    id.ok_or_else(|| format!("`partition` must be that of an event, such as \"{network}/0\""))
+}

@@ -1,0 +1,193 @@
+//! `sidecar`: its protocol, and programs that break it.
+//!
+//! Timeouts that a test does not expect to expire are long, because the machine may be overloaded.
+
+mod counter;
+mod rig;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use self::rig::{Scripted, Sidecar};
+use crate::harness::{Cluster, NETWORK, NOWHERE, eventually, runs};
+
+/// Starts a copy of the set `s`, which has one shard, and waits for its registration.
+fn copy(cluster: &Cluster, name: &str, flags: &str) -> Scripted {
+    let args = format!("s --shards 1 --name {name} --ttl 90s --handoff-timeout 90s {flags}");
+    let copy = Scripted::start(cluster, args.trim());
+    eventually("the copy registers", || {
+        cluster.json(&["worker", "list"]).into_iter().find(|it| it["name"] == format!("s.{name}"))
+    });
+    copy
+}
+
+/// Starts the shard's owner with these flags, then a second copy.
+fn owner_and_standby(cluster: &Cluster, flags: &str) -> (Scripted, Scripted) {
+    let owner = copy(cluster, "a", flags);
+    owner.receives("gained");
+    (owner, copy(cluster, "b", ""))
+}
+
+#[track_caller]
+fn operate(cluster: &Cluster, line: &str) {
+    cluster.run(&line.split(' ').chain(["--exactly-once"]).collect::<Vec<_>>()).text(0);
+}
+
+fn partition(cluster: &Cluster) -> Value {
+    cluster.json(&["partition", "list"]).remove(0)
+}
+
+#[test]
+fn a_shard_is_prepared_handed_off_and_followed() {
+    let cluster = Cluster::start();
+    let follower = Scripted::start(&cluster, "s --shards 1 --follow");
+    assert_eq!(follower.receives("map")["owners"], json!([]));
+    let (a, mut b) = owner_and_standby(&cluster, "--warm-up 10m");
+
+    operate(&cluster, "partition move s/0 --to s.b");
+    let prepare = b.next();
+    assert_eq!(prepare, json!({"type": "prepare", "partition": "s/0", "shard": 0}));
+    assert_eq!(partition(&cluster)["state"], "assigned");
+    b.reply("ready", prepare);
+    let leaving = a.receives("leaving");
+    a.reply("released", json!({"partition": "s/0", "epoch": "0.1"}));
+    assert_eq!(partition(&cluster)["state"], "releasing");
+    a.reply("released", leaving);
+    let (gained, epoch) = (b.next(), partition(&cluster)["epoch"].take());
+    assert_eq!(gained, json!({"type": "gained", "partition": "s/0", "shard": 0, "epoch": epoch}));
+    let owners = json!([{"partition": "s/0", "shard": 0, "worker": "s.b", "address": NOWHERE}]);
+    while follower.receives("map")["owners"] != owners {}
+
+    b.sidecar.signal(Signal::TERM);
+    b.reply("released", b.receives("leaving"));
+    b.sidecar.exits(0, "");
+    a.reply("load", json!({"partition": a.receives("gained")["partition"], "load": 0.5}));
+    eventually("the load", || (partition(&cluster)["observed_load_ppm"] == 500_000).then_some(()));
+}
+
+#[test]
+fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
+    let cluster = Cluster::start();
+    let worker = Scripted::start(&cluster, "n --name w --ttl 90s --handoff-timeout 90s");
+    let file = cluster.dir().join("n.toml");
+    std::fs::write(&file, NETWORK).unwrap();
+    cluster
+        .run(&[
+            "network",
+            "apply",
+            file.to_str().unwrap(),
+            "--name=n",
+            "--partitions=1",
+            "--exactly-once",
+        ])
+        .text(0);
+    let processes = json!([{"id": "a", "parallelism": 1}, {"id": "b", "parallelism": 1}]);
+    assert_eq!(worker.receives("gained")["processes"], processes);
+    let follower = Scripted::start(&cluster, "n --follow");
+    while follower.receives("map")["owners"][0]["worker"] != "w" {}
+
+    operate(&cluster, "network delete n");
+    worker.reply("released", worker.receives("lost"));
+    eventually("the release", || cluster.json(&["partition", "list"]).is_empty().then_some(()));
+    let unowned = json!([{"partition": "n/0", "worker": null, "address": null}]);
+    assert_eq!(follower.receives("map")["owners"], unowned);
+}
+
+#[test]
+fn malformed_lines_get_errors_and_change_nothing() {
+    let cluster = Cluster::start();
+    let a = copy(&cluster, "a", "");
+    let gained = a.receives("gained");
+    let unrequested = gained.to_string().replace("gained", "released");
+    for (line, says) in [
+        (&b"\r\nlistening on 8080"[..], "write logs to standard error"),
+        (b"[\"pong\"]", "expected a JSON object"),
+        (b"{\"type\":\"\xff\"}", "invalid unicode"),
+        (b"{\"type\":", "EOF"),
+        (b"{}", "missing field `type`"),
+        (br#"{"type":"release"}"#, "expected one of `started`"),
+        (br#"{"type":"started"}"#, "sent before"),
+        (br#"{"type":"released","partition":"s/0"}"#, "missing field `epoch`"),
+        (br#"{"type":"released","partition":"s/0","epoch":"7"}"#, "`epoch` must be"),
+        (br#"{"type":"ready","partition":"other/0"}"#, "`partition` must be"),
+        (br#"{"type":"load","partition":"s/0","load":80}"#, "from 0 to 1"),
+        (&vec![b'{'; 3 << 20], "at most 1048576 bytes"),
+        (unrequested.as_bytes(), "must follow `leaving` or `lost`"),
+    ] {
+        a.send(line);
+        let error = a.receives("error");
+        assert!(error["message"].as_str().unwrap().contains(says), "{error}");
+    }
+    eventually("the log", || a.sidecar.log().contains("listening on 8080").then_some(()));
+    assert_eq!(partition(&cluster)["epoch"], gained["epoch"]);
+
+    Sidecar::start(&cluster, "s --shards 2", "").exits(1, "has 1 shards, not 2");
+    Sidecar::start(&cluster, "s --name w", "").exits(1, "add --shards 1");
+    cluster
+        .run(&["sidecar", "s", "--shards=1", "--follow", "--", "/absent"])
+        .fails(2, &["cannot run"]);
+}
+
+#[test]
+fn a_program_that_never_releases_is_dead_before_the_next_grant() {
+    let cluster = Cluster::start();
+    let (mut a, b) = owner_and_standby(&cluster, "--handoff-timeout 1s");
+    operate(&cluster, "worker drain s.a");
+    b.receives("gained");
+    assert!(!runs(a.sidecar.program()));
+    a.sidecar.exits(1, "no `released` for s/0");
+}
+
+#[test]
+fn a_program_survives_a_lost_session_only_if_it_releases() {
+    let cluster = Cluster::start();
+    let mut a = copy(&cluster, "a", "--ttl 20s");
+    let first = a.receives("gained");
+    operate(&cluster, "worker evict s.a");
+    // An eviction also drains, so `leaving` may come first.
+    let lost = std::iter::repeat_with(|| a.next()).find(|it| it["type"] == "lost");
+    a.reply("released", lost.unwrap());
+    assert_ne!(a.receives("gained")["epoch"], first["epoch"]);
+
+    let b = copy(&cluster, "b", "");
+    operate(&cluster, "worker evict s.a");
+    b.receives("gained");
+    assert!(!runs(a.sidecar.program()));
+    a.sidecar.exits(1, "at the end of its lease");
+}
+
+#[test]
+fn the_program_of_a_suspended_sidecar_is_dead_before_the_next_grant() {
+    let cluster = Cluster::start();
+    let (mut a, b) = owner_and_standby(&cluster, "--ttl 20s");
+    a.sidecar.signal(Signal::STOP);
+    b.receives("gained");
+    assert!(!runs(a.sidecar.program()));
+    a.sidecar.signal(Signal::CONT);
+    a.sidecar.exits(1, "the program was killed");
+}
+
+const STARTED: &str = r#"echo '{"type":"started","address":"127.0.0.1:1"}'"#;
+
+#[test]
+fn a_program_that_never_reads_is_killed() {
+    let cluster = Cluster::start();
+    let mut silent =
+        Sidecar::start(&cluster, "s --shards 1 --ttl 90s --start-timeout 1s", "sleep 600");
+    // The errors about its output fill its input pipe.
+    let noisy = format!("{STARTED}; while sleep 0.5; do printf '%0200d\\n' {{1..30}}; done");
+    let mut noisy = Sidecar::start(&cluster, "s --shards 1 --ttl 20s", &noisy);
+    silent.exits(1, "no `started` within 1s");
+    noisy.exits(1, "no `pong` within 20s");
+    assert!(!runs(noisy.program()));
+}
+
+#[test]
+fn a_program_that_exits_frees_its_shards_and_leaves_no_children() {
+    let cluster = Cluster::start();
+    let script = format!("sleep 600 & echo $! >pid; {STARTED}; grep -q gained; exit 7");
+    let mut sidecar = Sidecar::start(&cluster, "s --shards 1 --ttl 10m", &script);
+    sidecar.exits(7, "the program exited");
+    assert!(!runs(sidecar.program()));
+    copy(&cluster, "b", "").receives("gained");
+}
