@@ -228,9 +228,18 @@ pub fn of_partition<'a>(state: &'a State, id: &PartitionId) -> Option<&'a Policy
 
 /// Returns the records of all partitions that have one, grouped by network.
 pub fn of_partitions(state: &State) -> impl Iterator<Item = (PartitionId, &PolicyRecord)> {
-    state.policies.with_prefix(prefix("partition:")).filter_map(|(key, record)| {
+    of_partitions_where(state, |_| true)
+}
+
+/// Like [`of_partitions`], for the records that pass `test`. Skipping one is cheap, since its key is not parsed.
+pub fn of_partitions_where<'a>(
+    state: &'a State,
+    mut test: impl FnMut(&'a PolicyRecord) -> bool,
+) -> impl Iterator<Item = (PartitionId, &'a PolicyRecord)> {
+    state.policies.with_prefix(prefix("partition:")).filter_map(move |(key, record)| {
+        let record = PolicyRecord::of(record).filter(|it| test(it))?;
         let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
-        Some((id, PolicyRecord::of(record)?))
+        Some((id, record))
     })
 }
 

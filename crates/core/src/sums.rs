@@ -13,6 +13,7 @@ use crate::{
     record::{Network, Partition, Record},
     resources::Resources,
     state::State,
+    unsettled::Unsettled,
 };
 
 /// Total amounts by resource. Totals of 0 are not stored.
@@ -126,7 +127,7 @@ impl PoolUse {
     }
 }
 
-/// All running totals, and the indexes of pools.
+/// All running totals, and the indexes of pools and of unsettled records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// The usage of each pool that has allocations.
@@ -139,11 +140,13 @@ pub(crate) struct Usage {
     count: usize,
     /// The networks that name each pool, for pools that any network names.
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
+    pub(crate) unsettled: Unsettled,
 }
 
 impl Usage {
     /// Updates the totals when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        self.unsettled.note(key, before, after);
         match before {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),

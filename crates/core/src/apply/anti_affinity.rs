@@ -1,6 +1,6 @@
 //! Anti-affinity: the locations of partitions whose groups must be on different workers.
 //!
-//! The index is built in one pass when a command first touches a partition with a group, and is
+//! A network is indexed when a command first touches one of its partitions with a group, and is
 //! then updated incrementally. A command on partitions without groups pays nothing.
 
 use std::collections::BTreeSet;
@@ -20,13 +20,15 @@ type WorkerOf = fn(&Partition) -> Option<&Name>;
 /// The members of anti-affinity groups, indexed by worker.
 pub(super) struct GroupMembers {
     at: WorkerOf,
-    /// Tuples of network, group, worker and partition key. `None` until the first lookup.
-    index: Option<BTreeSet<(Name, Name, Name, Bytes)>>,
+    /// Tuples of network, group, worker and partition key.
+    index: BTreeSet<(Name, Name, Name, Bytes)>,
+    /// The networks that the index covers.
+    networks: BTreeSet<Name>,
 }
 
 impl GroupMembers {
     pub(super) fn new(at: WorkerOf) -> Self {
-        Self { at, index: None }
+        Self { at, index: BTreeSet::new(), networks: BTreeSet::new() }
     }
 
     /// Finds another partition on `worker` that shares a group with `partition`. Returns the group
@@ -41,8 +43,7 @@ impl GroupMembers {
         if partition.apart.is_empty() {
             return None;
         }
-        let at = self.at;
-        let index = self.index.get_or_insert_with(|| build_index(draft, at));
+        let index = self.index_with(draft, &id.network);
         let own = Key::partition(id).bytes;
         partition.apart.iter().find_map(|group| {
             let first = (id.network.clone(), group.clone(), worker.clone(), Bytes::new());
@@ -63,8 +64,7 @@ impl GroupMembers {
         partition: &Partition,
         worker: &Name,
     ) -> Option<(Name, String)> {
-        let at = self.at;
-        let index = self.index.get_or_insert_with(|| build_index(draft, at));
+        let index = self.index_with(draft, &id.network);
         let zone = |name| draft.state().worker(name).and_then(|it| it.labels.get("zone"));
         let own = Key::partition(id).bytes;
         partition.apart.iter().find_map(|group| {
@@ -81,24 +81,33 @@ impl GroupMembers {
 
     /// Updates the index after a partition has changed.
     pub(super) fn changed(&mut self, id: &PartitionId, before: &Partition, after: &Partition) {
-        let (at, Some(index)) = (self.at, &mut self.index) else { return };
-        for place in places(at, id, before) {
-            index.remove(&place);
+        if !self.networks.contains(&id.network) {
+            return;
         }
-        index.extend(places(at, id, after));
+        for place in places(self.at, id, before) {
+            self.index.remove(&place);
+        }
+        self.index.extend(places(self.at, id, after));
     }
-}
 
-fn build_index(draft: &Draft<'_>, at: WorkerOf) -> BTreeSet<(Name, Name, Name, Bytes)> {
-    let mut index = BTreeSet::new();
-    for (key, record) in draft.range(&KeyRange::all(Kind::Partition)) {
-        let Record::Partition(partition) = &record.value else { continue };
-        if partition.apart.is_empty() {
-            continue;
+    /// Returns the index, after adding `network` if it is missing.
+    fn index_with(
+        &mut self,
+        draft: &Draft<'_>,
+        network: &Name,
+    ) -> &BTreeSet<(Name, Name, Name, Bytes)> {
+        if self.networks.insert(network.clone()) {
+            for (key, record) in draft.range(&KeyRange::in_network(Kind::Partition, network)) {
+                if let Record::Partition(partition) = &record.value
+                    && !partition.apart.is_empty()
+                    && let Some(id) = key.as_partition()
+                {
+                    self.index.extend(places(self.at, &id, partition));
+                }
+            }
         }
-        index.extend(key.as_partition().iter().flat_map(|id| places(at, id, partition)));
+        &self.index
     }
-    index
 }
 
 fn places(at: WorkerOf, id: &PartitionId, partition: &Partition) -> Vec<(Name, Name, Name, Bytes)> {

@@ -13,7 +13,7 @@ use crate::{
     level::WITH_POLICIES,
     name::Name,
     policy::{PolicyId, PolicyRecord},
-    record::{Partition, Record, Versioned},
+    record::{Record, Versioned},
     reply::KeyedRecord,
     setting::Settings,
     state::State,
@@ -87,14 +87,6 @@ impl<'a> Draft<'a> {
     pub(super) fn held(&self, session: SessionId) -> (u64, u64) {
         let records = self.state.bound_to(session).map_or(0, imbl::OrdSet::len) as u64;
         (records, self.state.bytes_bound_to(session))
-    }
-
-    /// Returns a partition as it was before the command.
-    pub(super) fn before(&self, key: &Key) -> Option<&Partition> {
-        match &self.state.get(key)?.value {
-            Record::Partition(partition) => Some(partition),
-            _ => None,
-        }
     }
 
     /// Returns a record, including uncommitted changes.

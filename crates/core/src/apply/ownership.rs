@@ -36,7 +36,7 @@ use crate::{
     component,
     definition::Spread,
     id::{Epoch, SessionId},
-    key::{Key, KeyRange, Kind, LoadId, PartitionId},
+    key::{Key, KeyRange, LoadId, PartitionId},
     level::{WITH_COMPONENTS, WITH_ISOLATION},
     mutation::{Mutation, planted},
     name::Name,
@@ -46,9 +46,9 @@ use crate::{
     rejection::{Reason, Rejection},
     reply::Reply,
     served::serves,
-    setting::Settings,
     size,
     sums::Sums,
+    unsettled::{owned_by, unsettled},
 };
 
 /// Grants partitions. Skips grants that are no longer valid in the current state.
@@ -92,8 +92,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     }
     let mut changed = 0;
     for (worker, (added, session)) in granted {
-        let count = owned_before(draft, worker, session) + added;
-        check_partition_limit("grants", count, draft.settings())?;
+        check_partition_limit(draft, "grants", (worker, session), added)?;
         changed += u32::try_from(added).unwrap_or(u32::MAX);
     }
     Ok(Reply::Changed { changed })
@@ -113,22 +112,22 @@ fn has_capacity<'a>(
     needed.entry(name).or_insert_with(before).exceeded(&partition.demand, gives).is_none()
 }
 
-fn check_partition_limit(field: &str, count: u64, settings: &Settings) -> Result<(), Rejection> {
-    let max = settings.worker_partitions_max;
-    if count <= max {
+/// Checks that a worker may own `added` partitions more than it did before this command.
+fn check_partition_limit(
+    draft: &Draft<'_>,
+    field: &str,
+    (worker, session): (&Name, SessionId),
+    added: u64,
+) -> Result<(), Rejection> {
+    let max = draft.settings().worker_partitions_max;
+    // The session's records include the partitions, so those are counted only near the limit.
+    if draft.held(session).0 + added <= max {
         return Ok(());
     }
-    Err(Rejection::limit(field, "worker_partitions_max", count, max))
-}
-
-/// Returns how many partitions a worker owned before this command, including those being released.
-fn owned_before(draft: &Draft<'_>, worker: &Name, session: SessionId) -> u64 {
-    let keys = draft.bound_to(session);
-    let owned = keys.iter().filter(|key| {
-        let owner = draft.before(key).and_then(|partition| partition.owner.as_ref());
-        owner.is_some_and(|owner| owner.worker == *worker)
-    });
-    owned.count() as u64
+    match owned_by(draft.state(), worker).count() as u64 + added {
+        count if count > max => Err(Rejection::limit(field, "worker_partitions_max", count, max)),
+        _ => Ok(()),
+    }
 }
 
 /// Ends the ownership with this epoch. A retry is rejected, because it finds another epoch or no
@@ -325,29 +324,26 @@ fn takes_partition(
     Err(Rejection { field: "target".into(), ..rejection })
 }
 
-/// The partitions that a worker owns, and those being moved to it.
+/// The partitions that are being moved to a worker.
 #[derive(Default)]
 struct ExpectedLoad {
-    owned: u64,
     coming: u64,
     bytes: u64,
 }
 
 /// Checks that each target has capacity for the partitions it owns plus all that are moving to it.
-/// Otherwise the excess would go to another worker or stay unassigned. Scans all partitions once.
+/// Otherwise the excess would go to another worker or stay unassigned.
 fn fit(draft: &Draft<'_>, targets: &BTreeSet<&Name>) -> Result<(), Rejection> {
     if targets.is_empty() {
         return Ok(());
     }
     let mut to: BTreeMap<&Name, ExpectedLoad> =
         targets.iter().map(|target| (*target, ExpectedLoad::default())).collect();
-    let all = KeyRange::all(Kind::Partition);
-    for (key, record) in draft.range(&all) {
-        let Record::Partition(partition) = &record.value else { continue };
+    let moving = unsettled::<Partition>(draft.state()).filter(|(.., it)| it.target.is_some());
+    let moved = draft.changes().iter().map(|change| &change.key);
+    for key in moving.map(|(key, ..)| key).chain(moved).collect::<BTreeSet<_>>() {
+        let Some(partition) = &partition(draft, key) else { continue };
         let owner = partition.owner.as_ref().map(|owner| &owner.worker);
-        if let Some(one) = owner.and_then(|owner| to.get_mut(owner)) {
-            one.owned += 1;
-        }
         let target = partition.target.as_ref().filter(|target| owner != Some(*target));
         if let Some((target, one)) = target.and_then(|it| Some((it, to.get_mut(it)?))) {
             one.coming += 1;
@@ -369,7 +365,7 @@ fn check_target_limits(
     };
     let (records, held) = draft.held(session);
     let settings = draft.settings();
-    check_partition_limit("target", one.owned + one.coming, settings)?;
+    check_partition_limit(draft, "target", (target, session), one.coming)?;
     let limits = [
         (records + one.coming, "session_records_max", settings.session_records_max),
         (held + one.bytes, "session_record_bytes_max", settings.session_record_bytes_max),

@@ -21,8 +21,9 @@ use crate::{
     id::Revision,
     key::{Key, Kind},
     name::Name,
-    record::{Partition, PartitionState, Record},
+    record::{Partition, PartitionState},
     state::State,
+    unsettled::{owned_by, unsettled},
 };
 
 /// The part of the state that a plan depends on. If any of it has changed, the plan is stale.
@@ -75,7 +76,7 @@ impl Basis {
     }
 
     /// Returns the key of the first record that has changed, or the worker's key if an occupancy
-    /// has. Scans all partitions if no record has changed.
+    /// has.
     #[must_use]
     pub fn changed(&self, state: &State) -> Option<Key> {
         let changed = |(key, at): &&(Key, Revision)| modified(state, key) != *at;
@@ -113,8 +114,9 @@ fn occupancies(state: &State, of: &[Occupancy]) -> Vec<Occupancy> {
         return now;
     }
     let at: BTreeMap<&Name, usize> = of.iter().zip(0..).map(|(it, at)| (&it.worker, at)).collect();
-    for (_, record) in state.records_of(Kind::Partition) {
-        let Record::Partition(partition) = &record.value else { continue };
+    let owned = at.keys().flat_map(|worker| owned_by(state, worker));
+    let moving = unsettled::<Partition>(state).filter(|(.., it)| it.target.is_some());
+    for (_, record, partition) in owned.filter(|(.., it)| it.target.is_none()).chain(moving) {
         if let Some(at) = counts_on(partition).and_then(|worker| at.get(worker)) {
             let one = &mut now[*at];
             one.partitions = one.partitions.saturating_add(1);

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::{ConnectionId, ConnectionState, Key, Kind, PartitionId, Record, Severity};
+use quorate_core::{
+    ConnectionId, ConnectionState, ConnectionStatus, Key, Partition, PartitionId, Severity,
+    internal::unsettled,
+};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -13,8 +16,9 @@ pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
     let max = state.settings().health_unowned_ms_max;
     let without = unowned(context, ages, max);
     let mut findings = Findings::new();
-    for (key, _) in state.records_of(Kind::Connection) {
-        let Some(id) = key.as_connection() else { continue };
+    let troubled = unsettled::<ConnectionStatus>(state).filter_map(|(key, ..)| key.as_connection());
+    let cut_off = without.iter().flat_map(|id| state.connections_of(id));
+    for id in troubled.chain(cut_off).collect::<BTreeSet<_>>() {
         let message = match state.connection_status(&id) {
             None => unowned_end(&id, &without).map(|end| format!("partition {end} has no owner")),
             Some(status) => match status.state {
@@ -46,11 +50,8 @@ fn unowned_end(id: &ConnectionId, without: &BTreeSet<PartitionId>) -> Option<Par
 /// Returns the partitions that have had no owner for more than `max` milliseconds.
 fn unowned(context: &HealthContext, ages: &mut Ages, max: u64) -> BTreeSet<PartitionId> {
     let mut without = BTreeSet::new();
-    for (key, record) in context.state().records_of(Kind::Partition) {
-        if let Record::Partition(partition) = &record.value
-            && partition.owner.is_none()
-            && ages.of(context, key, record) > max
-        {
+    for (key, record, partition) in unsettled::<Partition>(context.state()) {
+        if partition.owner.is_none() && ages.of(context, key, record) > max {
             without.extend(key.as_partition());
         }
     }

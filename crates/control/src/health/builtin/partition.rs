@@ -6,7 +6,10 @@ use quorate_core::{
     Key, Kind, Partition, PartitionState, Record, Severity, State, Worker, WorkerState,
     component::lacked_component,
     definition::Spread,
-    internal::policy::{ownership_options, serves},
+    internal::{
+        policy::{ownership_options, serves},
+        unsettled,
+    },
 };
 use quorate_plan::internal::Holds;
 
@@ -18,8 +21,7 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let state = context.state();
     let max = state.settings().health_unowned_ms_max;
     let (mut findings, holds) = (Findings::new(), Holds::of(state, context.now_ms()));
-    for (key, record) in state.records_of(Kind::Partition) {
-        let Record::Partition(partition) = &record.value else { continue };
+    for (key, record, partition) in unsettled::<Partition>(state) {
         if partition.state != PartitionState::Unassigned {
             continue;
         }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Network, PartitionState, Record, Settings, Severity, State,
-    internal::deployment::pending_key,
+    Key, KeyRange, Kind, Name, Network, Partition, PartitionState, Record, Settings, Severity,
+    State,
+    internal::{deployment::pending_key, unsettled},
 };
 
 use super::age::Ages;
@@ -147,9 +148,8 @@ pub(super) fn deployments(context: &HealthContext, ages: &mut Ages) -> Findings 
 /// Finds partitions that their owners were asked to release but still hold.
 pub(super) fn releasing(context: &HealthContext, ages: &mut Ages) -> Findings {
     let mut findings = Findings::new();
-    for (key, record) in context.state().records_of(Kind::Partition) {
-        if let Record::Partition(partition) = &record.value
-            && matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
+    for (key, record, partition) in unsettled::<Partition>(context.state()) {
+        if matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted)
             && let Some(owner) = &partition.owner
             && let value @ RELEASING_MS_MAX.. = ages.of(context, key, record)
         {

@@ -1,8 +1,8 @@
 //! Health checks for workers that are down, overloaded or own too many partitions.
 
-use std::collections::BTreeMap;
-
-use quorate_core::{Key, Kind, LoadId, Name, Record, Severity, Worker, WorkerState};
+use quorate_core::{
+    Key, Kind, LoadId, Name, Record, Severity, Worker, WorkerState, internal::owned_by,
+};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -51,17 +51,13 @@ pub(super) fn load(context: &HealthContext, _: &mut Ages) -> Findings {
 /// Finds workers that own more than `worker_partitions_max` partitions, which happens when the
 /// setting is lowered.
 pub(super) fn partitions(context: &HealthContext, _: &mut Ages) -> Findings {
-    let max = context.state().settings().worker_partitions_max;
-    let mut counts: BTreeMap<&Name, u64> = BTreeMap::new();
-    for (_, record) in context.state().records_of(Kind::Partition) {
-        if let Record::Partition(partition) = &record.value
-            && let Some(owner) = &partition.owner
-        {
-            *counts.entry(&owner.worker).or_default() += 1;
-        }
-    }
-    counts
-        .into_iter()
+    let state = context.state();
+    let max = state.settings().worker_partitions_max;
+    // The records of a worker's session include its partitions.
+    let records = |worker: &Worker| Some(state.bound_to(worker.session?)?.len() as u64);
+    workers(context)
+        .filter(|(_, worker)| records(worker).is_some_and(|count| count > max))
+        .map(|(name, _)| (name.clone(), owned_by(state, &name).count() as u64))
         .filter(|(_, count)| *count > max)
         .map(|(name, count)| {
             let message =
