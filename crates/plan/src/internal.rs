@@ -2,6 +2,7 @@
 
 pub use crate::cluster::{
     describe::{DescribedHold, describe_holds},
+    fleet_views::FleetViews,
     holds::{Cause, Held, Holds, MassLoss},
     join::{Joiners, share_with},
     place::grant_within,

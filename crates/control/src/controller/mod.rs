@@ -22,6 +22,7 @@ mod deployer;
 mod distributor;
 #[cfg(test)]
 mod fleets;
+mod followed;
 mod janitor;
 #[cfg(test)]
 mod leader_changes;

@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::WorkerState;
 
-use super::view::{PartitionSpec, WorkerSpec};
-
-type Labels = BTreeMap<String, String>;
+use super::view::{Labels, WorkerSpec};
 
 /// The fleets of a cluster. Each is identified by the position of its first worker.
 #[derive(Debug)]
@@ -23,7 +21,11 @@ pub(super) struct Fleets<'a> {
 impl<'a> Fleets<'a> {
     /// Computes the fleets. For each distinct set of required labels, scans only the workers that
     /// have its rarest label.
-    pub(super) fn new(workers: &[WorkerSpec], partitions: &'a [PartitionSpec]) -> Self {
+    pub(super) fn new<'w>(
+        workers: impl IntoIterator<Item = &'w WorkerSpec>,
+        requirements: impl IntoIterator<Item = &'a Labels>,
+    ) -> Self {
+        let workers: Vec<&WorkerSpec> = workers.into_iter().collect();
         let is_active = |at: &usize| workers[*at].state == WorkerState::Active;
         let active: Vec<usize> = (0..workers.len()).filter(is_active).collect();
         let mut by_label: BTreeMap<(&String, &String), Vec<usize>> = BTreeMap::new();
@@ -31,15 +33,13 @@ impl<'a> Fleets<'a> {
             workers[at].labels.iter().for_each(|it| by_label.entry(it).or_default().push(at));
         }
         let mut fleets = Self { parents: (0..workers.len()).collect(), hosts: BTreeMap::new() };
-        for PartitionSpec { requires, .. } in partitions {
+        for requires in requirements {
             if fleets.hosts.contains_key(requires) {
                 continue;
             }
             let having = requires.iter().map(|it| by_label.get(&it).map_or(&[][..], Vec::as_slice));
             let candidates = having.min_by_key(|it| it.len()).unwrap_or(&active);
-            let mut hosts = candidates.iter().copied().filter(|at| {
-                requires.iter().all(|(name, value)| workers[*at].labels.get(name) == Some(value))
-            });
+            let mut hosts = candidates.iter().copied().filter(|at| workers[*at].has(requires));
             let first = hosts.next();
             first
                 .into_iter()
@@ -56,9 +56,9 @@ impl<'a> Fleets<'a> {
         self.parents[at]
     }
 
-    /// The fleet that can run a partition. None: no active worker can.
-    pub(super) fn of_partition(&self, partition: &PartitionSpec) -> Option<usize> {
-        self.hosts.get(&partition.requires).copied().flatten().map(|at| self.of_worker(at))
+    /// The fleet that can run a partition with these required labels. None: no active worker can.
+    pub(super) fn of_partition(&self, requires: &Labels) -> Option<usize> {
+        self.hosts.get(requires).copied().flatten().map(|at| self.of_worker(at))
     }
 
     fn join(&mut self, a: usize, b: usize) {

@@ -1,10 +1,14 @@
 //! Builds a `ClusterView` from the replicated state.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_core::{
-    Connection, Key, LoadId, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge,
-    Record, RecordValue, Revision, State, Throughput, Versioned, Worker,
+    Connection, ConnectionId, Key, KeyRange, Kind, Level, LoadId, Name, Network, Partition,
+    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, State, Throughput,
+    Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
     component::{COMPONENT_VALUE, component_label, components, names_components},
     internal::{
@@ -16,7 +20,9 @@ use quorate_core::{
 
 use super::{
     holds::Holds,
-    view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec},
+    view::{
+        ClusterError, ClusterView, CountedAt, Labels, PartitionSpec, Traffic, Wish, WorkerSpec,
+    },
 };
 
 impl ClusterView {
@@ -29,8 +35,7 @@ impl ClusterView {
         network: &Name,
         workers: Vec<WorkerSpec>,
     ) -> Result<Self, ClusterError> {
-        let mut partitions = partitions(state, CountedAt::Target);
-        partitions.retain(|it| it.id.network == *network);
+        let mut partitions = partitions_in(state, CountedAt::Target, &Implied::of(state), network);
         // Hypothetical workers are of this release.
         partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
         if !workers.iter().any(|it| names_networks(&it.labels)) {
@@ -38,9 +43,7 @@ impl ClusterView {
         }
         let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
         let partitions = partitions.into_iter().map(without_worker).collect();
-        let mut traffic = traffic(state);
-        traffic.retain(|it| it.from.network == *network);
-        Self::new(workers, partitions, &traffic)
+        Self::new(workers, partitions, &traffic(state, state.all_in(network)))
     }
 
     /// Builds a view of all workers and partitions of a state. A moving partition counts at its
@@ -50,13 +53,10 @@ impl ClusterView {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of(state: &State) -> Result<Self, ClusterError> {
-        let mut view =
-            Self::new(workers(state), partitions(state, CountedAt::Target), &traffic(state))?;
+        let mut view = Self::counted_at(state, CountedAt::Target)?;
         let key = Key::setting(&Name::new(PARTITIONS_MAX).expect("the constant is a valid name"));
         let modified = state.get(&key).map_or(Revision(0), |record| record.modified);
         view.settings.push((key, modified));
-        let networks = records::<Network>(state);
-        view.networks = networks.map(|(name, _, modified)| (name, modified)).collect();
         view.tie(state, &Holds::of(state, state.time_ms()));
         Ok(view)
     }
@@ -67,9 +67,17 @@ impl ClusterView {
     /// # Errors
     /// Never fails for a state whose invariants hold.
     pub fn of_owners(state: &State) -> Result<Self, ClusterError> {
-        let partitions = partitions(state, CountedAt::Owner);
-        let mut view = Self::new(workers(state), partitions, &traffic(state))?;
-        view.counted = CountedAt::Owner;
+        Self::counted_at(state, CountedAt::Owner)
+    }
+
+    /// Builds a view of the whole state, without ties.
+    pub(super) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
+        let implied = Implied::of(state);
+        let (workers, partitions) =
+            (workers(state, &implied), partitions(state, counted, &implied));
+        let mut view = Self::new(workers, partitions, &traffic(state, state.all()))?;
+        (view.counted, view.implied) = (counted, Some(implied));
+        view.networks = network_versions(state, counted);
         Ok(view)
     }
 }
@@ -79,8 +87,13 @@ const PARTITIONS_MAX: &str = "worker_partitions_max";
 
 /// The placement requirements of partitions other than their declared labels. They are modelled as
 /// labels too.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Implied {
-    /// Whether partitions require the components of their processes.
+    /// The feature level, on which the rules depend.
+    pub(super) level: Level,
+    /// The components of all partitions, which a worker that declares none accepts. `None` if no worker needs them.
+    all_components: Option<Labels>,
+    /// Whether partitions require the components of their processes. They do once any worker declares its own.
     components: bool,
     /// Networks that the account of some worker may not run.
     restricted: BTreeSet<Name>,
@@ -90,7 +103,40 @@ pub(super) struct Implied {
 
 impl Implied {
     pub(super) fn of(state: &State) -> Self {
-        let workers = || records::<Worker>(state).map(|(_, worker, _)| worker);
+        Self::for_partitions(state, state.all())
+    }
+
+    /// Like `of`, for placing only these partitions.
+    pub(super) fn for_partitions<'a>(
+        state: &State,
+        partitions: impl Iterator<Item = (PartitionId, &'a Partition)>,
+    ) -> Self {
+        let mut implied = Self::of_workers(state);
+        if let Some(all) = &mut implied.all_components {
+            all.extend(partitions.flat_map(|(id, it)| required_components(state, &id, it)));
+        }
+        implied
+    }
+
+    /// Returns whether this still holds for a state with other workers and the same networks.
+    pub(super) fn fits_workers(&self, state: &State) -> bool {
+        let all_components = self.all_components.as_ref().map(|_| Labels::new());
+        Self::of_workers(state) == Self { all_components, ..self.clone() }
+    }
+
+    /// Returns whether a network's partitions have the same requirements under both.
+    pub(super) fn agrees_on(&self, other: &Self, network: &Name) -> bool {
+        let of = |it: &Self| {
+            (it.components, it.restricted.contains(network), it.declined.contains(network))
+        };
+        of(self) == of(other)
+    }
+
+    /// Reads no partitions, and so leaves `all_components` empty.
+    fn of_workers(state: &State) -> Self {
+        let all: Vec<&Worker> =
+            state.records_of(Kind::Worker).filter_map(|(_, it)| Worker::of(&it.value)).collect();
+        let workers = || all.iter().copied();
         let is_restricted = |name: &Name| workers().any(|worker| !state.may_run(worker, name));
         let networks = state.has_accounts().then(|| records::<Network>(state));
         let names = networks.into_iter().flatten().map(|(name, ..)| name);
@@ -100,41 +146,49 @@ impl Implied {
         let names = networks.into_iter().flatten().map(|(name, ..)| name);
         let declined =
             names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
-        Self { components: components_count(state), restricted, declined }
+        let declaring = workers().filter(|it| names_components(&it.labels)).count();
+        let all_components = (1..all.len()).contains(&declaring).then(Labels::new);
+        Self {
+            level: state.level(),
+            all_components,
+            components: declaring > 0,
+            restricted,
+            declined,
+        }
     }
 }
 
-pub(super) fn workers(state: &State) -> Vec<WorkerSpec> {
-    let partitions_max = state.settings().worker_partitions_max;
-    let implied = Implied::of(state);
-    let all = implied.components.then(|| records::<Partition>(state));
-    let required = all.into_iter().flatten();
-    let required = required.flat_map(|(id, it, _)| required_components(state, &id, it));
-    let components: BTreeSet<(String, String)> = required.collect();
-    let worker = |(name, worker, version): (Name, &Worker, Revision)| {
-        let mut labels = worker.labels.clone();
-        if !names_components(&labels) {
-            // A worker that declares no components accepts any.
-            labels.extend(components.iter().cloned());
-        }
-        for network in implied.declined.iter().filter(|name| serves(state, worker, name)) {
-            labels.insert(network_label(network), NETWORK_VALUE.to_owned());
-        }
-        for network in &implied.restricted {
-            match state.may_run(worker, network) {
-                true => labels.insert(permission_label(network), PERMISSION_VALUE.to_owned()),
-                false => labels.remove(&permission_label(network)),
-            };
-        }
-        let (capacity, state) = (worker.capacity.clone(), worker.state);
-        WorkerSpec { name, version, capacity, labels, partitions_max, state }
-    };
-    records(state).map(worker).collect()
+pub(super) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
+    records(state).map(|it| worker_spec(state, implied, it)).collect()
 }
 
-/// Returns whether any worker declares its components. Only then do partitions require theirs.
-fn components_count(state: &State) -> bool {
-    records::<Worker>(state).any(|(_, worker, _)| names_components(&worker.labels))
+pub(super) fn worker_spec(
+    state: &State,
+    implied: &Implied,
+    (name, worker, version): (Name, &Worker, Revision),
+) -> WorkerSpec {
+    let mut labels = worker.labels.clone();
+    if let Some(all) = implied.all_components.as_ref().filter(|_| !names_components(&labels)) {
+        labels.extend(all.clone());
+    }
+    for network in implied.declined.iter().filter(|name| serves(state, worker, name)) {
+        labels.insert(network_label(network), NETWORK_VALUE.to_owned());
+    }
+    for network in &implied.restricted {
+        match state.may_run(worker, network) {
+            true => labels.insert(permission_label(network), PERMISSION_VALUE.to_owned()),
+            false => labels.remove(&permission_label(network)),
+        };
+    }
+    let partitions_max = state.settings().worker_partitions_max;
+    let (capacity, state) = (worker.capacity.clone(), worker.state);
+    WorkerSpec { name, version, capacity, labels, partitions_max, state }
+}
+
+/// Returns the networks' modification revisions, for the basis of moves. Grants have no basis.
+pub(super) fn network_versions(state: &State, counted: CountedAt) -> BTreeMap<Name, Revision> {
+    let networks = records::<Network>(state).filter(|_| counted == CountedAt::Target);
+    networks.map(|(name, _, modified)| (name, modified)).collect()
 }
 
 /// Returns the components that a partition requires, as labels. Shards and their senders also need
@@ -163,9 +217,23 @@ fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
     shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard::first(count).name(id))
 }
 
-pub(super) fn partitions(state: &State, at: CountedAt) -> Vec<PartitionSpec> {
-    let implied = Implied::of(state);
-    records(state).filter_map(|it| partition_spec(state, at, &implied, it)).collect()
+pub(super) fn partitions(state: &State, at: CountedAt, implied: &Implied) -> Vec<PartitionSpec> {
+    records(state).filter_map(|it| partition_spec(state, at, implied, it)).collect()
+}
+
+/// Returns the partitions of one network, sorted by id.
+pub(super) fn partitions_in(
+    state: &State,
+    at: CountedAt,
+    implied: &Implied,
+    network: &Name,
+) -> Vec<PartitionSpec> {
+    let range = KeyRange::in_network(Kind::Partition, network);
+    let records = state.range(&range).filter_map(|(key, record)| typed(key, record));
+    let mut partitions: Vec<_> =
+        records.filter_map(|it| partition_spec(state, at, implied, it)).collect();
+    partitions.sort_by_cached_key(|it| it.id.index);
+    partitions
 }
 
 /// Converts a partition for placement. Returns `None` for a deleted partition when counting at
@@ -228,8 +296,11 @@ pub(super) fn observed(state: &State, id: &PartitionId) -> Option<u64> {
     }
 }
 
-pub(super) fn traffic(state: &State) -> Vec<Traffic> {
-    let traffic = state.all::<Connection>().map(|(id, connection)| {
+pub(super) fn traffic<'a>(
+    state: &State,
+    connections: impl Iterator<Item = (ConnectionId, &'a Connection)>,
+) -> Vec<Traffic> {
+    let traffic = connections.map(|(id, connection)| {
         let [from, to] = id.ends();
         let rate = rate(state.get(&Key::throughput(&from)), connection);
         Traffic { from, to, rate }
@@ -252,7 +323,20 @@ pub(super) fn rate(sender: Option<&Arc<Versioned<Record>>>, connection: &Connect
 
 /// Returns the records of a kind, with their modification revisions.
 fn records<T: RecordValue>(state: &State) -> impl Iterator<Item = (T::Id, &T, Revision)> {
-    state
-        .records_of(T::KIND)
-        .filter_map(|(key, record)| Some((key.id::<T>()?, T::of(&record.value)?, record.modified)))
+    state.records_of(T::KIND).filter_map(|(key, record)| typed(key, record))
+}
+
+/// Returns one record in the form of [`records`].
+pub(super) fn record<'a, T: RecordValue>(
+    state: &'a State,
+    key: &Key,
+) -> Option<(T::Id, &'a T, Revision)> {
+    typed(key, state.get(key)?)
+}
+
+fn typed<'a, T: RecordValue>(
+    key: &Key,
+    record: &'a Versioned<Record>,
+) -> Option<(T::Id, &'a T, Revision)> {
+    Some((key.id::<T>()?, T::of(&record.value)?, record.modified))
 }

@@ -61,6 +61,23 @@ impl Holdings {
             self.unconnected.entry((worker, network)).and_modify(|count| *count -= 1);
         }
     }
+
+    /// Gives each worker its number in `view`. `numbers` has `None` for a worker that is gone, which must hold nothing.
+    pub(super) fn renumber(&mut self, view: &ClusterView, numbers: &[Option<u32>]) {
+        let mut old = std::mem::replace(self, Self::empty(view));
+        let row = |at: usize| at * view.resources.len()..(at + 1) * view.resources.len();
+        for (from, to) in numbers.iter().enumerate() {
+            let Some(to) = to.map(|to| to as usize) else { continue };
+            self.members[to] = std::mem::take(&mut old.members[from]);
+            self.used[row(to)].copy_from_slice(&old.used[row(from)]);
+            self.effective_usage[row(to)].copy_from_slice(&old.effective_usage[row(from)]);
+        }
+        let renumbered = |((worker, network), count): ((u32, u32), u32)| {
+            Some(((numbers[worker as usize]?, network), count))
+        };
+        self.unconnected = old.unconnected.into_iter().filter_map(renumbered).collect();
+        self.place = old.place;
+    }
 }
 
 /// Prints equal holdings identically, regardless of insertion order.
@@ -71,6 +88,7 @@ impl fmt::Debug for Holdings {
             .field(&members)
             .field(&self.used)
             .field(&self.effective_usage)
+            .field(&self.unconnected.iter().filter(|(_, count)| **count > 0).collect::<Vec<_>>())
             .finish()
     }
 }

@@ -1,7 +1,7 @@
 //! Which unowned partitions the ownership policies hold back, why, and until when.
 //!
 //! Everything derives from the policy records and the time, so a new leader decides the same. The cost is linear in the
-//! number of records; only a suspected mass loss looks at the whole cluster.
+//! number of records; only a likely mass loss looks at the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,16 @@ use quorate_core::{
     Key, Name, Network, Partition, PartitionId, PartitionState, RecordValue as _, State,
     WorkerState,
     internal::{
-        policy::{PolicyRecord, is_cordoned, is_enabled, of_partitions, ownership_options},
+        policy::{PolicyRecord, is_cordoned, is_enabled, of_partitions_where, ownership_options},
         setting_table,
     },
 };
 
-use super::{fleets::Fleets, from_state, view::CountedAt};
+use super::{
+    fleets::Fleets,
+    from_state::{self, Implied},
+    view::CountedAt,
+};
 
 /// From this number of crashes, a partition is kept apart from other suspects.
 pub(super) const SUSPECT_CRASHES: u32 = 2;
@@ -89,14 +93,16 @@ impl Holds {
     #[must_use]
     pub fn of(state: &State, now_ms: u64) -> Self {
         let (mut holds, now_ms) = (Self::default(), now_ms.max(state.time_ms()));
-        let with_partition = |(id, record)| state.partition(&id).map(|it| (id, &**it, record));
-        let all: Vec<Remembered<'_>> = of_partitions(state).filter_map(with_partition).collect();
+        // A crash loop is judged against all records of its network.
+        let has_loops =
+            of_partitions_where(state, |it| it.crashes >= LOOP_CRASHES).next().is_some();
+        let all = remembered(state, |it| has_loops || it.may_wait);
         for network in all.chunk_by(|a, b| a.0.network == b.0.network) {
             holds.find_crash_loops(state, network, now_ms);
             holds.find_restarts(state, network, now_ms);
         }
         if is_enabled(state, setting_table(state).partition_mass_loss_limit) {
-            holds.find_mass_losses(state, &all, now_ms);
+            holds.find_mass_losses(state, now_ms);
         }
         holds
     }
@@ -167,21 +173,24 @@ impl Holds {
         }
     }
 
-    fn find_mass_losses(&mut self, state: &State, all: &[Remembered<'_>], now_ms: u64) {
-        let lost = recently_lost(state, all, now_ms);
-        if lost.len() <= LARGE_FLEET / 2 {
+    fn find_mass_losses(&mut self, state: &State, now_ms: u64) {
+        let (lost, samples) = recently_lost(state, now_ms);
+        if lost.len() <= LARGE_FLEET / 2 || !may_be_mass_loss(state, &lost, &samples) {
             return;
         }
-        let mut workers = from_state::workers(state);
+        let implied = Implied::of(state);
+        let mut workers = from_state::workers(state, &implied);
         let was_active = workers.iter_mut().filter(|it| lost.contains_key(&it.name));
         was_active.for_each(|it| it.state = WorkerState::Active);
-        let partitions = from_state::partitions(state, CountedAt::Target);
-        let fleets = Fleets::new(&workers, &partitions);
+        let partitions = from_state::partitions(state, CountedAt::Target, &implied);
+        let fleets = Fleets::new(&workers, partitions.iter().map(|it| &it.requires));
         let mut members = BTreeMap::<usize, (Vec<&Name>, Vec<&PartitionId>)>::new();
         for (at, worker) in workers.iter().enumerate() {
             members.entry(fleets.of_worker(at)).or_default().0.push(&worker.name);
         }
-        for (fleet, it) in partitions.iter().filter_map(|it| Some((fleets.of_partition(it)?, it))) {
+        for (fleet, it) in
+            partitions.iter().filter_map(|it| Some((fleets.of_partition(&it.requires)?, it)))
+        {
             members.entry(fleet).or_default().1.push(&it.id);
         }
         let mut affected = BTreeSet::new();
@@ -202,7 +211,7 @@ impl Holds {
             });
             affected.extend(gone);
         }
-        for (id, partition, record) in all.iter().filter(|(.., record)| record.crashes > 0) {
+        for (id, partition, record) in &remembered(state, |it| it.crashes > 0) {
             let last = record.former.last().filter(|it| affected.contains(&it.worker));
             if let Some(last) = last.filter(|_| partition.owner.is_none()) {
                 self.hold(id, Cause::MassLoss, lost[&last.worker], now_ms);
@@ -211,18 +220,55 @@ impl Holds {
     }
 }
 
-/// Returns the former owners that are down since recently, each with the time at which it no longer counts.
-fn recently_lost<'a>(
-    state: &State,
-    all: &[Remembered<'a>],
-    now_ms: u64,
-) -> BTreeMap<&'a Name, u64> {
+fn remembered<'a>(
+    state: &'a State,
+    test: impl FnMut(&'a PolicyRecord) -> bool,
+) -> Vec<Remembered<'a>> {
+    let with_partition = |(id, record)| state.partition(&id).map(|it| (id, &**it, record));
+    of_partitions_where(state, test).filter_map(with_partition).collect()
+}
+
+/// Returns the former owners that are down since recently, each with the time at which it no longer counts. Also
+/// returns a sample of partitions, with at least one of each.
+fn recently_lost(state: &State, now_ms: u64) -> (BTreeMap<&Name, u64>, Vec<Remembered<'_>>) {
     let mut lost = BTreeMap::<&Name, u64>::new();
-    for former in all.iter().flat_map(|(.., record)| &record.former) {
-        let until_ms = lost.entry(&former.worker).or_default();
-        *until_ms = former.left_ms.saturating_add(MASS_LOSS_MS).max(*until_ms);
+    let samples = remembered(state, |record| {
+        let known = lost.len();
+        for former in &record.former {
+            let until_ms = former.left_ms.saturating_add(MASS_LOSS_MS);
+            if now_ms < until_ms {
+                let latest_ms = lost.entry(&former.worker).or_default();
+                *latest_ms = until_ms.max(*latest_ms);
+            }
+        }
+        lost.len() > known
+    });
+    lost.retain(|name, _| state.worker(name).is_some_and(|it| it.state == WorkerState::Down));
+    (lost, samples)
+}
+
+/// Rules out a mass loss without reading all partitions. If a lost worker could run a sampled partition, then all
+/// active workers that can are survivors of its fleet. A mass loss of n workers needs n with fewer than n survivors.
+fn may_be_mass_loss(
+    state: &State,
+    lost: &BTreeMap<&Name, u64>,
+    samples: &[Remembered<'_>],
+) -> bool {
+    let implied =
+        Implied::for_partitions(state, samples.iter().map(|(id, it, _)| (id.clone(), *it)));
+    let workers = from_state::workers(state, &implied);
+    let requires = |(id, partition, _): &Remembered<'_>| {
+        let found = (id.clone(), *partition, state.revision());
+        from_state::partition_spec(state, CountedAt::Target, &implied, found).map(|it| it.requires)
+    };
+    let gone: Vec<_> = workers.iter().filter(|it| lost.contains_key(&it.name)).collect();
+    let mut survivors = vec![0; gone.len()];
+    for labels in samples.iter().filter_map(requires).collect::<BTreeSet<_>>() {
+        let hosts =
+            workers.iter().filter(|it| it.state == WorkerState::Active && it.has(&labels)).count();
+        let peers = gone.iter().zip(&mut survivors).filter(|(it, _)| it.has(&labels));
+        peers.for_each(|(_, survivors)| *survivors = hosts.max(*survivors));
     }
-    let is_down = |name| state.worker(name).is_some_and(|it| it.state == WorkerState::Down);
-    lost.retain(|name, until_ms| now_ms < *until_ms && is_down(*name));
-    lost
+    survivors.sort_unstable();
+    (1..).zip(survivors).skip(LARGE_FLEET / 2).any(|(gone, left)| left < gone)
 }

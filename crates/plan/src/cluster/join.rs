@@ -20,18 +20,14 @@ use quorate_core::{
 
 use super::{
     balance::{CandidateCache, between},
-    fleets::Fleets,
-    from_state,
-    holds::Holds,
+    fleet_views::FleetViews,
     order,
     policy::BalancePolicy,
     rebalance::{Draft, mul_ppm},
-    view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, WorkerSpec},
+    view::{ClusterError, ClusterView},
 };
 
 const PPM: u64 = 1_000_000;
-/// Added to every reported load, so that nearly idle partitions are spread by count and not by noise.
-const BASE_LOAD_PPM: u64 = 10_000;
 /// Maximum number of worker pairs without a useful move that are tried for one fleet.
 const MISSES_MAX: usize = 8_000;
 /// Number of such pairs that each joiner may try, regardless of `MISSES_MAX`.
@@ -52,107 +48,12 @@ pub struct Joiners {
     pub pinned: BTreeSet<PartitionId>,
 }
 
-/// Plans the moves that can start now. O(n log n) in the size of the cluster when a joiner is due.
+/// Plans the moves that can start now, from scratch. [`FleetViews`] plans the same incrementally.
 ///
 /// # Errors
 /// Never fails for a state whose invariants hold.
 pub fn share_with(state: &State, joiners: &Joiners) -> Result<Vec<Move>, ClusterError> {
-    let policy = BalancePolicy::of(state.settings());
-    let traffic = from_state::traffic(state);
-    let mut moves = Vec::new();
-    let holds = Holds::of(state, state.time_ms());
-    for fleet in fleets_of(state, joiners, &holds).into_iter().flat_map(Fleet::split_by_demand) {
-        let mut view = fleet.into_view(&traffic)?;
-        view.tie(state, &holds);
-        moves.extend(plan(&view, policy, joiners));
-    }
-    Ok(moves)
-}
-
-/// The workers of a fleet, and the partitions that they can run.
-#[derive(Debug, Default)]
-struct Fleet {
-    workers: Vec<WorkerSpec>,
-    partitions: Vec<PartitionSpec>,
-}
-
-/// The fleets in which a joiner is due.
-fn fleets_of(state: &State, joiners: &Joiners, holds: &Holds) -> Vec<Fleet> {
-    let mut partitions = from_state::partitions(state, CountedAt::Target);
-    partitions.retain(|it| !holds.held.contains_key(&it.id));
-    // A move in flight can get another target at no cost.
-    partitions.iter_mut().filter(|it| it.leaving.is_some()).for_each(|it| it.rests = false);
-    partitions
-        .iter_mut()
-        .filter(|it| joiners.pinned.contains(&it.id))
-        .for_each(|it| it.rests = true);
-    let owners: BTreeSet<&Name> = partitions.iter().filter_map(|it| it.worker.as_ref()).collect();
-    let mut workers = from_state::workers(state);
-    workers.retain(|it| !joiners.unstable.contains(&it.name) || owners.contains(&it.name));
-    let fleets = Fleets::new(&workers, &partitions);
-    let due = (0..workers.len()).filter(|at| joiners.due.contains(&workers[*at].name));
-    let mut found: BTreeMap<usize, Fleet> =
-        due.map(|at| (fleets.of_worker(at), Fleet::default())).collect();
-    for (at, worker) in workers.into_iter().enumerate() {
-        if let Some(fleet) = found.get_mut(&fleets.of_worker(at)) {
-            fleet.workers.push(worker);
-        }
-    }
-    let homes: Vec<_> = partitions.iter().map(|it| fleets.of_partition(it)).collect();
-    for (partition, home) in partitions.into_iter().zip(homes) {
-        if let Some(fleet) = home.and_then(|home| found.get_mut(&home)) {
-            fleet.partitions.push(partition);
-        }
-    }
-    found.into_values().collect()
-}
-
-impl Fleet {
-    /// Separates the partitions that declare no needs. They would weigh nothing compared with the
-    /// others, so they are spread by count.
-    fn split_by_demand(self) -> Vec<Self> {
-        // Anti-affinity groups must stay in one view.
-        let constrained: BTreeSet<Name> = (self.partitions.iter())
-            .filter(|it| !it.demand.is_empty() && !it.apart.is_empty())
-            .map(|it| it.id.network.clone())
-            .collect();
-        let (counted, weighed): (Vec<_>, Vec<_>) = (self.partitions.into_iter())
-            .partition(|it| it.demand.is_empty() && !constrained.contains(&it.id.network));
-        let workers_beside = |others: &[PartitionSpec]| {
-            let mut owned: BTreeMap<&Name, u64> = BTreeMap::new();
-            let owners = others.iter().filter_map(|it| it.worker.as_ref());
-            owners.for_each(|owner| *owned.entry(owner).or_default() += 1);
-            let reduced = |worker: &WorkerSpec| {
-                let owned = owned.get(&worker.name).copied().unwrap_or(0);
-                let partitions_max = worker.partitions_max.saturating_sub(owned);
-                WorkerSpec { partitions_max, ..worker.clone() }
-            };
-            self.workers.iter().map(reduced).collect::<Vec<_>>()
-        };
-        let (for_weighed, for_counted) = (workers_beside(&counted), workers_beside(&weighed));
-        let parts = [(for_weighed, weighed), (for_counted, counted)].into_iter();
-        let parts = parts.filter(|(_, partitions)| !partitions.is_empty());
-        parts.map(|(workers, partitions)| Self { workers, partitions }).collect()
-    }
-
-    fn into_view(mut self, traffic: &[Traffic]) -> Result<ClusterView, ClusterError> {
-        self.normalize_loads();
-        let ids: BTreeSet<&PartitionId> = self.partitions.iter().map(|it| &it.id).collect();
-        let inside = traffic.iter().filter(|it| ids.contains(&it.from) && ids.contains(&it.to));
-        let inside: Vec<Traffic> = inside.cloned().collect();
-        ClusterView::new(self.workers, self.partitions, &inside)
-    }
-
-    /// Makes reported loads relative to their mean. A partition without a report then counts as average.
-    fn normalize_loads(&mut self) {
-        let weight = |load_ppm: u64| u128::from(load_ppm) + u128::from(BASE_LOAD_PPM);
-        let reported = || self.partitions.iter().filter_map(|it| it.observed_ppm);
-        let (count, sum) = (reported().count() as u128, reported().map(weight).sum::<u128>());
-        for load_ppm in self.partitions.iter_mut().filter_map(|it| it.observed_ppm.as_mut()) {
-            let relative = weight(*load_ppm).saturating_mul(count * u128::from(PPM)) / sum;
-            *load_ppm = u64::try_from(relative).unwrap_or(u64::MAX);
-        }
-    }
+    Ok(FleetViews::of(state)?.share_with(state, joiners))
 }
 
 /// The loads at which a joiner starts and stops taking partitions, and above which it gives some back.
@@ -183,14 +84,15 @@ impl Thresholds {
 fn even_count(view: &ClusterView) -> Option<RangeInclusive<usize>> {
     let active: Vec<_> = view.workers.iter().filter(|it| it.state == WorkerState::Active).collect();
     let (partitions, first) = (&view.partitions, active.first()?);
-    let applies = partitions.iter().any(|it| it.observed_ppm.is_some())
+    let applies = view.observed.is_some()
         && partitions.iter().all(|it| it.demand == partitions[0].demand)
         && active.iter().all(|it| it.capacity == first.capacity);
     let (fewest, most) = (partitions.len() / active.len(), partitions.len().div_ceil(active.len()));
     applies.then(|| fewest.max(1)..=most)
 }
 
-fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
+/// Plans the moves within one fleet.
+pub(super) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
     let thresholds = Thresholds::of(&draft);

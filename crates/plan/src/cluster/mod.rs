@@ -15,11 +15,13 @@
 //! Partitions are never swapped between two full workers. Whether a partition fits depends on its
 //! declared demand; its observed usage counts for balance.
 
+mod adjacency;
 mod balance;
 mod basis;
 mod budget;
 pub(crate) mod describe;
 mod explain;
+pub(crate) mod fleet_views;
 mod fleets;
 mod follow;
 mod from_state;

@@ -48,7 +48,7 @@ pub(super) fn waves(view: &ClusterView, steps: Vec<Step>) -> Vec<Vec<Move>> {
 /// worker in `arrived`.
 fn still_there(view: &ClusterView, arrived: &mut Usage<'_>) -> Vec<Vec<u32>> {
     let mut there: Vec<Vec<u32>> = vec![Vec::new(); view.workers.len()];
-    for partition in view.partition_numbers() {
+    for &partition in &view.sums.leaving {
         let leaving = view.partitions[partition as usize].leaving.as_ref();
         if let Some(worker) = leaving.and_then(|name| view.worker(name)) {
             arrived.add_without_removing(partition, worker);

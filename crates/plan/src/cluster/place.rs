@@ -59,16 +59,17 @@ pub fn grant_within(
     (waiting, candidates): (&BTreeMap<PartitionId, Wish>, &BTreeMap<Name, Candidate>),
     holds: &Holds,
 ) -> Vec<Grant> {
-    view.tie(state, holds);
-    let partitions_max = state.settings().worker_partitions_max;
+    view.tie_unowned(state, holds);
+    let declared: Vec<_> = view.workers.iter().map(|it| (it.state, it.partitions_max)).collect();
     for worker in &mut view.workers {
-        let known = state.worker(&worker.name).map_or(WorkerState::Down, |it| it.state);
-        (worker.state, worker.partitions_max) = match candidates.get(&worker.name) {
-            Some(Candidate { owned, room, .. }) => (known, owned.saturating_add(*room)),
+        match candidates.get(&worker.name) {
+            Some(Candidate { owned, room, .. }) => {
+                worker.partitions_max = owned.saturating_add(*room)
+            }
             // Not a candidate: it keeps its partitions, but accepts no more.
-            None if known == WorkerState::Active => (WorkerState::Joining, partitions_max),
-            None => (known, partitions_max),
-        };
+            None if worker.state == WorkerState::Active => worker.state = WorkerState::Joining,
+            None => {}
+        }
     }
     let numbers: Vec<(u32, &PartitionId)> =
         waiting.keys().filter_map(|id| Some((view.partition(id)?, id))).collect();
@@ -88,6 +89,9 @@ pub fn grant_within(
     });
     let mut grants: Vec<Grant> = grants.collect();
     grants.sort_by(|a, b| a.partition.cmp(&b.partition));
+    for (worker, declared) in view.workers.iter_mut().zip(declared) {
+        (worker.state, worker.partitions_max) = declared;
+    }
     grants
 }
 

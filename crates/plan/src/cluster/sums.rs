@@ -23,6 +23,8 @@ pub(super) struct Sums {
     pub(super) effective_usage: Vec<u128>,
     /// The partitions without a known worker.
     pub(super) unplaced: BTreeSet<u32>,
+    /// The partitions that still run on the worker that they are leaving.
+    pub(super) leaving: BTreeSet<u32>,
     /// The partitions whose worker lacks a label that they require.
     pub(super) mislabelled: BTreeSet<u32>,
     /// The partitions with more than [`HUB_DEGREE`] neighbors.
@@ -59,6 +61,9 @@ impl Sums {
 
     fn add(&mut self, view: &ClusterView, partition: u32) {
         add(&mut self.effective_usage, view.effective_usage(partition));
+        if view.partitions[partition as usize].leaving.is_some() {
+            self.leaving.insert(partition);
+        }
         let Some(worker) = view.worker_of[partition as usize] else {
             self.unplaced.insert(partition);
             return;
@@ -72,6 +77,7 @@ impl Sums {
     fn remove(&mut self, view: &ClusterView, partition: u32) {
         subtract(&mut self.effective_usage, view.effective_usage(partition));
         self.unplaced.remove(&partition);
+        self.leaving.remove(&partition);
         self.mislabelled.remove(&partition);
         if let Some(worker) = view.worker_of[partition as usize] {
             self.holdings.remove(view, partition, worker);
@@ -162,12 +168,12 @@ mod tests {
     proptest! {
         #[test]
         fn sums_that_are_kept_up_are_those_that_are_added_anew(
-            steps in prop::collection::vec((0..6_u32, prop::option::of(0..3_u32), 0..99_u64), 1..30),
+            steps in prop::collection::vec((0..6_u32, prop::option::of(0..3_u32), 0..99_i64), 1..30),
         ) {
             let mut view = ring();
             for (moved, home, rate) in steps {
                 view.change(moved, |view| view.worker_of[moved as usize] = home);
-                prop_assert!(view.set_rate((moved, (moved + 1) % 6), [rate].into_iter()));
+                prop_assert!(view.set_rate((moved, (moved + 1) % 6), rate));
                 prop_assert_eq!(format!("{:?}", view.sums), format!("{:?}", Sums::of(&view)));
                 let usage = Usage::new(&view);
                 let cost = |it| usage.of(it).map_or(0, |home| usage.traffic(it, home).unsigned_abs());

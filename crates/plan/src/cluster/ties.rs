@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    State,
+    PartitionId, State,
     definition::Spread,
-    internal::policy::{of_partitions, ownership_options},
+    internal::policy::{
+        PolicyRecord, of_partition, of_partitions, of_partitions_where, ownership_options,
+    },
     plan::MoveReason,
 };
 
@@ -43,11 +45,29 @@ pub(super) struct Tie {
 }
 
 impl ClusterView {
-    /// Replaces what the view knows of the policies. [`ClusterView::follow`] does not update that.
+    /// Replaces what the view knows of the policies.
     pub(super) fn tie(&mut self, state: &State, holds: &Holds) {
+        self.tie_records(state, holds, of_partitions(state));
+    }
+
+    /// Like `tie`, but only for what affects grants: the unowned partitions, and the suspects that they avoid.
+    pub(super) fn tie_unowned(&mut self, state: &State, holds: &Holds) {
+        let ids = self.sums.unplaced.iter().map(|it| &self.partitions[*it as usize].id);
+        let unowned = ids.filter_map(|id| of_partition(state, id).map(|it| (id.clone(), it)));
+        let suspects = of_partitions_where(state, |it| it.crashes >= SUSPECT_CRASHES);
+        let records: Vec<_> = unowned.chain(suspects).collect();
+        self.tie_records(state, holds, records);
+    }
+
+    fn tie_records<'a>(
+        &mut self,
+        state: &State,
+        holds: &Holds,
+        records: impl IntoIterator<Item = (PartitionId, &'a PolicyRecord)>,
+    ) {
         let mut ties = Ties::default();
         let mut awaited = BTreeMap::new();
-        for (id, record) in of_partitions(state) {
+        for (id, record) in records {
             let Some(partition) = self.partition(&id) else { continue };
             let (is_suspect, is_pinned) =
                 (record.crashes >= SUSPECT_CRASHES, record.pinned.is_some());

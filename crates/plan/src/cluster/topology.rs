@@ -18,6 +18,8 @@ pub(super) const DOMAIN_LEVELS: usize = 2;
 /// Each worker's path in the topology tree.
 #[derive(Debug, Clone)]
 pub(super) struct Topology {
+    /// The labels that form the tree, from coarsest to finest.
+    pub(super) labels: Vec<String>,
     /// The number of nodes in each path.
     length: usize,
     /// For each worker, the nodes from the coarsest label down to the worker, whose node id is its
@@ -52,7 +54,7 @@ impl Topology {
         if domains.iter().all(|count| *count <= 1) {
             domains.clear();
         }
-        Self { length, paths, workers: count, domains }
+        Self { labels: labels.to_vec(), length, paths, workers: count, domains }
     }
 
     /// Returns a worker's nodes, from its zone down to itself.

@@ -8,8 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
 use super::{
-    fleets::Fleets, groups::Groups, observed::Observed, sums::Sums, ties::Ties, topology::Topology,
+    adjacency::Adjacency, fleets::Fleets, from_state::Implied, groups::Groups, observed::Observed,
+    sums::Sums, ties::Ties, topology::Topology,
 };
+
+pub(super) type Labels = BTreeMap<String, String>;
 
 /// A worker as input for placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +29,13 @@ pub struct WorkerSpec {
     pub partitions_max: u64,
     /// Whether the worker accepts new partitions, and whether it keeps its current ones.
     pub state: WorkerState,
+}
+
+impl WorkerSpec {
+    /// Returns whether the worker has all of these labels.
+    pub(super) fn has(&self, labels: &Labels) -> bool {
+        labels.iter().all(|(name, value)| self.labels.get(name) == Some(value))
+    }
 }
 
 /// A partition as input for placement.
@@ -137,10 +147,14 @@ pub(super) enum CountedAt {
 pub struct ClusterView {
     /// The worker that moving partitions are charged to.
     pub(super) counted: CountedAt,
+    /// The implied labels of workers and partitions. `None` if the view was not built from a whole state.
+    pub(super) implied: Option<Implied>,
     /// Sorted by name.
     pub(super) workers: Vec<WorkerSpec>,
     /// Sorted by id.
     pub(super) partitions: Vec<PartitionSpec>,
+    /// The partitions with each set of required labels, in ascending order.
+    pub(super) requirements: BTreeMap<Labels, Vec<u32>>,
     /// The resources that any partition needs.
     pub(super) resources: Vec<Name>,
     /// Declared demand, by partition, then by resource.
@@ -151,10 +165,7 @@ pub struct ClusterView {
     pub(super) capacity: Vec<u128>,
     /// The worker of each partition. `None` if it is unowned or its worker is unknown.
     pub(super) worker_of: Vec<Option<u32>>,
-    /// Sorted adjacency lists of (neighbor, rate), with both directions summed.
-    neighbors: Vec<(u32, i64)>,
-    /// Each partition's offset in `neighbors`, plus the end.
-    starts: Vec<usize>,
+    pub(super) adjacency: Adjacency,
     /// The topology of the workers.
     pub(super) topology: Topology,
     /// The anti-affinity groups.
@@ -219,7 +230,17 @@ impl ClusterView {
         for (what, count) in [("workers", workers.len()), ("partitions", partitions.len())] {
             u32::try_from(count).map_err(|_| ClusterError::TooMany { what })?;
         }
-        let (neighbors, starts) = neighbors(&partitions, traffic)?;
+        let adjacency = Adjacency::new(&partitions, traffic)?;
+        Ok(Self::index(workers, partitions, adjacency, &DISTANCE_LABELS.map(str::to_owned)))
+    }
+
+    /// Indexes input that is sorted and valid.
+    pub(super) fn index(
+        workers: Vec<WorkerSpec>,
+        partitions: Vec<PartitionSpec>,
+        adjacency: Adjacency,
+        distance: &[String],
+    ) -> Self {
         let resources = resources(&partitions);
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
         let uncounted = !resources.is_empty();
@@ -228,21 +249,14 @@ impl ClusterView {
         let needs = partitions.iter().flat_map(|it| resources.iter().map(|r| need(it, r)));
         let needs: Vec<u64> = needs.collect();
         let (observed, network_of) = (Observed::of(&partitions, &needs), networks(&partitions));
-        let gives = |worker: &WorkerSpec, resource: &Name| match worker.capacity.get(resource) {
-            0 => UNLIMITED,
-            amount => u128::from(amount),
-        };
-        let capacity = workers.iter().flat_map(|w| resources.iter().map(move |r| gives(w, r)));
-        let capacity = capacity.collect();
         let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
         let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
         let worker_of = partitions.iter().map(owner).collect();
-        let topology = Topology::new(&workers, &DISTANCE_LABELS.map(str::to_owned));
         let groups = Groups::new(&partitions);
-        let fleets = Fleets::new(&workers, &partitions);
-        let fleets = (0..workers.len()).map(|at| fleets.of_worker(at)).collect();
-        let view = Self {
+        let mut view = Self {
             counted: CountedAt::Target,
+            implied: None,
+            requirements: requirements(&partitions),
             workers,
             partitions,
             resources,
@@ -250,19 +264,33 @@ impl ClusterView {
             observed,
             network_of,
             ties: Ties::default(),
-            capacity,
+            capacity: Vec::new(),
             worker_of,
-            neighbors,
-            starts,
-            topology,
+            adjacency,
+            topology: Topology::new(&[], distance),
             groups,
-            fleets,
+            fleets: Vec::new(),
             sums: Sums::default(),
             bytes: None,
             networks: BTreeMap::new(),
             settings: Vec::new(),
         };
-        Ok(Self { sums: Sums::of(&view), ..view })
+        view.index_workers();
+        Self { sums: Sums::of(&view), ..view }
+    }
+
+    /// Derives the capacities, the topology and the fleets from the workers.
+    pub(super) fn index_workers(&mut self) {
+        let Self { workers, resources, .. } = &*self;
+        let gives = |worker: &WorkerSpec, resource: &Name| match worker.capacity.get(resource) {
+            0 => UNLIMITED,
+            amount => u128::from(amount),
+        };
+        let capacity = workers.iter().flat_map(|w| resources.iter().map(move |r| gives(w, r)));
+        self.capacity = capacity.collect();
+        self.topology = Topology::new(&self.workers, &self.topology.labels);
+        let fleets = Fleets::new(&self.workers, self.requirements.keys());
+        self.fleets = (0..self.workers.len()).map(|at| fleets.of_worker(at)).collect();
     }
 
     /// Replaces the topology labels, which are ordered from coarsest to finest.
@@ -322,25 +350,13 @@ impl ClusterView {
 
     /// Returns a partition's neighbors, each with the rate of both directions.
     pub(super) fn neighbors(&self, partition: u32) -> &[(u32, i64)] {
-        let at = partition as usize;
-        &self.neighbors[self.starts[at]..self.starts[at + 1]]
+        self.adjacency.of(partition)
     }
 
-    /// Sets the rate between two partitions to the sum of `rates`. Returns false if they are not
-    /// neighbors.
-    pub(super) fn set_rate(
-        &mut self,
-        (a, b): (u32, u32),
-        rates: impl Iterator<Item = u64>,
-    ) -> bool {
-        let now = rates.map(bounded).fold(0, i64::saturating_add);
-        let find = |one: u32, other: u32| {
-            let found = self.neighbors(one).binary_search_by_key(&other, |(neighbor, _)| *neighbor);
-            found.ok().map(|at| self.starts[one as usize] + at)
-        };
-        let Some((there, back)) = find(a, b).zip(find(b, a)) else { return false };
-        self.recount((a, b), self.neighbors[there].1, now);
-        (self.neighbors[there].1, self.neighbors[back].1) = (now, now);
+    /// Sets the rate between two partitions. Returns false if they are not neighbors.
+    pub(super) fn set_rate(&mut self, ends: (u32, u32), rate: i64) -> bool {
+        let Some(before) = self.adjacency.replace(ends, rate) else { return false };
+        self.recount(ends, before, rate);
         true
     }
 
@@ -393,7 +409,7 @@ impl ClusterView {
 }
 
 /// Converts an index to `u32`. Lengths were checked when the view was built.
-fn number(at: usize) -> u32 {
+pub(super) fn number(at: usize) -> u32 {
     u32::try_from(at).unwrap_or(u32::MAX)
 }
 
@@ -407,42 +423,14 @@ fn networks(partitions: &[PartitionSpec]) -> Vec<u32> {
 
 fn resources(partitions: &[PartitionSpec]) -> Vec<Name> {
     let names = partitions.iter().flat_map(|it| it.demand.iter().map(|(name, _)| name));
-    names.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    // Inserting is faster than collecting, which would sort all duplicates.
+    let mut distinct = BTreeSet::new();
+    distinct.extend(names);
+    distinct.into_iter().cloned().collect()
 }
 
-/// Clamps a rate so that sums of many rates do not overflow.
-fn bounded(rate: u64) -> i64 {
-    i64::try_from(rate.min(1 << 40)).unwrap_or(1 << 40)
-}
-
-type Neighbors = (Vec<(u32, i64)>, Vec<usize>);
-
-fn neighbors(partitions: &[PartitionSpec], traffic: &[Traffic]) -> Result<Neighbors, ClusterError> {
-    let mut pairs: Vec<(u32, u32, i64)> = Vec::with_capacity(2 * traffic.len());
-    for Traffic { from, to, rate } in traffic {
-        let find = |id: &PartitionId| {
-            let found = partitions.binary_search_by(|it| it.id.cmp(id)).map(number);
-            found.map_err(|_| ClusterError::MissingPartition {
-                from: from.clone(),
-                to: to.clone(),
-                missing: id.clone(),
-            })
-        };
-        let (a, b) = (find(from)?, find(to)?);
-        let rate = bounded(*rate);
-        if a != b {
-            pairs.extend([(a, b, rate), (b, a, rate)]);
-        }
-    }
-    pairs.sort_unstable();
-    let mut merged: Vec<(u32, u32, i64)> = Vec::with_capacity(pairs.len());
-    for (a, b, rate) in pairs {
-        match merged.last_mut() {
-            Some(last) if (last.0, last.1) == (a, b) => last.2 = last.2.saturating_add(rate),
-            _ => merged.push((a, b, rate)),
-        }
-    }
-    let first = |at: usize| merged.partition_point(|(a, _, _)| (*a as usize) < at);
-    let starts = (0..=partitions.len()).map(first).collect();
-    Ok((merged.into_iter().map(|(_, b, rate)| (b, rate)).collect(), starts))
+fn requirements(partitions: &[PartitionSpec]) -> BTreeMap<Labels, Vec<u32>> {
+    let mut members = BTreeMap::<&Labels, Vec<u32>>::new();
+    (0..).zip(partitions).for_each(|(at, it)| members.entry(&it.requires).or_default().push(at));
+    members.into_iter().map(|(labels, members)| (labels.clone(), members)).collect()
 }

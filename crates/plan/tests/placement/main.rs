@@ -3,6 +3,7 @@
 
 mod checker;
 mod groups;
+mod incremental;
 mod properties;
 mod script;
 mod state;

@@ -14,9 +14,11 @@ use quorate_plan::{
     cluster::{Candidate, ClusterView, Wish},
     internal::{Holds, grant_within},
 };
-use quorate_replica::log;
 
-use crate::controller::changes::{self, Changed};
+use crate::controller::{
+    changes::{self, Changed},
+    followed::Followed,
+};
 
 /// Incremental index of unassigned partitions and the workers that could own them.
 #[derive(Debug)]
@@ -29,8 +31,8 @@ pub(super) struct Ledger {
     active: BTreeMap<Name, SessionId>,
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
-    /// Cached input for placement. `None` if it must be rebuilt before the next grant.
-    view: Option<ClusterView>,
+    /// Cached input for placement.
+    view: Followed<ClusterView>,
     /// The last attempt that granted nothing. `None` if a worker or partition has changed since.
     tried: Option<Tried>,
 }
@@ -57,7 +59,7 @@ impl Ledger {
             waiting: BTreeMap::new(),
             active: BTreeMap::new(),
             owned: BTreeMap::new(),
-            view: None,
+            view: Followed::default(),
             tried: None,
         };
         for kind in [Kind::Worker, Kind::Partition] {
@@ -75,14 +77,10 @@ impl Ledger {
             *self = Self::of(state);
             return;
         };
-        let mut changed = Vec::new();
         for Changed { key, before, after, .. } in changes {
             self.add(key, before, after);
-            changed.push(key);
         }
-        if self.view.as_mut().is_some_and(|view| !view.follow(state, changed)) {
-            self.view = None;
-        }
+        self.view.follow(state);
         self.seen = state.revision();
     }
 
@@ -107,13 +105,7 @@ impl Ledger {
             }
         }
         let (mut candidates, holds) = (self.candidates(state), Holds::of(state, now_ms));
-        let view = match self.view.take().map_or_else(|| ClusterView::of_owners(state), Ok) {
-            Ok(view) => self.view.insert(view),
-            Err(error) => {
-                log::error!(%error, "the state is inconsistent");
-                return Vec::new();
-            }
-        };
+        let Some(view) = self.view.current(state) else { return Vec::new() };
         let grants = grant_within(view, state, (&self.waiting, &candidates), &holds);
         self.tried = None;
         if grants.is_empty() {

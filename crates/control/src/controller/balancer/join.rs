@@ -12,9 +12,8 @@ use quorate_core::{
 };
 use quorate_plan::{
     Strategies,
-    internal::{Joiners, share_with},
+    internal::{FleetViews, Joiners},
 };
-use quorate_replica::log;
 
 use super::{
     Balancer, act,
@@ -22,7 +21,10 @@ use super::{
 };
 use crate::{
     activity::{ControllerName, HoldReason, MoveCause},
-    controller::runner::{Action, Batch, Controller, Now, Outcome, Pace, Plan},
+    controller::{
+        followed::Followed,
+        runner::{Action, Batch, Controller, Now, Outcome, Pace, Plan},
+    },
 };
 
 /// Maximum number of moves in one command.
@@ -39,6 +41,7 @@ const DESCRIBED_MAX: usize = 4;
 pub(in crate::controller) struct JoinBalancer {
     joins: Joins,
     joiners: Joiners,
+    views: Followed<FleetViews>,
     /// Whether the last plan was empty and nothing relevant has changed since.
     is_settled: bool,
     batch: Batch<MOVES_MAX>,
@@ -54,6 +57,7 @@ impl Controller for JoinBalancer {
     }
 
     fn follow(&mut self, state: &State, now: Now) -> bool {
+        self.views.follow(state);
         let changed = self.joins.follow(state, now.unix_ms);
         let joiners = self.joins.joiners(state, now.unix_ms);
         self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
@@ -62,10 +66,8 @@ impl Controller for JoinBalancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
-        let moves = share_with(state, &self.joiners).unwrap_or_else(|error| {
-            log::error!(%error, "the state is inconsistent");
-            Vec::new()
-        });
+        let views = self.views.current(state);
+        let moves = views.map(|it| it.share_with(state, &self.joiners)).unwrap_or_default();
         self.is_settled = moves.is_empty();
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
         Ok(batches.map(|moves| command(state, moves)).collect())

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, Partition, PartitionId, PartitionState, Revision, State, internal::policy,
+    Kind, Name, Partition, PartitionId, PartitionState, Revision, State, internal::policy,
     plan::counts_on,
 };
 use quorate_plan::{
@@ -85,6 +85,15 @@ impl Ledger {
         }
         ledger.seen = state.revision();
         Ok(ledger)
+    }
+
+    /// Skips the changes after `since`, none of which can move a partition, so that the ledger outlives the history.
+    pub(super) fn skip(&mut self, state: &State, since: Revision) {
+        let affects_view = |kind| matches!(kind, Kind::Network | Kind::Role | Kind::Account);
+        let changes = changes::since(state, since).filter(|_| self.seen == since);
+        if changes.is_some_and(|mut all| !all.any(|it| affects_view(it.key.kind))) {
+            self.seen = state.revision();
+        }
     }
 
     pub(super) fn view(&mut self) -> &mut ClusterView {

@@ -76,6 +76,9 @@ impl Controller for Balancer {
         self.settled = self
             .settled
             .filter(|since| self.policies == policy::digest(state) && is_unchanged(state, *since));
+        if let Some((ledger, since)) = self.ledger.as_mut().zip(self.settled) {
+            ledger.skip(state, since);
+        }
         self.settled = self.settled.map(|_| state.revision());
         self.settled.is_none()
     }
