@@ -7,20 +7,20 @@
 
 use std::time::Duration;
 
-use quorate_core::{Origin, Request, RestoreEpoch, internal::setting_table};
+use quorate_core::{Request, RestoreEpoch, internal::setting_table};
 use tokio::time::{Instant, sleep};
 
-use crate::{config::InitialSettings, log, outcome::Freshness, store::Store};
+use crate::{
+    config::InitialSettings,
+    log,
+    outcome::Freshness,
+    store::{Store, initial_settings_origin},
+};
 
 /// Timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed attempt.
 const BACKOFF: Duration = Duration::from_millis(100);
-
-/// The origin of the write.
-pub(crate) fn origin() -> Origin {
-    Origin::new("configuration", "initial settings of the cluster")
-}
 
 /// Writes the settings if the cluster is new, then logs those that differ from the cluster's
 /// values.
@@ -37,7 +37,7 @@ pub(crate) async fn run(store: Store, initial: InitialSettings, new: bool) {
                 sleep(BACKOFF).await;
             }
         }
-        let request = Request { origin: origin(), ..Request::from(command) };
+        let request = Request { origin: initial_settings_origin(), ..Request::from(command) };
         loop {
             match store.propose(request.clone(), Instant::now() + TIMEOUT).await {
                 Ok(committed) => {

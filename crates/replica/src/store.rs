@@ -37,7 +37,6 @@ use crate::{
         reads::Reads,
         responses::in_contact,
     },
-    initial_settings,
     members::MemberContact,
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
     overload::Flow,
@@ -53,6 +52,11 @@ pub(crate) const CATCHING_UP: &str =
 /// How long the writes to a new cluster wait for its feature level, which an older or unreachable
 /// member holds back.
 const FIRST_RAISE_MAX: Duration = Duration::from_secs(3);
+
+/// The origin of a new cluster's first write, which does not wait for its feature level.
+pub(crate) fn initial_settings_origin() -> quorate_core::Origin {
+    quorate_core::Origin::new("configuration", "initial settings of the cluster")
+}
 
 /// The shared state behind a [`Store`].
 pub(crate) struct Parts {
@@ -156,7 +160,7 @@ impl Store {
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
         let is_early = self.level_known() > Level::RELEASED
             && is_before_first_raise(&self.view().state)
-            && request.origin != initial_settings::origin();
+            && request.origin != initial_settings_origin();
         drop(request);
         let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));

@@ -9,7 +9,7 @@ fn register(cluster: &Cluster, name: &str) -> Running {
     let mut command = command();
     command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
     command.args(["worker", "register", "--name", name, "--address", "127.0.0.1:7400"]);
-    command.args(["--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a", "--ttl", "2s"]);
+    command.args(["--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a", "--ttl", "5s"]);
     let worker = Running::start(&mut command);
     worker.json_where(|line| line["type"] == "registered");
     worker
