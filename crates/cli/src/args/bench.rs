@@ -177,18 +177,24 @@ pub(crate) struct BenchFailover {
     /// TTL of the workers' sessions: a lost worker's partitions are reassigned after this time
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Number of connections, shared by the workers
+    /// Number of connections, shared by the workers; at least one for every 800
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: u32,
+    /// Number of workers that restart one after the other, before the failure
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) restarts: u32,
+    /// Pause after each phase, so that its background work can be measured
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) pause: Option<Duration>,
 }
 
 const FAILOVER_EXAMPLES: &str = "\
 Registers workers, creates networks and waits until every partition has an owner. Then some
 workers stop renewing their sessions. Checks at every revision that no worker owns more than its
-capacity, that owners are alive and that epochs grow. Exit code 1 on any error. Removes its
-networks and workers at the end. Run it on a cluster without other workers, since they would be
-granted partitions, too.
+capacity, that owners are alive and that epochs grow. Each worker has its own change stream, which
+must deliver its grants. Exit code 1 on any error. Removes its networks and workers at the end.
+Run it on a cluster without other workers, since they would be granted partitions, too.
 
 Examples:
   quorate bench failover
-  quorate bench failover --workers 1000 --partitions 100000 --kill 10 --ttl 10s --output json";
+  quorate bench failover --workers 1000 --connections 1000 --partitions 100000 --ttl 10s";

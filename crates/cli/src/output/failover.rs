@@ -35,6 +35,18 @@ pub(crate) struct FailoverReport {
     pub(crate) replaced_after_expiry_ms: u64,
     /// From the first session expiry until every partition had an owner again, milliseconds.
     pub(crate) replaced_after_first_expiry_ms: u64,
+    /// From the last session expiry until every new owner had received its grants, milliseconds.
+    pub(crate) delivered_after_expiry_ms: u64,
+    /// The phases of the run, in order, for attributing external measurements such as CPU time.
+    pub(crate) phases: Vec<Phase>,
+}
+
+/// A part of the run. It begins when the previous one ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct Phase {
+    pub(crate) name: &'static str,
+    /// Includes the pause that follows the work.
+    pub(crate) end_unix_ms: u64,
 }
 
 impl FailoverReport {
@@ -57,6 +69,7 @@ impl FailoverReport {
                 after(self.replaced_after_expiry_ms, "the last expiry, ")
                     + &after(self.replaced_after_first_expiry_ms, "the first"),
             ),
+            ("delivered", after(self.delivered_after_expiry_ms, "the last expiry")),
         ];
         rows.iter().fold(String::new(), |mut text, (name, value)| {
             // Writing to a String cannot fail.
@@ -86,6 +99,8 @@ mod tests {
             last_expiry_ms: 5_300,
             replaced_after_expiry_ms: 120,
             replaced_after_first_expiry_ms: 370,
+            delivered_after_expiry_ms: 130,
+            phases: Vec::new(),
         };
         let text = report.lines();
         assert!(text.starts_with("workers      100, 10 lost at once\n"), "{text}");
@@ -94,7 +109,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.ends_with("recovered    120 ms after the last expiry, 370 ms after the first\n"),
+            text.contains("recovered    120 ms after the last expiry, 370 ms after the first\n"),
             "{text}"
         );
     }

@@ -9,9 +9,11 @@ use std::{
 };
 
 use quorate_core::{
-    Epoch, Key, Kind, Name, Partition, PartitionId, Record, Resources, Revision, SessionId, Worker,
-    WorkerState,
+    Epoch, Key, Kind, Name, Partition, PartitionId, Record, RecordValue as _, Resources, Revision,
+    Worker, WorkerState,
 };
+
+use super::deliveries::Deliveries;
 
 /// A mirror of the cluster's workers and partitions.
 #[derive(Debug, Default)]
@@ -22,6 +24,9 @@ pub(super) struct Ledger {
     used: BTreeMap<Name, Resources>,
     /// How many partitions have an owner.
     pub(super) owned: usize,
+    /// How many partitions have a target.
+    pub(super) moving: usize,
+    pub(super) deliveries: Deliveries,
     /// Partitions that lost their owner and have not been granted again.
     pub(super) orphans: BTreeSet<Key>,
     /// How many partitions were granted again after their owner was lost.
@@ -41,25 +46,21 @@ pub(super) struct ReleaseRequest {
     pub(super) partition: PartitionId,
     /// The epoch of the ownership to end.
     pub(super) epoch: Epoch,
-    /// The owner's session.
-    pub(super) session: SessionId,
 }
 
 impl Ledger {
-    /// Applies all changes of one revision, where `None` is a deleted record. Returns the releases
-    /// requested from owners.
+    /// Applies all changes of one revision, where `None` is a deleted record.
     pub(super) fn take(
         &mut self,
         revision: Revision,
         changes: impl IntoIterator<Item = (Key, Option<Record>)>,
-    ) -> Vec<ReleaseRequest> {
+    ) {
         self.revisions += 1;
-        let (mut touched, mut asked) = (BTreeSet::new(), Vec::new());
+        let mut touched = BTreeSet::new();
         for (key, record) in changes {
             match (key.kind, record) {
                 (Kind::Worker, record) => self.worker(&key, record, &mut touched),
                 (Kind::Partition, Some(Record::Partition(partition))) => {
-                    asked.extend(release_request(&key, &partition));
                     self.partition(revision, key, Some(partition), &mut touched);
                 }
                 (Kind::Partition, _) => self.partition(revision, key, None, &mut touched),
@@ -69,21 +70,41 @@ impl Ledger {
         for worker in touched {
             self.check(revision, &worker);
         }
+    }
+
+    /// Applies changes from a worker's own stream. Returns the releases that are requested from it.
+    pub(super) fn deliver(
+        &mut self,
+        worker: &Name,
+        revision: Revision,
+        changes: impl IntoIterator<Item = (Key, Option<Record>)>,
+    ) -> Vec<ReleaseRequest> {
+        let mut asked = Vec::new();
+        for (key, record) in changes {
+            let partition = record.as_ref().and_then(Partition::of);
+            let own =
+                partition.filter(|it| it.owner.as_ref().is_some_and(|it| it.worker == *worker));
+            let epoch = own.and_then(|it| it.epoch);
+            if self.deliveries.receive(worker, &key, epoch) > epoch && epoch.is_some() {
+                self.record_violation(
+                    revision,
+                    &format!("{worker} received an older epoch of {key}"),
+                );
+            }
+            asked.extend(own.and_then(|it| release_request(&key, it)));
+        }
         asked
+    }
+
+    /// Counts the owned partitions, less those on which a worker's stream disagrees.
+    pub(super) fn delivered(&self) -> usize {
+        self.owned.saturating_sub(self.deliveries.differences())
     }
 
     /// Counts those of `workers` that are down or removed.
     pub(super) fn down(&self, workers: &BTreeSet<Name>) -> usize {
         let up = |name: &&Name| self.workers.get(*name).is_some_and(|it| it.session.is_some());
         workers.len() - workers.iter().filter(up).count()
-    }
-
-    /// Counts the partitions that `workers` own.
-    pub(super) fn owned_by(&self, workers: &BTreeSet<Name>) -> usize {
-        let owner = |it: &&Arc<Partition>| {
-            it.owner.as_ref().is_some_and(|owner| workers.contains(&owner.worker))
-        };
-        self.partitions.values().filter(owner).count()
     }
 
     fn worker(&mut self, key: &Key, record: Option<Record>, touched: &mut BTreeSet<Name>) {
@@ -108,6 +129,8 @@ impl Ledger {
             Some(now) => self.partitions.insert(key.clone(), Arc::clone(now)),
             None => self.partitions.remove(&key),
         };
+        let moving = [&before, &now].map(|it| it.as_ref().is_some_and(|it| it.target.is_some()));
+        self.moving = self.moving + usize::from(moving[1]) - usize::from(moving[0]);
         let epochs = [&before, &now].map(|it| it.as_ref().and_then(|it| it.epoch));
         let owners = [&before, &now].map(|it| it.as_ref().and_then(|it| it.owner.clone()));
         if owners[0] != owners[1] && owners[1].is_some() && epochs[0] >= epochs[1] {
@@ -122,6 +145,7 @@ impl Ledger {
             change(used, &partition.demand, comes);
             self.owned = if comes { self.owned + 1 } else { self.owned - 1 };
             touched.insert(owner.worker.clone());
+            self.deliveries.toggle(&owner.worker, &key, partition.epoch.unwrap_or_default());
         }
         match (owners, &now) {
             ([Some(before), None], Some(_)) if self.is_lost(&before.worker) => {
@@ -163,11 +187,7 @@ fn release_request(key: &Key, partition: &Partition) -> Option<ReleaseRequest> {
     if !matches!(partition.state, Releasing | Deleted) {
         return None;
     }
-    Some(ReleaseRequest {
-        partition: key.as_partition()?,
-        epoch: partition.epoch?,
-        session: partition.owner.as_ref()?.session,
-    })
+    Some(ReleaseRequest { partition: key.as_partition()?, epoch: partition.epoch? })
 }
 
 fn change(used: &mut Resources, by: &Resources, comes: bool) {
@@ -181,7 +201,7 @@ fn change(used: &mut Resources, by: &Resources, comes: bool) {
 mod tests {
     use std::collections::BTreeMap;
 
-    use quorate_core::{Owner, PartitionState, RestoreEpoch};
+    use quorate_core::{Owner, PartitionState, RestoreEpoch, SessionId};
 
     use super::*;
 
@@ -251,7 +271,6 @@ mod tests {
         assert_eq!(ledger.down(&BTreeSet::from([name("a"), name("b")])), 1);
         ledger.take(Revision(4), [(key(0), partition(6, Some("b"), 4))]);
         assert_eq!((ledger.orphans.len(), ledger.replaced, ledger.owned), (0, 1, 1));
-        assert_eq!(ledger.owned_by(&BTreeSet::from([name("b")])), 1);
         assert_eq!((ledger.errors, ledger.revisions), (0, 4));
     }
 
@@ -274,8 +293,24 @@ mod tests {
         let Some(Record::Partition(owned)) = partition(6, Some("a"), 2) else { unreachable!() };
         let asked = Partition { state: PartitionState::Releasing, ..(*owned).clone() };
         let asked = Some(Record::Partition(Arc::new(asked)));
-        let requests = ledger().take(Revision(3), [(key(0), asked)]);
+        let requests = ledger().deliver(&name("a"), Revision(3), [(key(0), asked)]);
         assert_eq!(requests.len(), 1);
-        assert_eq!((requests[0].partition.index, requests[0].session), (0, session(1)));
+        assert_eq!(requests[0].partition.index, 0);
+    }
+
+    #[test]
+    fn a_move_is_delivered_once_both_workers_know_of_it() {
+        let mut ledger = ledger();
+        let deliver = |ledger: &mut Ledger, to: &str, owner, epoch| {
+            ledger.deliver(&name(to), Revision(epoch), [(key(0), partition(6, owner, epoch))]);
+            (ledger.delivered(), ledger.errors)
+        };
+        assert_eq!(ledger.delivered(), 0);
+        assert_eq!(deliver(&mut ledger, "a", Some("a"), 2), (1, 0));
+        assert_eq!(deliver(&mut ledger, "b", Some("b"), 4), (0, 0));
+        ledger.take(Revision(4), [(key(0), partition(6, Some("b"), 4))]);
+        assert_eq!(ledger.delivered(), 0);
+        assert_eq!(deliver(&mut ledger, "a", None, 2), (1, 0));
+        assert_eq!(deliver(&mut ledger, "b", Some("b"), 3), (0, 1));
     }
 }

@@ -1,20 +1,25 @@
-//! The cluster side of the failover benchmark: worker sessions, networks, and one change stream.
+//! The cluster side of the failover benchmark: worker sessions, networks, and change streams.
 //!
 //! Invariant: live owners honor every release request, so that the cluster never waits for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, Result};
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture, stream};
+use futures::{
+    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    future::BoxFuture,
+    stream::{self, AbortHandle, BoxStream, SelectAll},
+};
 use quorate_client::{
     Client, Error, Reason, Session, SessionOptions, Start, Watch, WatchEvent, WatchOptions,
     WatchedChange,
 };
-use quorate_core::{Filter, KeyedRecord, Kind, Name, Revision, SessionId};
+use quorate_core::{Filter, Key, KeyedRecord, Kind, Name, Record, Revision, SessionId};
 use tokio::time::Instant;
 
 use super::{
@@ -31,21 +36,29 @@ const AT_ONCE: usize = 64;
 const STALL: Duration = Duration::from_secs(120);
 /// The minimum call timeout. It is long because a network of 10,000 partitions is one change.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Keeps the streams of one connection well below the default of `limits.connection_streams_max`.
+const CONNECTION_WORKERS_MAX: u32 = 800;
 
+type Changes = Vec<(Key, Option<Record>)>;
+type Streams = SelectAll<BoxStream<'static, (Name, Result<WatchEvent, Error>)>>;
 type Releases = stream::FuturesUnordered<BoxFuture<'static, Result<(), Error>>>;
 
-/// The simulated workers of a run, and the watch that feeds its ledger.
+/// The simulated workers of a run, and the watches that feed its ledger.
 pub(super) struct Stage<'a> {
     context: &'a Context,
     plan: Plan,
     clients: Vec<Client>,
     sessions: BTreeMap<Name, Session>,
     alive: BTreeSet<SessionId>,
+    ttl: Duration,
+    /// The stream of all workers and partitions.
     watch: Watch,
+    /// Each worker's stream of its own partitions.
+    streams: Streams,
+    /// Each running worker's client, and the handle that ends its stream.
+    running: BTreeMap<Name, (Client, AbortHandle)>,
     ledger: Ledger,
     releases: Releases,
-    /// How long progress may stall before the benchmark fails.
-    stall: Duration,
 }
 
 impl<'a> Stage<'a> {
@@ -56,7 +69,8 @@ impl<'a> Stage<'a> {
             Plan::new(format!("bench-{:x}", since.as_millis()), args.workers, args.partitions)?;
         let mut config = context.client_config();
         config.timeout = config.timeout.max(CALL_TIMEOUT);
-        let clients = (0..args.connections as usize)
+        let connections = args.connections.max(args.workers.div_ceil(CONNECTION_WORKERS_MAX));
+        let clients = (0..connections as usize)
             .map(|index| context.client_of(rotated(config.clone(), index)))
             .collect::<Result<Vec<_>, Error>>()
             .map_err(|error| context.explain(&error))?;
@@ -77,7 +91,9 @@ impl<'a> Stage<'a> {
             watch,
             ledger: Ledger::default(),
             releases: Releases::new(),
-            stall: STALL + args.ttl,
+            ttl: args.ttl,
+            streams: Streams::new(),
+            running: BTreeMap::new(),
         };
         while !stage.step().await? {}
         stage.must_be_alone()?;
@@ -103,8 +119,9 @@ impl<'a> Stage<'a> {
         &self.ledger
     }
 
-    /// Opens a session for every worker and registers it.
-    pub(super) async fn register(&mut self, workers: u32, ttl: Duration) -> Result<()> {
+    /// Opens a session for each of these workers and registers it.
+    pub(super) async fn register(&mut self, workers: Range<u32>) -> Result<()> {
+        let (total, ttl) = (workers.len() as u64, self.ttl);
         let done = AtomicU64::new(0);
         let (plan, clients, done) = (&self.plan, &self.clients, &done);
         let one = |number: u32| async move {
@@ -119,11 +136,62 @@ impl<'a> Stage<'a> {
             done.fetch_add(1, Ordering::Relaxed);
             anyhow::Ok((name, session))
         };
-        let all = stream::iter((0..workers).map(one)).buffer_unordered(AT_ONCE).try_collect();
+        let all = stream::iter(workers.map(one)).buffer_unordered(AT_ONCE).try_collect();
         let sessions: BTreeMap<_, _> =
-            progress::while_running("failover: workers", done, u64::from(workers), all).await?;
-        self.alive = sessions.values().map(Session::id).collect();
-        self.sessions = sessions;
+            progress::while_running("failover: workers", done, total, all).await?;
+        self.alive.extend(sessions.values().map(Session::id));
+        self.sessions.extend(sessions);
+        Ok(())
+    }
+
+    /// Opens the streams of these workers, as the client's ownership loop does, and reads their snapshots.
+    pub(super) async fn subscribe(&mut self, workers: Range<u32>) -> Result<()> {
+        let mut snapshots = workers.len();
+        for number in workers {
+            let name = self.plan.worker(number)?;
+            let client = &self.clients[number as usize % self.clients.len()];
+            let (kinds, worker) = (vec![Kind::Partition], Some(name.clone()));
+            let watch = client.watch(WatchOptions {
+                start: Start::Snapshot,
+                filter: Filter { kinds, worker, ..Filter::default() },
+                resync: true,
+                give_up_after: Some(CALL_TIMEOUT),
+                ..WatchOptions::default()
+            });
+            let events =
+                stream::unfold(watch, |mut watch| async { Some((watch.next().await, watch)) });
+            let (events, handle) = stream::abortable(events);
+            self.running.insert(name.clone(), (client.clone(), handle));
+            self.streams.push(events.map(move |event| (name.clone(), event)).boxed());
+        }
+        while snapshots > 0 {
+            snapshots -= usize::from(self.step().await?);
+        }
+        Ok(())
+    }
+
+    /// Removes a worker gracefully.
+    pub(super) async fn leave(&mut self, worker: &Name) -> Result<()> {
+        self.unsubscribe(worker);
+        let Some(session) = self.sessions.remove(worker) else { return Ok(()) };
+        self.alive.remove(&session.id());
+        let explain = |error: Error| self.context.explain(&error);
+        self.clients[0].leave_worker(worker, Some(session.id())).await.map_err(explain)?;
+        session.close().await.map_err(explain)
+    }
+
+    fn unsubscribe(&mut self, worker: &Name) {
+        self.running.remove(worker).inspect(|(_, handle)| handle.abort());
+        self.ledger.deliveries.forget(worker);
+    }
+
+    /// Consumes the watches for this long.
+    pub(super) async fn pause(&mut self, duration: Duration) -> Result<()> {
+        let began = Instant::now();
+        while let Some(left) = duration.checked_sub(began.elapsed()) {
+            let Ok(step) = tokio::time::timeout(left, self.step()).await else { break };
+            step?;
+        }
         Ok(())
     }
 
@@ -151,9 +219,10 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Stops the keep-alives of `workers`, so that their sessions expire.
+    /// Stops the streams and keep-alives of `workers`, so that their sessions expire.
     pub(super) fn abandon(&mut self, workers: &BTreeSet<Name>) {
         for worker in workers {
+            self.unsubscribe(worker);
             if let Some(session) = self.sessions.get(worker) {
                 session.abandon();
                 self.alive.remove(&session.id());
@@ -169,7 +238,7 @@ impl<'a> Stage<'a> {
         count: impl Fn(&Ledger) -> u64,
     ) -> Result<Instant> {
         let seen = AtomicU64::new(0);
-        let (what, stall) = (format!("failover: {what}"), self.stall);
+        let (what, stall) = (format!("failover: {what}"), STALL + self.ttl);
         let reached = async {
             let mut last = Instant::now();
             loop {
@@ -192,43 +261,55 @@ impl<'a> Stage<'a> {
     }
 
     /// Processes one watch event and drives pending releases meanwhile. Returns `true` at the end
-    /// of the snapshot.
+    /// of a snapshot. Cancel safe.
     async fn step(&mut self) -> Result<bool> {
-        loop {
-            let event = tokio::select! {
-                event = self.watch.next() => event.map_err(|error| self.context.explain(&error))?,
+        let (worker, event) = loop {
+            tokio::select! {
+                event = self.watch.next() => break (None, event),
+                Some((worker, event)) = self.streams.next() => break (Some(worker), event),
                 Some(released) = self.releases.next() => {
                     released.map_err(|error| self.context.explain(&error))?;
-                    continue;
                 }
-            };
-            let (revision, changes): (Revision, Vec<_>) = match event {
-                WatchEvent::Snapshot { revision, records } => {
-                    let record = |(key, record): KeyedRecord| (key, Some(record.value.clone()));
-                    (revision, records.into_iter().map(record).collect())
-                }
-                WatchEvent::Changes { revision, changes, .. } => {
-                    let change = |change: WatchedChange| {
-                        (change.key, change.current.map(|it| it.value.clone()))
-                    };
-                    (revision, changes.into_iter().map(change).collect())
-                }
-                WatchEvent::SnapshotEnd { .. } => return Ok(true),
-                WatchEvent::Progress { .. } | WatchEvent::Resync { .. } => return Ok(false),
-            };
-            let asked = self.ledger.take(revision, changes);
-            let mine = asked.into_iter().filter(|asked| self.alive.contains(&asked.session));
-            let client = &self.clients[0];
-            self.releases.extend(mine.map(|ReleaseRequest { partition, epoch, .. }| {
-                let client = client.clone();
-                async move { client.release_for_certain(&partition, epoch).await }.boxed()
-            }));
-            return Ok(false);
+            }
+        };
+        let (revision, changes): (Revision, Changes) = match event
+            .map_err(|error| self.context.explain(&error))?
+        {
+            WatchEvent::Snapshot { revision, records } => {
+                let record = |(key, record): KeyedRecord| (key, Some(record.value.clone()));
+                (revision, records.into_iter().map(record).collect())
+            }
+            WatchEvent::Changes { revision, changes, .. } => {
+                let change =
+                    |change: WatchedChange| (change.key, change.current.map(|it| it.value.clone()));
+                (revision, changes.into_iter().map(change).collect())
+            }
+            WatchEvent::SnapshotEnd { .. } => return Ok(true),
+            WatchEvent::Progress { .. } => return Ok(false),
+            WatchEvent::Resync { .. } => {
+                worker.inspect(|worker| self.ledger.deliveries.forget(worker));
+                return Ok(false);
+            }
+        };
+        match worker {
+            Some(worker) => self.deliver(&worker, revision, changes),
+            None => self.ledger.take(revision, changes),
+        }
+        Ok(false)
+    }
+
+    fn deliver(&mut self, worker: &Name, revision: Revision, changes: Changes) {
+        let Some((client, _)) = self.running.get(worker) else { return };
+        for ReleaseRequest { partition, epoch } in self.ledger.deliver(worker, revision, changes) {
+            let client = client.clone();
+            self.releases
+                .push(async move { client.release_for_certain(&partition, epoch).await }.boxed());
         }
     }
 
     /// Deletes the networks and workers that the run created.
     pub(super) async fn clear(&mut self) -> Result<()> {
+        self.streams.clear();
         let explain = |error: Error| self.context.explain(&error);
         for (name, _) in &self.plan.networks {
             match self.clients[0].delete_network(name).await {
