@@ -92,6 +92,7 @@ impl Builder {
         }
         if key.kind.is_internal() {
             let restored = match key.kind {
+                Kind::Deletions => self.state.restore_deletions(&key, &record),
                 Kind::Quota => self.state.restore_quota(&key, &record),
                 Kind::Policy => self.state.restore_policy(&key, &record),
                 _ => self.state.requests.restore(&key, &record),
@@ -201,6 +202,7 @@ impl State {
             DiffItem::Remove(key, _) => Key::clone(key),
         };
         let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
+        keys.append(&mut self.deletions.changed_since(&older.deletions));
         keys.append(&mut self.requests.changed_since(&older.requests));
         keys.append(&mut self.quotas.records.changed_since(&older.quotas.records));
         keys.append(&mut self.policies.changed_since(&older.policies));

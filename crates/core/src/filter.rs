@@ -26,7 +26,8 @@ pub struct Filter {
     /// Only this partition and the connections that touch it.
     pub partition: Option<PartitionId>,
     /// Only this worker's own record and the partitions that it owns or warms up for, before or after
-    /// the change.
+    /// the change. A change stream adds the allocations, connections and connection statuses of
+    /// those partitions, as far as `kinds` names them.
     pub worker: Option<Name>,
 }
 

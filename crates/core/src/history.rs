@@ -16,8 +16,10 @@ use crate::{
     event::Event,
     hash,
     id::{Revision, SessionId},
-    record::Record,
+    key::{Key, KeyRange},
+    record::{Record, Versioned},
     size,
+    watch::EventIndex,
 };
 
 /// The most recent events, without gaps. Cheap to clone.
@@ -32,6 +34,8 @@ pub struct History {
     /// The client-chosen ids of leases that end in these events. Past versions of their keys still
     /// report them.
     ended_leases: imbl::OrdMap<SessionId, i64>,
+    /// The deletions in these events, each with the record that it deleted.
+    deleted: imbl::OrdMap<(Key, Revision), Arc<Versioned<Record>>>,
 }
 
 /// An event with what it adds to the history's totals.
@@ -40,13 +44,14 @@ struct RetainedEvent {
     event: Arc<Event>,
     bytes: u64,
     hash: u64,
+    index: Option<Arc<EventIndex>>,
 }
 
 impl History {
     /// Creates an empty history whose first event will have revision `oldest`.
     pub(crate) fn starting_at(oldest: Revision) -> Self {
-        let (events, clock_regressions, ended_leases) = Default::default();
-        Self { events, oldest, bytes: 0, sum: 0, clock_regressions, ended_leases }
+        let (events, clock_regressions, ended_leases, deleted) = Default::default();
+        Self { events, oldest, bytes: 0, sum: 0, clock_regressions, ended_leases, deleted }
     }
 
     /// The oldest revision from which a stream can start: every change at or after it is here.
@@ -76,8 +81,7 @@ impl History {
     /// Returns the event of one revision, if it is retained.
     #[must_use]
     pub fn get(&self, revision: Revision) -> Option<&Arc<Event>> {
-        let index = revision.0.checked_sub(self.oldest.0)?;
-        self.events.get(usize::try_from(index).ok()?).map(|kept| &kept.event)
+        self.retained(revision).map(|kept| &kept.event)
     }
 
     /// Returns the events from this revision on, in order. The caller must check
@@ -86,6 +90,35 @@ impl History {
         let skipped = usize::try_from(from.0.saturating_sub(self.oldest.0)).unwrap_or(usize::MAX);
         let skipped = skipped.min(self.events.len());
         self.events.focus().narrow(skipped..).into_iter().map(|kept| &kept.event)
+    }
+
+    fn retained(&self, revision: Revision) -> Option<&RetainedEvent> {
+        self.events.get(usize::try_from(revision.0.checked_sub(self.oldest.0)?).ok()?)
+    }
+
+    /// Returns the index of a retained event, if it is large enough to have one.
+    pub(crate) fn index_of(&self, event: &Event) -> Option<&EventIndex> {
+        let is_large = event.changes.len() >= EventIndex::CHANGES_MIN;
+        is_large.then(|| self.retained(event.revision)?.index.as_deref())?
+    }
+
+    /// Returns the record that a key had before its change at `revision`.
+    pub(crate) fn before(&self, key: &Key, revision: Revision) -> Option<&Arc<Versioned<Record>>> {
+        let RetainedEvent { event, index, .. } = self.retained(revision)?;
+        let first = index.as_ref().and_then(|it| it.positions_from(event, key).first());
+        let mut changes = event.changes[first.copied().unwrap_or(0)..].iter();
+        changes.find(|it| it.key == *key)?.previous.as_ref()
+    }
+
+    /// Returns the records of a range that were deleted after `revision`, by key and then by time.
+    pub(crate) fn deleted_after<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+    ) -> impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)> {
+        let later = self.deleted.range((range.first(), revision)..);
+        let within = later.take_while(|((key, _), _)| range.contains(key));
+        within.filter(move |((_, at), _)| *at > revision).map(|((key, _), record)| (key, record))
     }
 
     pub(crate) fn ended_lease(&self, session: SessionId) -> Option<i64> {
@@ -118,30 +151,35 @@ impl History {
         self.ended_leases.extend(ended_leases(&event));
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(hash);
-        self.events.push_back(RetainedEvent { event, bytes, hash });
+        self.deleted.extend(deletions(&event));
+        let index = (event.changes.len() >= EventIndex::CHANGES_MIN).then(Arc::default);
+        self.events.push_back(RetainedEvent { event, bytes, hash, index });
     }
 
-    /// Drops events that exceed the age or size limit, but never the newest.
-    pub(crate) fn trim(&mut self, time_ms: u64, age_ms_max: u64, bytes_max: u64) {
-        let born = time_ms.saturating_sub(age_ms_max);
-        while self.events.len() > 1
+    /// Removes the oldest event if it exceeds the age or size limit, unless it is the newest.
+    pub(crate) fn pop_expired(&mut self, born_ms: u64, bytes_max: u64) -> Option<Arc<Event>> {
+        let is_expired = self.events.len() > 1
             && (self.bytes > bytes_max
-                || self.events.front().is_some_and(|kept| kept.event.time_ms < born)
-                || self.clock_regressions.iter().any(|(_, time_ms)| *time_ms < born))
-            && let Some(dropped) = self.events.pop_front()
-        {
-            if !self.ended_leases.is_empty() {
-                ended_leases(&dropped.event).for_each(|(id, _)| _ = self.ended_leases.remove(&id));
-            }
-            self.bytes -= dropped.bytes;
-            self.sum = self.sum.wrapping_sub(dropped.hash);
-            self.oldest = self.oldest.next();
-            if self.clock_regressions.front().is_some_and(|(revision, _)| *revision <= self.oldest)
-            {
-                self.clock_regressions.pop_front();
-            }
+                || self.events.front().is_some_and(|kept| kept.event.time_ms < born_ms)
+                || self.clock_regressions.iter().any(|(_, time_ms)| *time_ms < born_ms));
+        let dropped = is_expired.then(|| self.events.pop_front())??;
+        if !self.deleted.is_empty() {
+            ended_leases(&dropped.event).for_each(|(id, _)| _ = self.ended_leases.remove(&id));
+            deletions(&dropped.event).for_each(|(id, _)| _ = self.deleted.remove(&id));
         }
+        self.bytes -= dropped.bytes;
+        self.sum = self.sum.wrapping_sub(dropped.hash);
+        self.oldest = self.oldest.next();
+        if self.clock_regressions.front().is_some_and(|(revision, _)| *revision <= self.oldest) {
+            self.clock_regressions.pop_front();
+        }
+        Some(dropped.event)
     }
+}
+
+fn deletions(event: &Event) -> impl Iterator<Item = ((Key, Revision), Arc<Versioned<Record>>)> {
+    let deletions = event.changes.iter().filter(|it| it.current.is_none());
+    deletions.filter_map(|it| Some(((it.key.clone(), event.revision), it.previous.clone()?)))
 }
 
 fn ended_leases(event: &Event) -> impl Iterator<Item = (SessionId, i64)> {

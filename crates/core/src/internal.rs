@@ -25,11 +25,13 @@ pub use crate::{
         },
         set_quota, store_quota,
     },
+    rewind::rewound,
     setting::table::SettingTable,
     shard::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
         shard_of, sharded_spec,
     },
+    unsettled::{owned_by, unsettled},
 };
 
 /// Returns all settings in effect, including those that [`Settings`](crate::Settings) has no field
@@ -39,6 +41,13 @@ pub fn setting_table(state: &crate::State) -> &SettingTable {
     &state.settings
 }
 
+/// What change streams ask of a state.
+pub mod watch {
+    pub use crate::watch::{
+        Candidates, Deletions, Topic, WorkerFilter, for_each_subject, missed_nothing, worker_keys,
+    };
+}
+
 /// What the ownership policies remember, and their commands.
 pub mod policy {
     pub use crate::{
@@ -46,6 +55,7 @@ pub mod policy {
         policy::{
             MEMORY_MS, PolicyCommand, PolicyRecord, PolicyStep, WARM_UP_LABEL, cordons, digest,
             due, is_cordoned, is_enabled, is_warming_up, of_partition, of_partitions,
+            of_partitions_where,
         },
         served::{NETWORK_VALUE, names_networks, network_label, serves},
     };
@@ -72,7 +82,7 @@ pub mod deployment {
 pub mod etcd {
     pub use crate::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
-        SortField, Txn, imported, key_value, lease_id, leases, oldest_start, read,
+        SortField, Txn, can_start_at, imported, key_value, lease_id, leases, oldest_start, read,
         session_of_lease, with_raised_revision,
     };
 }

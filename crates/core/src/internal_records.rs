@@ -1,6 +1,6 @@
 //! Records of one internal kind, as a part of the state, of its hash and of its checkpoints.
 
-use std::sync::Arc;
+use std::{ops::Bound, sync::Arc};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
@@ -35,6 +35,17 @@ impl InternalRecords {
         let records = self.records.range(prefix.clone()..);
         let records = records.take_while(move |(key, _)| key.bytes.starts_with(&prefix.bytes));
         records.map(|(key, record)| (key, &record.value))
+    }
+
+    /// Returns the records up to a key, and those after it, each nearest first.
+    pub(crate) fn around<'a>(
+        &'a self,
+        key: &'a Key,
+    ) -> (impl Iterator<Item = (&'a Key, &'a Record)>, impl Iterator<Item = (&'a Key, &'a Record)>)
+    {
+        let before = self.records.range::<_, Key>(..=key).rev();
+        let after = self.records.range::<_, Key>((Bound::Excluded(key), Bound::Unbounded));
+        (before.map(|(key, it)| (key, &it.value)), after.map(|(key, it)| (key, &it.value)))
     }
 
     /// Returns the records at or after a key, in key order.

@@ -420,11 +420,16 @@ impl KeyRange {
     /// Returns the lower bound for a scan. Iterate from it while [`Self::contains`] holds.
     #[must_use]
     pub fn start(&self) -> Bound<Key> {
-        Bound::Included(match self {
+        Bound::Included(self.first())
+    }
+
+    /// Returns the lowest key that the range can contain.
+    pub(crate) fn first(&self) -> Key {
+        match self {
             Self::Single(key) => key.clone(),
             Self::Prefix(kind, bytes) | Self::Bounds { kind, start: bytes, .. } => {
                 Key { kind: *kind, bytes: bytes.clone() }
             }
-        })
+        }
     }
 }

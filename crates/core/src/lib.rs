@@ -84,6 +84,7 @@ mod requests;
 pub mod requirement;
 pub mod resources;
 pub mod restore;
+mod rewind;
 mod served;
 mod session_records;
 pub mod setting;
@@ -94,6 +95,8 @@ mod sums;
 mod text;
 pub mod text_file;
 mod throughput;
+mod unsettled;
+mod watch;
 
 #[expect(deprecated, reason = "the old names stay at their paths")]
 pub use compat::{Due, Raised, Seen};

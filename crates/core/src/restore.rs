@@ -22,6 +22,8 @@ impl State {
     #[must_use]
     pub fn without_history(mut self) -> Self {
         self.history = History::starting_at(self.revision.next());
+        // The summary lacks the deletions in the dropped events.
+        self.deletions = Default::default();
         self
     }
 

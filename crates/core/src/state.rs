@@ -19,7 +19,7 @@ use crate::{
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
     internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
-    level::Level,
+    level::{Level, WITH_DELETIONS},
     name::Name,
     pool::{Allocation, Pool},
     quota::Quotas,
@@ -73,6 +73,10 @@ pub struct State {
     pub(crate) quotas: Quotas,
     /// What the ownership policies remember.
     pub(crate) policies: InternalRecords,
+    /// The summary of the deletions that have left the history.
+    pub(crate) deletions: InternalRecords,
+    /// Each worker with the partitions that it warms up for. Derived from the records.
+    pub(crate) targets: imbl::OrdSet<(Name, Key)>,
 }
 
 impl State {
@@ -98,6 +102,8 @@ impl State {
             in_use: Usage::default(),
             quotas: Quotas::default(),
             policies: InternalRecords::default(),
+            deletions: InternalRecords::default(),
+            targets: imbl::OrdSet::new(),
         }
     }
 
@@ -132,9 +138,14 @@ impl State {
                 self.revision.0,
                 self.time_ms,
                 self.count(),
-                [self.requests.sum(), self.quotas.records.sum(), self.policies.sum()]
-                    .into_iter()
-                    .fold(self.sum, u64::wrapping_add),
+                [
+                    self.requests.sum(),
+                    self.quotas.records.sum(),
+                    self.policies.sum(),
+                    self.deletions.sum(),
+                ]
+                .into_iter()
+                .fold(self.sum, u64::wrapping_add),
                 self.history.oldest().0,
                 self.history.sum(),
             ],
@@ -155,7 +166,7 @@ impl State {
     /// Returns the number of records, including internal kinds.
     pub(crate) fn count(&self) -> u64 {
         let internal = self.requests.count() + self.quotas.records.count() + self.policies.count();
-        (self.records.len() + internal) as u64
+        (self.records.len() + internal + self.deletions.count()) as u64
     }
 
     /// Whether there are no records.
@@ -292,7 +303,7 @@ impl State {
         start: &Key,
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let rest = self.quotas.records.records_from(start).chain(self.policies.records_from(start));
-        self.requests.records_from(start).chain(rest)
+        self.deletions.records_from(start).chain(self.requests.records_from(start)).chain(rest)
     }
 
     /// Returns the retained history of changes.
@@ -336,7 +347,13 @@ impl State {
 
     /// Trims the history to its age and size limits.
     pub(crate) fn trim_history(&mut self) {
-        self.history.trim(self.time_ms, self.settings.history_age_ms_max, self.history_bytes_max());
+        let born_ms = self.time_ms.saturating_sub(self.settings.history_age_ms_max);
+        let bytes_max = self.history_bytes_max();
+        while let Some(event) = self.history.pop_expired(born_ms, bytes_max) {
+            if self.level >= WITH_DELETIONS {
+                self.summarize(&event);
+            }
+        }
     }
 
     /// Updates the derived indexes when a record is created, changed or deleted.
@@ -345,6 +362,7 @@ impl State {
         if key.kind == Kind::Connection {
             self.connect(key, before, after);
         }
+        self.index_target(key, before, after);
         self.in_use.note(key, before, after);
         self.quotas.note(key, before, after);
         let counted = match key.kind {

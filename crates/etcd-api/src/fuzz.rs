@@ -86,7 +86,7 @@ fn watches_catch_up() {
             return Err("it creates no watch".into());
         };
         let mut watches = Watches::default();
-        watches.create(request, Ok(()), &state);
+        watches.create(request, Ok(|_, _| ()), &state);
         assert!((0..10).any(|_| matches!(watches.step(&state, state.revision()), Step::Idle)));
         Ok(())
     });

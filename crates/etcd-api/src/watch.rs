@@ -1,18 +1,22 @@
-//! The watches of one stream. Each is a cursor into the history, and they are served round-robin.
+//! The watches of one stream. Each is a cursor into the history, and those that were woken are
+//! served round-robin.
 //!
 //! Invariants: `created` is sent first. A revision is split only with `fragment`. A header's
 //! revision means that the watch has been sent everything up to it. A requested progress
 //! notification is never below the revision of an earlier event.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
 };
 
 use prost::Message as _;
 use quorate_core::{
     Change, KeyRange, Revision, State,
-    internal::etcd::{key_value, oldest_start},
+    internal::{
+        etcd::{can_start_at, key_value, oldest_start},
+        watch::{Candidates, Topic, missed_nothing},
+    },
 };
 
 use crate::{
@@ -29,11 +33,19 @@ const SCANNED_MAX: usize = 8_192;
 /// The size limit beyond which no further revision is added to a response.
 const RESPONSE_BYTES: usize = 128 << 10;
 
-/// The watches of one etcd watch stream. Each holds a `P`, such as a permit under a concurrency
-/// limit.
+/// A watch's subscription to the changes of its keys.
+pub trait Subscription {
+    /// Returns the revisions at which they may have changed. After any later change,
+    /// [`Watches::wake`] must be called.
+    fn candidates(&self) -> Candidates;
+}
+
+/// The watches of one etcd watch stream, each with its [`Subscription`].
 #[derive(Debug)]
 pub struct Watches<P> {
     watches: BTreeMap<i64, (Watch, P)>,
+    /// The watches that may have events to send. The others cost nothing.
+    awake: BTreeSet<i64>,
     /// The next id to try for a watch that does not specify one.
     free_id: i64,
     /// The watch that was served last.
@@ -87,6 +99,7 @@ impl<P> Default for Watches<P> {
     fn default() -> Self {
         Self {
             watches: BTreeMap::new(),
+            awake: BTreeSet::new(),
             free_id: 0,
             last_served: 0,
             ready: VecDeque::new(),
@@ -95,7 +108,7 @@ impl<P> Default for Watches<P> {
     }
 }
 
-impl<P> Watches<P> {
+impl<P: Subscription> Watches<P> {
     /// Returns whether the next request may be read. This is backpressure: a client that does not
     /// read must not make responses pile up.
     #[must_use]
@@ -104,10 +117,11 @@ impl<P> Watches<P> {
     }
 
     /// Starts a watch, or queues a rejection if `permit` is an error or the request is invalid.
+    /// `permit` subscribes a watch id to a topic.
     pub fn create(
         &mut self,
         request: pb::WatchCreateRequest,
-        permit: Result<P, String>,
+        permit: Result<impl FnOnce(Topic, i64) -> P, String>,
         state: &State,
     ) {
         let (keys, now) = (keys(&request), state.revision());
@@ -120,8 +134,8 @@ impl<P> Watches<P> {
             }
             _ => Ok(permit),
         });
-        let permit = match permit {
-            Ok(permit) => permit,
+        let subscribe = match permit {
+            Ok(subscribe) => subscribe,
             Err(cancel_reason) => {
                 let refusal = notice(NO_ID, now);
                 let refusal =
@@ -135,11 +149,28 @@ impl<P> Watches<P> {
             0 => now.next(),
             start => Revision(u64::try_from(start).unwrap_or(0)),
         };
-        if next < oldest_start(state) {
+        if !can_start_at(state, &keys, next) {
             return self.ready.push_back(compacted(id, state));
         }
-        self.progress = self.progress.map(|_| now).filter(|_| next <= now.next());
-        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, permit));
+        let next = next.max(state.history().oldest());
+        let subscription = subscribe(Topic::Ranges(vec![keys.clone()]), id);
+        if next <= subscription.candidates().through {
+            self.awake.insert(id);
+        }
+        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, subscription));
+        if self.progress.take().is_some() {
+            self.request_progress(state);
+        }
+    }
+
+    /// Notes that these watches have new changes.
+    pub fn wake(&mut self, ids: impl IntoIterator<Item = i64>) {
+        self.awake.extend(ids.into_iter().filter(|id| self.watches.contains_key(id)));
+    }
+
+    fn remove(&mut self, id: i64) -> bool {
+        self.awake.remove(&id);
+        self.watches.remove(&id).is_some()
     }
 
     fn take_id(&mut self) -> i64 {
@@ -152,7 +183,7 @@ impl<P> Watches<P> {
 
     /// Cancels the watch with this id, if it exists.
     pub fn cancel(&mut self, id: i64, cancel_reason: String, state: &State) {
-        if self.watches.remove(&id).is_some() {
+        if self.remove(id) {
             let notice = notice(id, state.revision());
             self.ready.push_back(pb::WatchResponse { canceled: true, cancel_reason, ..notice });
         }
@@ -164,18 +195,21 @@ impl<P> Watches<P> {
     pub fn request_progress(&mut self, state: &State) {
         if self.watches.values().all(|(it, _)| it.next <= state.revision().next()) {
             self.progress.get_or_insert(state.revision());
+            // That revision may not have been dispatched yet.
+            self.awake.extend(self.watches.keys());
         }
     }
 
     /// Queues periodic progress notifications for the idle watches that set `progress_notify`.
     pub fn notify_progress(&mut self, state: &State) {
-        for (id, (watch, _)) in &mut self.watches {
+        for (id, (watch, subscription)) in &mut self.watches {
+            if !watch.request.progress_notify {
+                continue;
+            }
+            watch.skip(&subscription.candidates(), state.revision());
             let through = Revision(watch.next.get().saturating_sub(1));
             let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
-            if watch.request.progress_notify
-                && was_quiet
-                && (1..=state.revision().get()).contains(&through.get())
-            {
+            if was_quiet && (1..=state.revision().get()).contains(&through.get()) {
                 self.ready.push_back(notice(*id, through));
             }
         }
@@ -187,13 +221,7 @@ impl<P> Watches<P> {
     }
 
     /// Returns the stream's next action. Revisions after `due` are left for a later step, even if
-    /// the state has reached them.
-    pub fn step(&mut self, state: &State, due: Revision) -> Step {
-        self.step_within(state, due, |_| true)
-    }
-
-    /// Like [`Self::step`], but events are taken only if their size `fits`. Otherwise they stay for a later step.
-    #[doc(hidden)]
+    /// the state has reached them, and so are events unless their size `fits`.
     pub fn step_within(
         &mut self,
         state: &State,
@@ -202,49 +230,57 @@ impl<P> Watches<P> {
     ) -> Step {
         let (through, mut scanned) = (self.progress.unwrap_or(due).min(state.revision()), 0);
         while self.ready.is_empty() && scanned < SCANNED_MAX {
-            let later = self.watches.range((Bound::Excluded(self.last_served), Bound::Unbounded));
-            let mut in_turn = later.chain(self.watches.range(..=self.last_served));
-            let Some((&id, _)) = in_turn.find(|(_, (watch, _))| watch.next <= through) else {
+            let later = self.awake.range((Bound::Excluded(self.last_served), Bound::Unbounded));
+            let mut in_turn = later.chain(self.awake.range(..=self.last_served));
+            let Some(&id) = in_turn.find(|id| self.watches[id].0.next <= through) else {
                 let progress = self.progress.take().map(|revision| notice(NO_ID, revision));
                 return progress.map_or(Step::Idle, Step::Send);
             };
-            let previously_served = std::mem::replace(&mut self.last_served, id);
-            match self.watches.get_mut(&id).filter(|(it, _)| it.next >= state.history().oldest()) {
-                Some((watch, _)) => {
-                    let before = (watch.next, watch.is_quiet);
-                    let ready = watch.advance(id, state, through, &mut scanned);
-                    if !fits(ready.iter().map(pb::WatchResponse::encoded_len).sum()) {
-                        ((watch.next, watch.is_quiet), self.last_served) =
-                            (before, previously_served);
-                        return Step::Again;
-                    }
-                    self.ready = ready;
+            let (watch, subscription) = self.watches.get_mut(&id).expect("an awake watch exists");
+            let (candidates, oldest) = (subscription.candidates(), state.history().oldest());
+            watch.skip(&candidates, through);
+            if watch.next <= through && watch.next < oldest {
+                if !missed_nothing(state, [watch.keys.clone()], watch.next) {
+                    self.remove(id);
+                    return Step::Send(compacted(id, state));
                 }
-                None => {
-                    self.watches.remove(&id);
-                    self.ready.push_back(compacted(id, state));
-                }
+                watch.next = oldest;
+                return Step::Again;
             }
+            let before = (watch.next, watch.is_quiet);
+            let ready = watch.advance(id, state, (&candidates, through), &mut scanned);
+            if !fits(ready.iter().map(pb::WatchResponse::encoded_len).sum()) {
+                (watch.next, watch.is_quiet) = before;
+                return Step::Again;
+            }
+            if watch.next > through.max(candidates.through) {
+                self.awake.remove(&id);
+            }
+            (self.ready, self.last_served) = (ready, id);
         }
         self.ready.pop_front().map_or(Step::Again, Step::Send)
     }
 }
 
 impl Watch {
-    /// Advances by at least one revision, and returns the resulting responses.
+    /// Passes the revisions up to `through` that precede the next candidate.
+    fn skip(&mut self, candidates: &Candidates, through: Revision) {
+        self.next = self.next.max(candidates.first_from(self.next).min(through.next()));
+    }
+
+    /// Advances towards `through`, and returns the resulting responses.
     fn advance(
         &mut self,
         id: i64,
         state: &State,
-        through: Revision,
+        (candidates, through): (&Candidates, Revision),
         scanned: &mut usize,
     ) -> VecDeque<pb::WatchResponse> {
         let (mut events, mut bytes) = (Vec::new(), 0);
-        for event in state.history().from(self.next).take_while(|it| it.revision <= through) {
-            let before = events.len();
-            events.extend(
-                event.changes.iter().filter_map(|it| self.event(it, event.revision, state)),
-            );
+        let topic = Topic::Ranges(vec![self.keys.clone()]);
+        for event in candidates.events(state, self.next, through) {
+            let (before, changes) = (events.len(), topic.changes(state, event));
+            events.extend(changes.filter_map(|it| self.event(it, event.revision, state)));
             let added: usize = events[before..].iter().map(mvccpb::Event::encoded_len).sum();
             if before > 0 && bytes + added > RESPONSE_BYTES {
                 events.truncate(before);
@@ -256,6 +292,7 @@ impl Watch {
                 break;
             }
         }
+        self.skip(candidates, through);
         self.is_quiet &= events.is_empty();
         let empty = notice(id, Revision(self.next.get() - 1));
         let (mut responses, mut bytes) = (VecDeque::<pb::WatchResponse>::new(), 0);
@@ -305,6 +342,20 @@ mod tests {
 
     use super::*;
 
+    impl Subscription for () {
+        fn candidates(&self) -> Candidates {
+            Candidates::default()
+        }
+    }
+
+    impl Watches<()> {
+        /// Steps without an index.
+        pub(crate) fn step(&mut self, state: &State, due: Revision) -> Step {
+            self.awake.extend(self.watches.keys());
+            self.step_within(state, due, |_| true)
+        }
+    }
+
     fn put(state: &mut State, keys: &[&'static str], bytes: usize) {
         let record = Record::Entry(vec![0; bytes].into());
         let put = |key: &&'static str| Operation::Put {
@@ -326,7 +377,7 @@ mod tests {
             fragment,
             ..Default::default()
         };
-        watches.create(request, Ok(()), state);
+        watches.create(request, Ok(|_, _| ()), state);
     }
 
     /// Of each response: `ID@REVISION:EVENTS`, with a `+` if it is continued.

@@ -11,6 +11,7 @@ use quorate_core::{
     internal::etcd::{
         self, Compare, EtcdReply, KeyValue, Op, Operand, Relation, Selection, SortField, Txn,
     },
+    internal::watch::Topic,
 };
 use quorate_etcd_api::{
     Error,
@@ -156,8 +157,9 @@ impl Etcd {
         caller: &Caller,
     ) -> Result<pb::ResponseHeader, Status> {
         let (mut ticks, mut ahead) = (self.watches.ticks(), None::<Place>);
+        let _interest = ticks.subscribe(Topic::Ranges(vec![queue.clone()]), 0);
         loop {
-            ticks.revision()?;
+            ticks.take()?;
             let view = self.context.coordinator.view();
             let state = &view.state;
             caller.identity.check(state, &[Need::read(queue.clone())])?;
@@ -187,8 +189,10 @@ impl Etcd {
         caller: &Caller,
     ) -> Result<election::LeaderResponse, Status> {
         let mut ticks = self.watches.ticks();
+        let interest = ticks.subscribe(Topic::Ranges(vec![queue.clone()]), 0);
         loop {
-            ticks.revision()?;
+            ticks.take()?;
+            *next = interest.candidates().first_from(*next);
             let view = self.context.coordinator.view();
             let state = &view.state;
             caller.identity.check(state, &[Need::read(queue.clone())])?;

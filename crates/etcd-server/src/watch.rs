@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use prost::Message as _;
-use quorate_core::{Need, Revision, State};
+use quorate_core::{Need, Revision, State, internal::watch::Candidates};
 use quorate_etcd_api::{
     etcdserverpb::{self as pb, watch_request::RequestUnion, watch_server::Watch},
-    watch::{self, Step, Watches},
+    watch::{self, Step, Subscription, Watches},
 };
 use quorate_grpc::{
     identity::Identity,
@@ -15,7 +15,7 @@ use quorate_grpc::{
     service::caller::Caller,
     watch::{Permit, Ticks, WatchesExt},
 };
-use quorate_replica::outcome::Freshness;
+use quorate_replica::{outcome::Freshness, watch::index::Interest};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -34,11 +34,23 @@ struct Stream {
     share: Share,
     /// `None` once the client has closed its side of the stream. The watches continue.
     requests: Option<Streaming<pb::WatchRequest>>,
-    watches: Watches<Permit>,
+    watches: Watches<Admitted>,
     ticks: Ticks,
     progress: Interval,
     /// The revision of roles and accounts against which the watches were last authorized.
     authorized_at: Revision,
+}
+
+/// What one watch holds of the hub.
+struct Admitted {
+    interest: Interest,
+    _permit: Permit,
+}
+
+impl Subscription for Admitted {
+    fn candidates(&self) -> Candidates {
+        self.interest.candidates()
+    }
 }
 
 #[async_trait]
@@ -79,7 +91,8 @@ impl Stream {
     /// arrive.
     async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         loop {
-            let due = self.ticks.revision()?;
+            let (due, woken) = self.ticks.take()?;
+            self.watches.wake(woken);
             if self.watches.takes_requests()
                 && let Some(request) =
                     self.requests.as_mut().and_then(|it| it.next().now_or_never())
@@ -176,7 +189,11 @@ impl Stream {
                 if let Err(refused) = &place {
                     etcd.audit.answered(&self.identity, "/etcdserverpb.Watch/Watch", refused);
                 }
-                self.watches.create(request, place.map_err(cancel_reason), &view.state);
+                let ticks = &self.ticks;
+                let admitted = place.map_err(cancel_reason).map(|_permit| {
+                    move |topic, id| Admitted { interest: ticks.subscribe(topic, id), _permit }
+                });
+                self.watches.create(request, admitted, &view.state);
             }
             Some(RequestUnion::CancelRequest(it)) => {
                 self.watches.cancel(it.watch_id, String::new(), &view.state)

@@ -166,6 +166,34 @@ async fn line_9_who_falls_behind_the_kept_history_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn line_7_a_watch_that_missed_nothing_resumes_behind_the_history() {
+    let cluster = start_cluster(3).await;
+    let clients = Clients::all(cluster.nodes()).await;
+    clients[0].set("history_bytes_max", 0).await;
+    clients[0].put("deleted/a", "v").await.unwrap();
+    let from = clients[0].put("quiet/a", "v").await.unwrap().next();
+    clients[0].delete("deleted/").await.unwrap();
+    clients[0].put("changed/a", "v").await.unwrap();
+    clients[0].put("other", "v").await.unwrap();
+    clients[0].set("history_bytes_max", 1 << 20).await;
+    let last = clients[0].put("quiet/a", "w").await.unwrap();
+    let spec = |prefix: &'static str| {
+        let filter = Filter { key_prefix: prefix.into(), ..Filter::default() };
+        WatchSpec { start: Start::From(from), filter, ..WatchSpec::default() }
+    };
+    for one in &clients {
+        one.revision().await;
+        for prefix in ["deleted/", "changed/"] {
+            let refused = one.watch(spec(prefix)).await.err().expect(prefix);
+            assert_error(&refused, Code::OutOfRange, Reason::Compacted);
+        }
+        let story = one.watch(spec("quiet/")).await.unwrap().story(last).await;
+        assert_eq!(story.iter().map(|(revision, _)| *revision).collect::<Vec<_>>(), [last]);
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn line_9_a_compacted_start_is_refused_or_resynced() {
     let cluster = start_cluster(3).await;
     let clients = Clients::all(cluster.nodes()).await;

@@ -165,6 +165,34 @@ async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Res
 }
 
 #[tokio::test]
+async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_over() -> Result<()>
+{
+    let (mut cluster, id, api) = start(1, "").await?;
+    quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
+    let start_revision = api.put("quiet/a", "1", 0).await? + 1;
+    api.put("gone/a", "1", 0).await?;
+    quorate(&cluster, &["kv", "delete", "gone/a"])?.json()?;
+    for _ in 0..12 {
+        api.put("other", &"x".repeat(100_000), 0).await?;
+    }
+    cluster.kill(id)?;
+    cluster.spawn(id)?;
+    cluster.wait_healthy().await?;
+    let request = |prefix: &str| {
+        let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+        pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
+    };
+    let mut stream = Watches::open(&api).await?;
+    stream.create(request("gone")).await?;
+    assert!(stream.notice().await?.compact_revision > start_revision);
+    let quiet = stream.create(request("quiet")).await?.watch_id;
+    let written = api.put("quiet/b", "1", 0).await?;
+    let events = stream.finish().await?.remove(&quiet).context("the watch exists")?;
+    assert_eq!(Vec::from_iter(events.into_iter().map(|it| it.kv.unwrap().mod_revision)), [written]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn each_watch_of_a_stream_counts_against_watchers_max() -> Result<()> {
     let (cluster, id, api) = start(1, "[limits]\nwatchers_max = 3\n").await?;
     let mut stream = Watches::open(&api).await?;

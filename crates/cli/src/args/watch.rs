@@ -28,7 +28,8 @@ pub(crate) struct Watch {
     /// Show only this partition, such as net/0, and its connections
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
-    /// Show only this worker and the partitions that it owns or owned before the change
+    /// Show only this worker and the partitions that it owns or owned before the change. If --kind
+    /// names allocation, connection or connection_status, also those of its partitions
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
     /// Print the previous value of each record, too
@@ -63,4 +64,4 @@ Examples:
   quorate watch --snapshot --kind network,partition
   quorate watch --from 1 --prefix config/ --output json
   quorate watch --network pipeline --previous
-  quorate watch --snapshot --worker w1 --kind partition";
+  quorate watch --snapshot --worker w1 --kind partition,allocation,connection";

@@ -112,6 +112,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         TypedRecord::Alert(_, alert) => format!("{}: {}", alert.severity, alert.message),
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
+        | TypedRecord::Deletions(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => String::new(),
         TypedRecord::Setting(_, value) => value.to_owned(),

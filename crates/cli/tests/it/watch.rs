@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Running, command};
+use crate::harness::{Cluster, NETWORK, Running, command};
 
 #[test]
 fn changes_are_followed() {
@@ -91,4 +91,32 @@ fn from_now_on(cluster: &Cluster) {
     let change = watch.json_where(|line| line["type"] == "changes");
     assert_eq!(change["changes"][0]["key"], "now/1");
     assert_eq!(watch.line(), None, "it ends after one revision");
+}
+
+#[test]
+fn a_workers_stream_has_its_connections_on_request() {
+    let cluster = Cluster::start();
+    let start = |args: &str| {
+        let global = ["--endpoints", &cluster.endpoints, "--output", "json"];
+        Running::start(command().args(global).args(args.split(' ')))
+    };
+    let keys = |line: Value, list: &str| -> Value {
+        line[list].as_array().unwrap().iter().map(|it| it["key"].clone()).collect()
+    };
+    let file = cluster.dir().join("net.toml");
+    std::fs::write(&file, format!("[policy]\npartitions = 2\n{NETWORK}")).unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap()]);
+    let live = start("watch --snapshot --worker w1 --kind partition,connection");
+    live.json_where(|line| line["type"] == "snapshot_end");
+
+    let _worker = start("worker register --name w1");
+    let grant = live.json_where(|line| line["type"] == "changes");
+    assert_eq!(keys(grant, "changes"), json!(["net/0", "net/1", "net/0->net/1"]));
+    for (kinds, expected) in [
+        (" --kind partition,connection", json!(["net/0", "net/1", "net/0->net/1"])),
+        ("", json!(["w1", "net/0", "net/1"])),
+    ] {
+        let late = start(&format!("watch --snapshot --worker w1{kinds}"));
+        assert_eq!(keys(late.json_where(|line| line["type"] == "snapshot"), "records"), expected);
+    }
 }

@@ -1,9 +1,6 @@
 //! Range reads, including reads at past revisions.
-//!
-//! A past range is the current one, overlaid with the first `previous` of each key that has changed
-//! since. This needs no extra storage, and costs a scan of those changes.
 
-use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
+use std::{cmp::Ordering, sync::Arc};
 
 use super::{EtcdReply, Fault, KeyValue, Selection, SortField, lease_id};
 use crate::{
@@ -13,6 +10,7 @@ use crate::{
     rejection::Rejection,
     size,
     state::State,
+    watch::{missed_nothing, records_at},
 };
 
 type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
@@ -21,6 +19,9 @@ type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
 pub(crate) struct Budget {
     limits: [(&'static str, u64); 2],
     used: [u64; 2],
+    /// Whether a past read is charged for every later change. That bounds the work of apply, by a
+    /// rule that members of all releases share.
+    counts_changes: bool,
 }
 
 impl Budget {
@@ -28,7 +29,11 @@ impl Budget {
     pub(crate) fn of_write(state: &State) -> Self {
         let settings = state.settings();
         let reads = ("transaction_reads_max", settings.transaction_reads_max);
-        Self { limits: [reads, ("reply_bytes_max", settings.reply_bytes_max)], used: [0; 2] }
+        Self {
+            limits: [reads, ("reply_bytes_max", settings.reply_bytes_max)],
+            used: [0; 2],
+            counts_changes: true,
+        }
     }
 
     /// Returns the budget of a read that bypasses the log. It is large because clients expect whole
@@ -36,7 +41,7 @@ impl Budget {
     pub(crate) fn of_read() -> Self {
         let limits =
             [("keys read by one request", 100_000_000), ("bytes of one response", 1 << 30)];
-        Self { limits, used: [0; 2] }
+        Self { limits, used: [0; 2], counts_changes: false }
     }
 
     pub(crate) fn read(&mut self, records: usize) -> Result<(), Rejection> {
@@ -69,6 +74,13 @@ pub fn key_value(state: &State, key: &Key, record: &Versioned<Record>) -> KeyVal
 #[must_use]
 pub fn oldest_start(state: &State) -> Revision {
     state.history.oldest().max(state.floor())
+}
+
+/// Returns whether a watch of `keys` can start at a revision without missing a change. An explicit
+/// compaction refuses it regardless, as in etcd.
+#[must_use]
+pub fn can_start_at(state: &State, keys: &KeyRange, from: Revision) -> bool {
+    from >= state.floor() && missed_nothing(state, [keys.clone()], from)
 }
 
 /// Reads a range. `present` yields its current entries, and `revision` is the store's revision.
@@ -164,24 +176,11 @@ fn at<'a>(
 ) -> Result<impl Iterator<Item = Found<'a>> + use<'a>, Rejection> {
     if revision > state.revision {
         return Err(Fault::FutureRevision.into());
-    } else if revision < state.floor() || revision.next() < state.history.oldest() {
-        return Err(Fault::Compacted.into());
     }
-    let mut before = BTreeMap::new();
-    for event in state.history.from(revision.next()) {
-        budget.read(event.changes.len())?;
-        for change in event.changes.iter().filter(|it| keys.contains(&it.key)) {
-            before.entry(&change.key).or_insert(change.previous.as_ref());
-        }
+    let records = records_at(state, keys, revision).filter(|_| revision >= state.floor());
+    let records = records.ok_or(Fault::Compacted)?;
+    if budget.counts_changes {
+        state.history.from(revision.next()).try_for_each(|it| budget.read(it.changes.len()))?;
     }
-    let (mut present, mut before) = (state.range(keys).peekable(), before.into_iter().peekable());
-    let step = move || {
-        let Some(&(changed, _)) = before.peek() else { return present.next().map(Some) };
-        if let Some(unchanged) = present.next_if(|(key, _)| *key < changed) {
-            return Some(Some(unchanged));
-        }
-        present.next_if(|(key, _)| *key == changed);
-        before.next().map(|(key, record)| record.map(|record| (key, record)))
-    };
-    Ok(iter::from_fn(step).flatten())
+    Ok(records)
 }

@@ -30,7 +30,10 @@ use crate::{
     described::DescribedPartitions,
     id::{MemberId, SessionId},
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
-    level::{Level, WITH_ACCESS, WITH_DESCRIPTIONS, WITH_POLICIES, WITH_QUOTAS, WITH_THROUGHPUT},
+    level::{
+        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_POLICIES, WITH_QUOTAS,
+        WITH_THROUGHPUT,
+    },
     name::Name,
     notice::{self, MakeNotice},
     place::Place,
@@ -42,6 +45,7 @@ use crate::{
     },
     size,
     throughput::Throughput,
+    watch::Deletions,
 };
 
 define_kinds! {
@@ -336,6 +340,20 @@ define_kinds! {
         area: Area::Settings,
         id: PolicyId,
         value: PolicyRecord,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
+
+    /// Internal: an interval of keys with deletions that have left the history.
+    Deletions(Arc<Deletions>) = 251 {
+        name: "deletions",
+        since: WITH_DELETIONS,
+        area: Area::Settings,
+        id: Bytes,
+        value: Deletions,
         network: None,
         worker: None,
         session: None,

@@ -75,7 +75,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          store; only workers may use the quota reserve for spilled messages; the time of the last backup is recorded; \
          members report graceful stops, and pass on their votes; removed members can be kept out; the leader drains a \
          network before it applies a change that affects messages in flight; workers may use a reserve to free space; \
-         ownership policies; workers declare the networks that they serve",
+         ownership policies; workers declare the networks that they serve; a watch that missed nothing resumes \
+         after its revision has left the history",
     ),
 ];
 
@@ -120,6 +121,8 @@ pub(crate) const WITH_PRESENCE: Level = Level(9);
 pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
 /// From this level, the ownership policies exist, and workers can declare their networks.
 pub(crate) const WITH_POLICIES: Level = Level(9);
+/// From this level, the state summarizes the deletions that leave the history.
+pub(crate) const WITH_DELETIONS: Level = Level(9);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -18,8 +18,10 @@ mod pools;
 mod properties;
 mod requirements;
 mod restore;
+mod rewind;
 mod script;
 mod sessions;
+mod watch;
 
 /// So many cases of a property, or as many as PROPTEST_CASES says.
 fn cases(count: u32) -> proptest::test_runner::Config {

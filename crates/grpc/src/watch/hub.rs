@@ -1,12 +1,12 @@
 //! State shared by all change streams of a coordinator: change notification, and the limit on their
 //! number.
 //!
-//! The pacer notifies every stream of a newer revision. With many streams it pauses between
-//! notifications, so that one message carries several revisions instead of each revision waking
-//! every stream. Invariants: the newest revision is always announced eventually; an isolated change
-//! is announced immediately.
+//! The pacer dispatches new revisions to the streams that they concern. After waking many it pauses,
+//! so that one message carries several revisions. Invariants: the newest revision is always dispatched
+//! eventually; an isolated change is dispatched immediately; idle streams cause no pause.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -15,17 +15,20 @@ use std::{
 };
 
 use quorate_control::coordinator::{Coordinator, HasStore};
-use quorate_core::{LogIndex, Revision};
+use quorate_core::{LogIndex, Revision, internal::watch::Topic};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::config::Limits;
-use quorate_replica::watch::group::Groups;
+use quorate_replica::watch::{
+    group::Groups,
+    index::{Index, Interest, Listener},
+};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Code, Status};
 
 use crate::metrics::StreamMetrics;
 
-/// Delay between notifications per open stream. A message costs about 15 microseconds from waking
+/// Delay between notifications per woken stream. A message costs about 15 microseconds from waking
 /// the stream to the socket, so notifying takes at most about 10% of a core and leaves the rest for
 /// writes.
 const PACE_PER_STREAM: Duration = Duration::from_micros(150);
@@ -46,19 +49,18 @@ pub(super) struct Hub {
     pub(super) limits: Limits,
     pub(super) metrics: StreamMetrics,
     pub(super) groups: Groups,
+    index: Index,
     ticks: watch::Sender<Tick>,
     open: AtomicUsize,
 }
 
 /// The notification that all streams receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tick {
-    /// The newest published revision.
-    pub(super) revision: Revision,
+struct Tick {
     /// The revision at which roles or accounts last changed.
-    pub(super) access_changed: Revision,
+    access_changed: Revision,
     /// Why every stream must end now.
-    pub(super) ended: Option<Ended>,
+    ended: Option<Ended>,
 }
 
 /// Why every stream must end.
@@ -84,31 +86,48 @@ impl Watches {
         let stop = shutdown.clone();
         let pacer =
             Pacer { applied: coordinator.applied(), contact: coordinator.in_contact(), shutdown };
-        let start = Revision(0);
-        let ticks =
-            watch::Sender::new(Tick { revision: start, access_changed: start, ended: None });
+        let index = Index::new(coordinator.view().state.revision());
+        let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
         let open = AtomicUsize::new(0);
-        let hub = Arc::new(Hub { coordinator, limits, metrics, groups, ticks, open });
+        let hub = Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, open });
         let pacing = pacer.run(Arc::clone(&hub));
         tasks.spawn(hub.coordinator.store().critical("watches", &stop, pacing));
         Self(hub)
     }
 }
 
-/// A receiver of the hub's paced revision notifications.
-pub struct Ticks(Arc<Hub>, watch::Receiver<Tick>);
+/// The notifications of one stream: changes of its topics, changes of access, and its end.
+pub struct Ticks {
+    hub: Arc<Hub>,
+    all: watch::Receiver<Tick>,
+    own: Arc<Listener>,
+}
 
 impl Ticks {
-    /// Returns the newest announced revision, or an error if every stream must end.
-    pub fn revision(&mut self) -> Result<Revision, Status> {
-        let tick = *self.1.borrow_and_update();
-        tick.ended.map_or(Ok(tick.revision), |ended| Err(self.0.ending(ended)))
+    /// Subscribes the stream's watch with this id to a topic.
+    #[must_use]
+    pub fn subscribe(&self, topic: Topic, watch: i64) -> Interest {
+        self.hub.index.subscribe(topic, &self.own, watch)
+    }
+
+    /// Returns the last dispatched revision, and the watches that were woken since the last call.
+    /// Fails if every stream must end.
+    pub fn take(&mut self) -> Result<(Revision, BTreeSet<i64>), Status> {
+        let ended = self.all.borrow_and_update().ended;
+        match ended {
+            Some(ended) => Err(self.hub.ending(ended)),
+            None => Ok((self.hub.index.through(), self.own.take())),
+        }
     }
 
     /// Waits for the next notification.
     pub async fn changed(&mut self) {
-        // It cannot fail: the hub has the sender.
-        let _ = self.1.changed().await;
+        tokio::select! {
+            biased;
+            () = self.own.woken() => {}
+            // It cannot fail: the hub has the sender.
+            _ = self.all.changed() => {}
+        }
     }
 }
 
@@ -131,9 +150,9 @@ impl Hub {
         Ok(Permit(Arc::clone(self)))
     }
 
-    /// Subscribes to revision notifications.
-    pub(super) fn ticks(&self) -> watch::Receiver<Tick> {
-        self.ticks.subscribe()
+    /// Creates the notifications of one stream.
+    pub(super) fn ticks(self: &Arc<Self>) -> Ticks {
+        Ticks { hub: Arc::clone(self), all: self.ticks.subscribe(), own: Arc::default() }
     }
 
     /// Returns the status with which a stream ends.
@@ -146,17 +165,12 @@ impl Hub {
         ErrorDetails::new(Reason::NoQuorum, message).with_leader(leader).into()
     }
 
-    fn notify(&self, ended: Option<Ended>) {
+    /// Returns the number of watches that new changes woke.
+    fn notify(&self, ended: Option<Ended>) -> usize {
         let state = &self.coordinator.view().state;
-        let (revision, access_changed) = (state.revision(), state.access_changed());
-        let tick = Tick { revision, access_changed, ended };
+        let tick = Tick { access_changed: state.access_changed(), ended };
         self.ticks.send_if_modified(|last| std::mem::replace(last, tick) != tick);
-    }
-
-    fn pace(&self) -> Option<Duration> {
-        let open = u32::try_from(self.open.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        let pace = PACE_PER_STREAM.saturating_mul(open).min(PACE_MAX);
-        (pace >= PACE_MIN).then_some(pace)
+        self.index.dispatch(state)
     }
 }
 
@@ -188,12 +202,13 @@ impl Pacer {
         // below.
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
-        hub.notify((!in_contact).then_some(Ended::NoContact));
-        if let Some(pace) = hub.pace() {
+        let woken = hub.notify((!in_contact).then_some(Ended::NoContact));
+        let pace = PACE_PER_STREAM.saturating_mul(u32::try_from(woken).unwrap_or(u32::MAX));
+        if pace >= PACE_MIN {
             tokio::select! {
                 biased;
                 () = self.shutdown.cancelled() => return false,
-                () = tokio::time::sleep(pace) => {}
+                () = tokio::time::sleep(pace.min(PACE_MAX)) => {}
             }
         }
         tokio::select! {
@@ -210,7 +225,7 @@ pub trait WatchesExt {
     /// Admits one more watch, or fails at the limit.
     fn admit(&self) -> Result<Permit, Status>;
 
-    /// Subscribes to the paced revision notifications.
+    /// Creates the notifications of one stream.
     fn ticks(&self) -> Ticks;
 }
 
@@ -220,6 +235,6 @@ impl WatchesExt for Watches {
     }
 
     fn ticks(&self) -> Ticks {
-        Ticks(Arc::clone(&self.0), self.0.ticks())
+        self.0.ticks()
     }
 }

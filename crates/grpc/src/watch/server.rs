@@ -11,6 +11,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture, stream};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
+use quorate_core::internal::watch::WorkerFilter;
 use quorate_proto::{
     convert::WatchSpec,
     decoded::PATH,
@@ -63,11 +64,13 @@ impl WatchServer {
         let message = messages.message().await?;
         let message = message.ok_or_else(|| Status::internal("the call has no message"))?;
         let mut spec = WatchSpec::try_from(message)?;
+        // Only kinds that the caller itself has named count.
+        let related = WorkerFilter::of(&spec.filter);
         spec.filter = spec.filter.at_level(known);
         let interval = interval(spec.progress_interval);
         let watcher = hub.permit(identity, &spec.filter, deadline).await?;
         let permit = hub.admit()?;
-        let cursor = hub.place(spec, watcher.viewer.clone(), deadline).await?;
+        let cursor = hub.place(spec, related, watcher.viewer.clone(), deadline).await?;
         Ok(Subscription::new(permit, watcher, cursor, interval, share))
     }
 }

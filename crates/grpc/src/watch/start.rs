@@ -5,7 +5,9 @@
 
 use std::sync::Arc;
 
-use quorate_core::{AccountName, Filter, Identity as ClusterIdentity, Revision};
+use quorate_core::{
+    AccountName, Filter, Identity as ClusterIdentity, Revision, internal::watch::WorkerFilter,
+};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{ResumeToken, Start, WatchSpec},
@@ -44,6 +46,7 @@ impl Hub {
     pub(super) async fn place(
         &self,
         spec: WatchSpec,
+        related: Option<WorkerFilter>,
         viewer: Option<AccountName>,
         deadline: Instant,
     ) -> Result<Cursor, Status> {
@@ -51,24 +54,26 @@ impl Hub {
             return Err(self.ending(Ended::NoContact));
         }
         let on_loss = if spec.resync { OnLoss::Resync } else { OnLoss::End };
-        let place = match spec.start {
+        let mut place = match spec.start {
             Start::Now => Place::At(self.newest(deadline).await?.state.revision().next()),
             Start::Snapshot => Place::Snapshot(self.newest(deadline).await?),
             Start::From(from) => Place::At(self.from(from, deadline).await?),
             Start::Resume(token) => Place::At(self.resume(token, deadline).await?),
         };
-        if let Place::At(from) = place
-            && on_loss == OnLoss::End
-        {
-            let oldest = self.coordinator.view().state.history().oldest();
-            if from < oldest {
-                self.metrics.compacted.inc();
-                return Err(compacted(oldest));
-            }
-        }
         let stream_filter =
             StreamFilter::new(spec.filter, spec.with_previous, spec.message_bytes_max);
-        let group_handle = self.groups.join(StreamFilter { viewer, ..stream_filter });
+        let stream_filter = StreamFilter { related, viewer, ..stream_filter };
+        if let Place::At(from) = &mut place
+            && on_loss == OnLoss::End
+        {
+            let state = &self.coordinator.view().state;
+            if !stream_filter.can_start_at(*from, state) {
+                self.metrics.compacted.inc();
+                return Err(compacted(state.history().oldest()));
+            }
+            *from = state.history().oldest().max(*from);
+        }
+        let group_handle = self.groups.join(stream_filter);
         Ok(match place {
             Place::At(from) => Cursor::follow(group_handle, on_loss, from),
             Place::Snapshot(view) => Cursor::snapshot(group_handle, on_loss, view),

@@ -1,23 +1,21 @@
-//! One subscriber's stream: advances its cursor whenever there is a newer view, and sends progress
+//! One subscriber's stream: advances its cursor whenever a change concerns it, and sends progress
 //! notices while idle.
 
 use std::{pin::Pin, time::Duration};
 
 use bytes::Bytes;
-use quorate_core::Revision;
+use quorate_core::{Revision, internal::watch::Topic};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::watch::{
     cursor::{Cursor, Step},
     frame::Frame,
+    index::Interest,
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, Sleep},
-};
+use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
 use super::{
-    hub::{Ended, Permit, Tick},
+    hub::{Permit, Ticks},
     watcher::Watcher,
 };
 use crate::rpc::response_memory::Share;
@@ -26,7 +24,8 @@ use crate::rpc::response_memory::Share;
 pub(super) struct Subscription {
     permit: Permit,
     cursor: Cursor,
-    ticks: watch::Receiver<Tick>,
+    ticks: Ticks,
+    interest: Interest,
     progress: Progress,
     watcher: Watcher,
     share: Share,
@@ -35,8 +34,8 @@ pub(super) struct Subscription {
 /// When to send a progress notice.
 struct Progress {
     interval: Duration,
-    /// When the last message was sent. `None`: none yet, so a notice is due as soon as the stream
-    /// is idle, to give the subscriber a resume token.
+    /// When the last message was sent. `None`: a notice is due as soon as the stream is idle. The
+    /// first one gives the subscriber a resume token.
     sent: Option<Instant>,
     timer: Pin<Box<Sleep>>,
 }
@@ -52,20 +51,16 @@ impl Subscription {
     ) -> Self {
         let timer = Box::pin(tokio::time::sleep(interval));
         let ticks = permit.0.ticks();
+        let interest = ticks.subscribe(Topic::of(&watcher.filter), 0);
         let progress = Progress { interval, sent: None, timer };
-        Self { permit, cursor, ticks, progress, watcher, share }
+        Self { permit, cursor, ticks, interest, progress, watcher, share }
     }
 
     /// Waits for the next message. The stream ends only with an error.
     pub(super) async fn next(&mut self) -> Result<Bytes, Status> {
         loop {
-            let tick = *self.ticks.borrow_and_update();
-            if let Some(ended) = tick.ended {
-                return Err(self.end(ended));
-            }
-            self.watcher
-                .reauthorize(tick.access_changed, &self.permit.0.coordinator.view().state)?;
-            let step = match self.step(tick.revision) {
+            self.ticks.take().inspect_err(|_| self.permit.0.metrics.ended.inc())?;
+            let step = match self.step()? {
                 Ok(step) => step,
                 Err(bytes) => {
                     self.share.wait_for_next(bytes, &self.watcher.identity).await;
@@ -84,7 +79,7 @@ impl Subscription {
                     return Err(compacted(oldest));
                 }
                 Step::Idle => {
-                    if let Some(notice) = self.wait().await? {
+                    if let Some(notice) = self.wait().await {
                         return Ok(self.send(notice));
                     }
                 }
@@ -92,34 +87,28 @@ impl Subscription {
         }
     }
 
-    /// Steps the cursor against the newest view, unless it has caught up with `reported`, the revision
-    /// of the last tick. An error holds the size of a message that must wait for memory.
-    fn step(&mut self, announced: Revision) -> Result<Step, usize> {
-        if self.cursor.waits_beyond(announced) {
-            return Ok(Step::Idle);
-        }
+    /// Steps the cursor against the newest view, if its subscriber may still read that. The inner
+    /// error holds the size of a message that must wait for memory.
+    fn step(&mut self) -> Result<Result<Step, usize>, Status> {
+        let candidates = self.interest.candidates();
         let view = self.permit.0.coordinator.view();
-        self.cursor.step_within(&view, |bytes| self.share.try_reserve_next(bytes))
+        self.watcher.reauthorize(&view.state)?;
+        Ok(self.cursor.step_within(&view, &candidates, |bytes| self.share.try_reserve_next(bytes)))
     }
 
-    /// Waits for a newer view, or until a progress notice is due.
-    async fn wait(&mut self) -> Result<Option<Frame>, Status> {
+    /// Returns a progress notice if one is due. Otherwise waits for a reason to step again.
+    async fn wait(&mut self) -> Option<Frame> {
         if self.progress.sent.is_none() {
-            return Ok(self.notice());
+            return self.cursor.progress(&self.permit.0.coordinator.view());
         }
         tokio::select! {
             biased;
-            changed = self.ticks.changed() => match changed {
-                Ok(()) => Ok(None),
-                Err(_) => Err(self.end(Ended::Stopping)),
-            },
-            () = self.watcher.ended() => Ok(None),
-            () = self.progress.due() => Ok(self.notice()),
+            // A step comes before the notice, to skip the revisions that did not wake the stream.
+            () = self.progress.due() => self.progress.sent = None,
+            () = self.ticks.changed() => {}
+            () = self.watcher.ended() => {}
         }
-    }
-
-    fn notice(&self) -> Option<Frame> {
-        self.cursor.progress(&self.permit.0.coordinator.view())
+        None
     }
 
     fn send(&mut self, frame: Frame) -> Bytes {
@@ -129,11 +118,6 @@ impl Subscription {
         metrics.bytes.inc_by(u64::try_from(frame.bytes.len()).unwrap_or(u64::MAX));
         self.progress.sent = Some(Instant::now());
         frame.bytes
-    }
-
-    fn end(&self, ended: Ended) -> Status {
-        self.permit.0.metrics.ended.inc();
-        self.permit.0.ending(ended)
     }
 }
 

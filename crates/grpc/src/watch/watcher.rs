@@ -13,7 +13,7 @@ use crate::identity::Identity;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Watcher {
     pub(super) identity: Identity,
-    filter: Filter,
+    pub(super) filter: Filter,
     /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
     pub(super) viewer: Option<AccountName>,
     /// The revision of the last change to roles or accounts, as of the last check.
@@ -39,9 +39,9 @@ impl Watcher {
     ///
     /// # Errors
     /// Fails if access is now denied, or the account that narrows the watch has changed.
-    pub(super) fn reauthorize(&mut self, changed: Revision, state: &State) -> Result<(), Status> {
+    pub(super) fn reauthorize(&mut self, state: &State) -> Result<(), Status> {
         let has_ended = self.ends_at.is_some_and(|at| at <= Instant::now());
-        if changed == self.checked_at && !has_ended {
+        if state.access_changed() == self.checked_at && !has_ended {
             return Ok(());
         }
         let renewed = Self::new(self.identity.clone(), self.filter.clone(), state)?;

@@ -54,6 +54,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         }
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
+        | TypedRecord::Deletions(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => Value::Null,
         TypedRecord::Setting(_, value) => value.into(),

@@ -127,6 +127,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         TypedRecord::Account(_, account) => Value::Account(account.into()),
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
+        | TypedRecord::Deletions(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),
         TypedRecord::Worker(_, worker) => Value::Worker(worker_message(worker)),

@@ -1,7 +1,7 @@
 //! Computes a subscriber's next message from a view. Pure, except for the shared slice cache.
 //!
 //! ```text
-//! Walk ──last chunk at R──> Follow(R + 1) ──history no longer holds it──> lost
+//! Walk ──last chunk at R──> Follow(R + 1) ──may have missed a change────> lost
 //!   ^                                                                      │
 //!   └────────────────────── asked for resync ──────────────────────────────┤
 //!                                                                 else: Step::Lost
@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     Revision,
+    internal::watch::Candidates,
     mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -76,26 +77,23 @@ impl Cursor {
 
     /// Creates a cursor that starts with a snapshot of `view`.
     pub fn snapshot(group_handle: GroupHandle, on_loss: OnLoss, view: Arc<View>) -> Self {
-        let walk = Walk::new(group_handle.pin(view), &group_handle.stream_filter().filter, false);
+        let walk = Walk::new(group_handle.pin(view), group_handle.stream_filter(), false);
         Self { group_handle, on_loss, phase: Phase::Walk(walk) }
     }
 
-    /// Whether there is nothing to do until the revision is larger than this one.
-    pub fn waits_beyond(&self, revision: Revision) -> bool {
-        matches!(&self.phase, Phase::Follow { next } if *next > revision)
-    }
-
-    /// Like `Self::step`, but advances only if the message's size `fits`.
+    /// Advances the cursor by one step, if the message's size `fits`. `view` must not be older than
+    /// `candidates`.
     ///
     /// # Errors
     /// Fails with the size of a message that does not fit. The cursor has not moved.
     pub fn step_within(
         &mut self,
         view: &Arc<View>,
+        candidates: &Candidates,
         fits: impl FnOnce(usize) -> bool,
     ) -> Result<Step, usize> {
         let before = self.phase.clone();
-        let step = self.step(view);
+        let step = self.advance(view, candidates);
         if let Step::Send(frame) | Step::Resync(frame) = &step
             && !fits(frame.bytes.len())
         {
@@ -105,24 +103,33 @@ impl Cursor {
         Ok(step)
     }
 
-    /// Advances the cursor by one step against `view`.
-    pub(super) fn step(&mut self, view: &Arc<View>) -> Step {
+    fn advance(&mut self, view: &Arc<View>, candidates: &Candidates) -> Step {
+        if let Phase::Follow { next } = &mut self.phase {
+            *next = candidates.first_from(*next);
+        }
+        let oldest = view.state.history().oldest();
         match &mut self.phase {
             Phase::Walk(walk) => {
                 match walk.next(self.group_handle.stream_filter(), self.group_handle.member()) {
                     Chunk::Part(frame) => Step::Send(frame),
                     Chunk::Nothing => Step::Again,
-                    Chunk::Released => self.lose(view),
+                    Chunk::Released => self.lose(view, candidates),
                     Chunk::Last(frame, revision) => {
                         self.phase = Phase::Follow { next: revision.next() };
                         Step::Send(frame)
                     }
                 }
             }
-            Phase::Follow { next } if *next > view.state.revision() => Step::Idle,
-            Phase::Follow { next } if *next < view.state.history().oldest() => self.lose(view),
+            Phase::Follow { next } if *next > candidates.through => Step::Idle,
+            Phase::Follow { next } if *next < oldest => {
+                if !self.group_handle.stream_filter().can_start_at(*next, &view.state) {
+                    return self.lose(view, candidates);
+                }
+                *next = oldest;
+                Step::Again
+            }
             Phase::Follow { next } => {
-                let slice = self.group_handle.slice(*next, view);
+                let slice = self.group_handle.slice(*next, candidates, view);
                 *next = slice.through.next();
                 if planted(Mutation::WatchGap) && slice.frame.is_some() {
                     *next = next.next();
@@ -140,14 +147,13 @@ impl Cursor {
         Some(Frame::new(self.group_handle.member(), view, notice, Some(revision)))
     }
 
-    fn lose(&mut self, view: &Arc<View>) -> Step {
+    fn lose(&mut self, view: &Arc<View>, candidates: &Candidates) -> Step {
         match self.on_loss {
             OnLoss::End => Step::Lost { oldest: view.state.history().oldest() },
             OnLoss::Resync => {
                 let pin = self.group_handle.pin(Arc::clone(view));
-                self.phase =
-                    Phase::Walk(Walk::new(pin, &self.group_handle.stream_filter().filter, true));
-                match self.step(view) {
+                self.phase = Phase::Walk(Walk::new(pin, self.group_handle.stream_filter(), true));
+                match self.advance(view, candidates) {
                     Step::Send(frame) => Step::Resync(frame),
                     step => step,
                 }

@@ -17,7 +17,7 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use prost::Message as _;
-use quorate_core::{MemberId, Revision};
+use quorate_core::{MemberId, Revision, internal::watch::Candidates};
 use quorate_proto::v1;
 use quorate_storage::View;
 
@@ -138,12 +138,13 @@ impl GroupHandle {
 
     /// Returns the slice that starts at revision `from`, which must be in the view's history. It
     /// may be one that another subscriber encoded from a newer view.
-    pub(super) fn slice(&self, from: Revision, view: &View) -> Slice {
+    pub(super) fn slice(&self, from: Revision, candidates: &Candidates, view: &View) -> Slice {
         let mut shared = self.group.shared.lock();
         if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from) {
             return slice.clone();
         }
-        let slice = slice(&self.group.stream_filter, from, view, self.groups.0.member);
+        let slice =
+            slice(&self.group.stream_filter, (from, candidates), view, self.groups.0.member);
         self.groups.keep(&mut shared, &slice);
         if slice.frame.is_some() {
             self.groups.0.encoded.inc();
@@ -161,7 +162,7 @@ impl Drop for GroupHandle {
 /// Returns a group key that is equal only for equal lenses.
 fn name(stream_filter: &StreamFilter) -> Vec<u8> {
     let mut name = v1::WatchFilter::from(stream_filter.filter.clone()).encode_to_vec();
-    name.push(u8::from(stream_filter.with_previous));
+    name.extend([stream_filter.with_previous, stream_filter.related.is_some()].map(u8::from));
     name.extend(stream_filter.event_bytes_max.to_be_bytes());
     let viewer = stream_filter.viewer.as_ref().map_or("", |viewer| viewer.as_str());
     name.extend(viewer.bytes().chain(viewer.len().to_be_bytes()));

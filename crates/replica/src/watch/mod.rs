@@ -1,7 +1,7 @@
 //! Change streams: every subscriber is a cursor into the history that the state keeps.
 //!
 //! ```text
-//! applied ──> Pacer ──tick──> Subscription ──step──> Cursor ──slice──> Group ──scan──> history
+//! applied ──> Index ──wake──> Subscription ──step──> Cursor ──slice──> Group ──scan──> history
 //!                                  │                    └──chunk──> Walk (snapshot)
 //!                                  └──frame──> body ──> HTTP/2
 //! ```
@@ -13,6 +13,7 @@
 //! - A subscriber pulls. It holds a revision and no queue, so a slow one costs nothing that grows
 //!   with its lag. A snapshot in progress pins one state; `pins` bounds what those cost. A message
 //!   that must wait for memory is dropped, and built again later.
+//! - A change wakes only the subscribers that it may concern, and they skip all others (`index`).
 //! - Everything up to a message's resume token was delivered; a revision is never split.
 //! - Subscribers with equal filters at equal revisions share the same encoded bytes (`group`).
 //! - A stream never ends or skips changes silently: it ends with a status, or sends `RESYNC`.
@@ -22,6 +23,7 @@
 pub mod cursor;
 pub mod frame;
 pub mod group;
+pub mod index;
 pub mod pins;
 pub mod scan;
 pub mod walk;

@@ -1,11 +1,15 @@
 //! Scans the history for a filter's next message. Pure.
 
 use quorate_core::{
-    AccountName, Change, Event, Filter, Key, MemberId, Record, Revision, State,
-    internal::is_visible,
+    AccountName, Change, Event, Filter, Holder, Key, KeyRange, Kind, MemberId, Record, Revision,
+    State,
+    internal::{
+        is_visible,
+        watch::{Candidates, Topic, WorkerFilter, missed_nothing},
+    },
     mutation::{Mutation, planted},
 };
-use quorate_proto::encoded::EncodedEvent;
+use quorate_proto::encoded::{EncodedEvent, encode_change};
 use quorate_storage::View;
 
 use super::frame::{AROUND_EVENT_BYTES, Frame, MESSAGE_BYTES_DEFAULT};
@@ -23,6 +27,8 @@ const SCANNED_MAX: usize = 8_192;
 pub struct StreamFilter {
     /// Selects the changes.
     pub filter: Filter,
+    /// Adds the allocations and connections of a worker's partitions.
+    pub related: Option<WorkerFilter>,
     /// Whether changes include the previous record.
     pub with_previous: bool,
     /// Maximum size of an event with previous records, in bytes. A larger one is sent without them.
@@ -39,34 +45,68 @@ impl StreamFilter {
         // group.
         let accepted = if with_previous { message_bytes_max } else { 0 };
         let event_bytes_max = accepted.max(MESSAGE_BYTES_DEFAULT) - AROUND_EVENT_BYTES;
-        Self { filter, with_previous, event_bytes_max, viewer: None }
+        Self { filter, related: None, with_previous, event_bytes_max, viewer: None }
     }
 
     /// Whether a record belongs in the subscriber's snapshot.
     pub(super) fn shows(&self, key: &Key, record: &Record, state: &State) -> bool {
-        self.filter.matches_record(key, record)
-            && self.viewer.as_ref().is_none_or(|viewer| is_visible(state, viewer, key, record))
+        let is_related = |it: &WorkerFilter| it.matches_at(state, key, record, state.revision());
+        (self.filter.matches_record(key, record) || self.related.as_ref().is_some_and(is_related))
+            && self.viewer.as_ref().is_none_or(|viewer| is_readable(state, viewer, key, record))
     }
 
-    fn shows_change(&self, change: &Change, state: &State) -> bool {
-        let is_shown_to = |viewer| {
+    /// Whether the history has every matching change from this revision on.
+    #[must_use]
+    pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
+        let related = self.related.iter().flat_map(WorkerFilter::ranges);
+        let own =
+            self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
+                (None, _) | (_, Kind::Partition) => Some(range),
+                (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
+                _ => None,
+            });
+        missed_nothing(state, own.chain(related), from)
+    }
+
+    fn may_read(&self, change: &Change, state: &State) -> bool {
+        self.viewer.as_ref().is_none_or(|viewer| {
             let mut records = change.current.iter().chain(&change.previous);
-            records.any(|record| is_visible(state, viewer, &change.key, &record.value))
-        };
-        self.filter.matches(change) && self.viewer.as_ref().is_none_or(is_shown_to)
+            records.any(|record| is_readable(state, viewer, &change.key, &record.value))
+        })
     }
 
     /// Encodes the visible part of an event. `None`: nothing is visible.
-    fn see(&self, event: &Event, state: &State) -> Option<EncodedEvent> {
-        let encode = |with_previous| {
-            EncodedEvent::changes(event, with_previous, |change| self.shows_change(change, state))
+    fn see(&self, topic: &Topic, event: &Event, state: &State) -> Option<EncodedEvent> {
+        let (related, revision) = (self.related.as_ref(), event.revision);
+        let gained = related.map(|it| it.gained(state, topic.changes(state, event), revision));
+        let matching = topic.changes(state, event).filter(|change| {
+            self.filter.matches(change)
+                || related.is_some_and(|it| it.matches(state, change, revision))
+        });
+        let all = matching.chain(gained.iter().flatten());
+        let shown: Vec<_> = all.filter(|it| self.may_read(it, state)).collect();
+        let encode = |with_previous| EncodedEvent::Changes {
+            revision,
+            changes: shown.iter().map(|it| encode_change(it, revision, with_previous)).collect(),
+            origin: event.origin.clone(),
+            time_ms: event.time_ms,
+            previous_left_out: with_previous != self.with_previous,
         };
-        let seen = encode(self.with_previous)?;
-        if !self.with_previous || seen.encoded_len() <= self.event_bytes_max {
-            return Some(seen);
-        }
-        encode(false).map(EncodedEvent::leaving_previous_out)
+        let seen = (!shown.is_empty()).then(|| encode(self.with_previous))?;
+        let fits = !self.with_previous || seen.encoded_len() <= self.event_bytes_max;
+        Some(if fits { seen } else { encode(false) })
     }
+}
+
+/// An allocation in a worker's stream reveals who owns its partition, so that must be visible too.
+fn is_readable(state: &State, viewer: &AccountName, key: &Key, record: &Record) -> bool {
+    if let Record::Allocation(allocation) = record
+        && let Holder::Partition(id) = &allocation.holder
+        && !is_visible(state, viewer, &Key::partition(id), record)
+    {
+        return false;
+    }
+    is_visible(state, viewer, key, record)
 }
 
 /// A range of revisions, filtered and encoded for one lens.
@@ -80,27 +120,29 @@ pub(super) struct Slice {
     pub(super) frame: Option<Frame>,
 }
 
-/// Builds the slice that starts at revision `from`, which must be in the view's history.
+/// Builds the slice that starts at revision `from`: a dispatched candidate in the view's history.
 pub(super) fn slice(
     stream_filter: &StreamFilter,
-    from: Revision,
+    (from, candidates): (Revision, &Candidates),
     view: &View,
     member: MemberId,
 ) -> Slice {
     let (mut events, mut bytes, mut scanned) = (Vec::new(), 0, 0);
-    let mut through = from;
-    for event in view.state.history().from(from) {
-        if let Some(matching) = stream_filter.see(event, &view.state) {
+    let topic = Topic::of(&stream_filter.filter);
+    let mut through = candidates.through.min(view.state.revision());
+    for event in candidates.events(&view.state, from, through) {
+        if let Some(matching) = stream_filter.see(&topic, event, &view.state) {
             let len = matching.encoded_len();
             if !events.is_empty() && bytes + len > FRAME_BYTES {
+                through = Revision(event.revision.get() - 1);
                 break;
             }
             bytes += len;
             events.push(matching);
         }
-        through = event.revision;
         scanned += event.changes.len();
         if bytes >= FRAME_BYTES || scanned >= SCANNED_MAX {
+            through = event.revision;
             break;
         }
     }

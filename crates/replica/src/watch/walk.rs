@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_core::{Filter, Key, KeyRange, KeyedRecord, MemberId, Revision};
+use quorate_core::{Key, KeyRange, KeyedRecord, MemberId, Revision, internal::watch::worker_keys};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
@@ -41,8 +41,16 @@ pub(super) enum Chunk {
 
 impl Walk {
     /// Starts a walk. With `resync`, the first message reports that the subscriber lost history.
-    pub(super) fn new(pin: Pin, filter: &Filter, resync: bool) -> Self {
-        Self { pin: Arc::new(pin), ranges: filter.ranges().collect(), resync }
+    pub(super) fn new(pin: Pin, stream_filter: &StreamFilter, resync: bool) -> Self {
+        let StreamFilter { filter, related, .. } = stream_filter;
+        let ranges = match (&filter.worker, pin.view()) {
+            (Some(worker), Some(view)) => {
+                let keys = worker_keys(&view.state, worker, related.as_ref());
+                keys.into_iter().map(KeyRange::Single).collect()
+            }
+            _ => filter.ranges().collect(),
+        };
+        Self { pin: Arc::new(pin), ranges, resync }
     }
 
     /// The next chunk.

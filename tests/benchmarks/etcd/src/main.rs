@@ -36,6 +36,10 @@ enum Operation {
     Get(Load),
     /// Measure deliveries of changes to many watchers
     Watch(Load),
+    /// Measure the time from a write to its event, one write after another
+    Event(Load),
+    /// Hold watches of keys that nobody writes, on one stream per connection, until killed
+    Idle(Load),
     /// Measure calls that do nothing: health checks
     Empty(Load),
 }
@@ -139,6 +143,8 @@ async fn main() -> Result<ExitCode> {
         Operation::Put(load) => load::put(&load).await?,
         Operation::Get(load) => load::get(&load).await?,
         Operation::Empty(load) => load::empty(&load).await?,
+        Operation::Event(load) => watch::event(&load).await?,
+        Operation::Idle(load) => match watch::idle(&load).await? {},
         Operation::Watch(load) => watch::watch(&load).await?,
     };
     say(&measured.json().to_string());

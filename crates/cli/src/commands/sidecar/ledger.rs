@@ -7,10 +7,10 @@
 //! Invariant: phases never go back, so a `released` cannot cross a `gained` of the same epoch in
 //! the pipes. A cancelled move is therefore still released, and granted again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::{OwnedPartition, OwnershipEvent};
-use quorate_core::{LoadId, PartitionId};
+use quorate_core::{Epoch, LoadId, PartitionId};
 use tokio::time::Instant;
 
 use super::protocol::{Event, Mode, Subject};
@@ -30,6 +30,8 @@ enum Phase {
 
 struct Entry {
     partition: OwnedPartition,
+    /// The epoch of the last event that the program was sent.
+    epoch: Epoch,
     phase: Phase,
     /// When the program was first asked to release it.
     requested_at: Option<Instant>,
@@ -97,7 +99,7 @@ impl Ledger {
 
     /// Handles `released`. One for another epoch is a duplicate or was overtaken by an event.
     pub(super) fn released(&mut self, id: &PartitionId, epoch: &str) -> Result<(), String> {
-        let entry = self.entries.get(id).filter(|it| it.partition.epoch().to_string() == epoch);
+        let entry = self.entries.get(id).filter(|it| it.epoch.to_string() == epoch);
         let Some(entry) = entry else { return Ok(()) };
         if entry.phase == Phase::Serving {
             return Err(format!("{id} is still yours: `released` must follow `leaving` or `lost`"));
@@ -124,10 +126,10 @@ impl Ledger {
     }
 
     /// Returns the release that has been outstanding for longest.
-    pub(super) fn oldest_request(&self) -> Option<(Instant, &OwnedPartition)> {
+    pub(super) fn oldest_request(&self) -> Option<(Instant, &PartitionId, Epoch)> {
         let requests =
-            self.entries.values().filter_map(|it| Some((it.requested_at?, &it.partition)));
-        requests.min_by_key(|(at, _)| *at)
+            self.entries.iter().filter_map(|(id, it)| Some((it.requested_at?, id, it.epoch)));
+        requests.min_by_key(|(at, ..)| *at)
     }
 
     fn advance_all(&mut self, phase: Phase, now: Instant) {
@@ -142,19 +144,25 @@ impl Ledger {
         let (id, epoch, processes) = (partition.id(), partition.epoch(), partition.processes());
         let before = self.entries.get(id);
         let phase = before.map_or(phase, |it| it.phase.max(phase));
-        let announced = before.map(|it| (it.phase, it.partition.epoch(), it.partition.processes()));
-        if announced == Some((phase, epoch, processes)) {
-            return;
+        // A deletion has a new epoch, but the program knows these processes by the one that it held.
+        let covers = |it: &&Entry| {
+            let known: BTreeSet<_> = it.partition.processes().iter().map(|it| &it.id).collect();
+            processes.iter().all(|it| known.contains(&it.id))
+        };
+        let epoch =
+            before.filter(|it| phase == Phase::Lost && covers(it)).map_or(epoch, |it| it.epoch);
+        let announced = before.map(|it| (it.phase, it.epoch, it.partition.processes()));
+        if announced != Some((phase, epoch, processes)) {
+            let subject = self.mode.subject(id, Some(epoch), processes);
+            self.effects.push(Effect::Send(match phase {
+                Phase::Serving => Event::Gained(subject),
+                Phase::Leaving => Event::Leaving(subject),
+                Phase::Lost => Event::Lost(subject),
+            }));
         }
-        let subject = self.mode.subject(id, Some(epoch), processes);
-        self.effects.push(Effect::Send(match phase {
-            Phase::Serving => Event::Gained(subject),
-            Phase::Leaving => Event::Leaving(subject),
-            Phase::Lost => Event::Lost(subject),
-        }));
         let requested_at =
             before.and_then(|it| it.requested_at).or((phase > Phase::Serving).then_some(now));
         let load_ppm = before.and_then(|it| it.load_ppm);
-        self.entries.insert(id.clone(), Entry { partition, phase, requested_at, load_ppm });
+        self.entries.insert(id.clone(), Entry { partition, epoch, phase, requested_at, load_ppm });
     }
 }

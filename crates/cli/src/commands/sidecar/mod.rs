@@ -202,8 +202,8 @@ impl Sidecar<'_> {
         let Some(worker) = &mut self.worker else { return Ok(()) };
         worker.report_loads();
         match worker.ledger.oldest_request() {
-            Some((at, it)) if at.elapsed() > handoff_timeout => {
-                let reply = format!("`released` for {} in epoch {}", it.id(), it.epoch());
+            Some((at, id, epoch)) if at.elapsed() > handoff_timeout => {
+                let reply = format!("`released` for {id} in epoch {epoch}");
                 Err(overdue(&reply, handoff_timeout, "--handoff-timeout"))
             }
             _ => Ok(()),

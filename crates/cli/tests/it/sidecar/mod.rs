@@ -82,12 +82,14 @@ fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
         ])
         .text(0);
     let processes = json!([{"id": "a", "parallelism": 1}, {"id": "b", "parallelism": 1}]);
-    assert_eq!(worker.receives("gained")["processes"], processes);
+    let gained = worker.receives("gained");
+    assert_eq!(gained["processes"], processes);
     let follower = Scripted::start(&cluster, "n --follow");
     while follower.receives("map")["owners"][0]["worker"] != "w" {}
 
     operate(&cluster, "network delete n");
-    worker.reply("released", worker.receives("lost"));
+    assert_eq!(worker.receives("lost")["epoch"], gained["epoch"]);
+    worker.reply("released", gained);
     eventually("the release", || cluster.json(&["partition", "list"]).is_empty().then_some(()));
     let unowned = json!([{"partition": "n/0", "worker": null, "address": null}]);
     assert_eq!(follower.receives("map")["owners"], unowned);

@@ -45,9 +45,7 @@ fn what_does_not_match_moves_the_place_but_sends_nothing() {
     log.put("b", "v");
     let groups = groups();
     let mut cursor = follow(&groups, prefix("a"), OnLoss::End, 2);
-    assert!(!cursor.waits_beyond(Revision(2)));
     assert_eq!(received(&mut cursor, &log).messages, 0);
-    assert!(cursor.waits_beyond(Revision(2)));
     let notice = decode(&cursor.progress(&log.view()).unwrap());
     assert_eq!(notice.resume.unwrap().revision, 2);
     let event: WatchEvent = notice.events[0].clone().try_into().unwrap();
@@ -86,6 +84,8 @@ fn a_place_that_history_no_longer_holds_ends_the_stream() {
     log.put("k", "v");
     assert_eq!(cursor.step(&log.view()), Step::Lost { oldest: Revision(7) });
     assert_eq!(cursor.step(&log.view()), Step::Lost { oldest: Revision(7) });
+    let of_worker = Filter { worker: Name::new("w").ok(), ..Filter::default() };
+    assert_eq!(received(&mut follow(&groups, of_worker, OnLoss::End, 3), &log).messages, 0);
     let mut at_oldest = follow(&groups, Filter::default(), OnLoss::End, 7);
     assert_eq!(received(&mut at_oldest, &log).told().len(), 1);
 }

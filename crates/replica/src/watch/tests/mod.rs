@@ -2,6 +2,7 @@
 //! and what they sent is compared with the log.
 
 mod cursor;
+mod index;
 mod property;
 mod size;
 
@@ -11,6 +12,7 @@ use prometheus::IntCounter;
 use quorate_core::{
     Applied, ClusterId, Command, Event, Filter, Identity, Key, KeyRange, Kind, LogIndex, MemberId,
     Name, Operation, Record, RestoreEpoch, Revision, Stamp, State, Term, Transaction, apply,
+    internal::watch::{Candidates, Topic},
 };
 use quorate_proto::{
     convert::{ResumeToken, WatchEvent},
@@ -22,11 +24,21 @@ use super::{
     cursor::{Cursor, OnLoss, Step},
     frame::Frame,
     group::Groups,
+    index::Index,
     scan::StreamFilter,
 };
 
 const MEMBER: MemberId = MemberId(1);
 const IDENTITY: Identity = Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(3) };
+
+impl Cursor {
+    /// Steps without an index.
+    fn step(&mut self, view: &Arc<View>) -> Step {
+        let through = view.state.revision();
+        let all = Candidates { spans: vec![(Revision(0), through)], through };
+        self.step_within(view, &all, |_| true).unwrap()
+    }
+}
 
 /// A replicated log, applied: every event and every state that there was.
 struct Log {
@@ -39,7 +51,9 @@ struct Log {
 
 impl Log {
     fn new() -> Self {
-        Self { time_ms: 0, states: vec![State::new(IDENTITY)], events: Vec::new() }
+        let mut state = State::new(IDENTITY);
+        apply(&mut state, Stamp::at(0), &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
+        Self { time_ms: 0, states: vec![state], events: Vec::new() }
     }
 
     fn state(&self) -> &State {

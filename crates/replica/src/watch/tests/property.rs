@@ -36,6 +36,8 @@ struct Subscriber {
     on_loss: OnLoss,
     start: Start,
     cursor: Cursor,
+    index: Index,
+    interest: crate::watch::index::Interest,
     received: Received,
     lost: Option<Revision>,
     /// The newest view that it looked at.
@@ -53,9 +55,11 @@ impl Subscriber {
         // Views come in order: never one from before the last one seen.
         let newest = log.revision().get().saturating_sub(behind.into());
         self.seen = self.seen.max(Revision(newest));
-        let view = log.view_at(self.seen);
+        self.index.dispatch(&log.view_at(self.seen).state);
+        // The view may be ahead of the index.
+        let (view, candidates) = (log.view(), self.interest.candidates());
         for _ in 0..times {
-            match self.cursor.step(&view) {
+            match self.cursor.step_within(&view, &candidates, |_| true).unwrap() {
                 Step::Send(frame) | Step::Resync(frame) => self.received.take(&frame),
                 Step::Again | Step::Idle => {}
                 Step::Lost { oldest } => self.lost = Some(oldest),
@@ -140,7 +144,9 @@ fn subscribers(log: &Log, groups: &Groups) -> Vec<Subscriber> {
             Start::Snapshot => Cursor::snapshot(group_handle, on_loss, log.view()),
         };
         let (received, lost, seen) = (Received::default(), None, log.revision());
-        Subscriber { stream_filter, on_loss, start, cursor, received, lost, seen }
+        let index = Index::new(seen);
+        let interest = index.subscribe(Topic::of(&stream_filter.filter), &Arc::default(), 0);
+        Subscriber { stream_filter, on_loss, start, cursor, index, interest, received, lost, seen }
     };
     plans.into_iter().map(subscribe).collect()
 }
@@ -176,6 +182,7 @@ proptest! {
         }
         for subscriber in &mut subscribers {
             subscriber.check(&log);
+            subscriber.step(&log, 8, 0);
             let end = drain(&mut subscriber.cursor, &log.view(), &mut subscriber.received);
             subscriber.check(&log);
             let oldest = log.state().history().oldest();

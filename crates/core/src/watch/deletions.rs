@@ -1,0 +1,155 @@
+//! Proves that a subscriber missed nothing in the compacted part of the history.
+//!
+//! A put leaves its revision in the record. A deletion leaves nothing, so the state summarizes those
+//! that leave the history: disjoint intervals of keys, each with the revision of its last deletion.
+//! They are records of an internal kind, so the proof holds on every member and after a restart.
+//!
+//! At the limit, a new interval merges the two most similar of its neighbors. So keys with much churn
+//! lose precision, and the gaps around quiet prefixes stay.
+//!
+//! Invariant: every compacted deletion from the horizon's revision on lies in an interval whose
+//! revision is not older. Lost precision can only make a proof fail.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::past::records_at;
+use crate::{
+    event::Event,
+    id::Revision,
+    key::{Key, KeyRange, Kind},
+    kind::RecordValue as _,
+    record::{Record, Versioned},
+    state::State,
+};
+
+pub(super) const INTERVALS_MAX: usize = 1_024;
+/// Keys are cut to this length, which keeps their order.
+const KEY_BYTES_MAX: usize = 128;
+/// How many intervals on each side of a new one may be merged for it.
+const NEIGHBORS: usize = 8;
+/// A proof gives up on more records than this, since it does not yield its thread.
+const RECORDS_MAX: usize = 100_000;
+/// The key of the record that has the first summarized revision. No kind has the number 0.
+static HORIZON: Key = Key { kind: Kind::Deletions, bytes: Bytes::from_static(&[0]) };
+
+/// An interval of keys in which records were deleted. Its record's key is its first point.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deletions {
+    last: Bytes,
+    revision: Revision,
+}
+
+/// Returns whether it is certain that no key in `ranges` changed at or after `from` and before the
+/// oldest revision of the history.
+pub fn missed_nothing(
+    state: &State,
+    ranges: impl IntoIterator<Item = KeyRange>,
+    from: Revision,
+) -> bool {
+    let oldest = state.history.oldest();
+    if from >= oldest {
+        return true;
+    }
+    let horizon = state.deletions.get(&HORIZON).and_then(Deletions::of);
+    let mut budget = 0..RECORDS_MAX;
+    let is_unchanged = |range: KeyRange| {
+        let Some(records) = records_at(state, &range, Revision(oldest.0 - 1)) else { return false };
+        let mut records = records.peekable();
+        // A key that is as it was needs no summary.
+        let is_present = matches!(range, KeyRange::Single(_)) && records.peek().is_some();
+        (is_present || !may_have_deletions(state, &range, from))
+            && records.all(|(_, record)| record.modified < from && budget.next().is_some())
+    };
+    horizon.is_some_and(|it| it.revision <= from) && ranges.into_iter().all(is_unchanged)
+}
+
+fn may_have_deletions(state: &State, range: &KeyRange, from: Revision) -> bool {
+    let first = point(&range.first());
+    let is_within = |start: &Key| match range {
+        KeyRange::Single(_) => false,
+        KeyRange::Prefix(..) => start.bytes.starts_with(&first.bytes),
+        KeyRange::Bounds { end, .. } => {
+            start.bytes[0] == first.bytes[0] && (end.is_empty() || start.bytes[1..] < end[..])
+        }
+    };
+    let (before, after) = around(state, &first);
+    let covering = before.take(1).filter(|(_, it)| it.last >= first.bytes);
+    let mut overlapping = covering.chain(after.take_while(|(start, _)| is_within(start)));
+    overlapping.any(|(_, it)| it.revision >= from)
+}
+
+/// Maps the keys of all kinds into one ordered space.
+fn point(key: &Key) -> Key {
+    let cut = &key.bytes[..key.bytes.len().min(KEY_BYTES_MAX)];
+    Key { kind: Kind::Deletions, bytes: [&[key.kind as u8], cut].concat().into() }
+}
+
+type Interval<'a> = (&'a Key, &'a Deletions);
+
+/// Returns the intervals that start at or before a point, and those after it, each nearest first.
+fn around<'a>(
+    state: &'a State,
+    point: &'a Key,
+) -> (impl Iterator<Item = Interval<'a>>, impl Iterator<Item = Interval<'a>>) {
+    let interval = |(key, record): (&'a Key, &'a Record)| {
+        Some((key, Deletions::of(record).filter(|_| *key != HORIZON)?))
+    };
+    let (before, after) = state.deletions.around(point);
+    (before.filter_map(interval), after.filter_map(interval))
+}
+
+impl State {
+    /// Adds the deletions of an event that leaves the history.
+    pub(crate) fn summarize(&mut self, event: &Event) {
+        let revision = event.revision;
+        if self.deletions.count() == 0 {
+            self.set_interval(HORIZON.clone(), Deletions { last: Bytes::new(), revision });
+        }
+        for change in event.changes.iter().filter(|it| it.current.is_none()) {
+            let point = point(&change.key);
+            let covering = around(self, &point).0.next().filter(|(_, it)| it.last >= point.bytes);
+            let (start, last) = covering.map_or((&point, &point.bytes), |(at, it)| (at, &it.last));
+            let (start, last) = (start.clone(), last.clone());
+            self.set_interval(start, Deletions { last, revision });
+            if self.deletions.count() > INTERVALS_MAX {
+                self.merge_near(&point);
+            }
+        }
+    }
+
+    /// Adds a record from a checkpoint.
+    pub(crate) fn restore_deletions(
+        &mut self,
+        key: &Key,
+        record: &Arc<Versioned<Record>>,
+    ) -> Result<(), String> {
+        if key.bytes.is_empty() || record.value.kind() != Kind::Deletions {
+            return Err("is no interval of deletions".into());
+        }
+        self.deletions.write(key.clone(), Some(Arc::clone(record)));
+        Ok(())
+    }
+
+    fn merge_near(&mut self, point: &Key) {
+        let (before, after) = around(self, point);
+        let mut near: Vec<_> = before.take(NEIGHBORS).collect();
+        near.reverse();
+        near.extend(after.take(NEIGHBORS));
+        let shared = |a: &[u8], b: &[u8]| a.iter().zip(b).take_while(|(a, b)| a == b).count();
+        let closest = near.windows(2).max_by_key(|it| shared(&it[0].1.last, &it[1].0.bytes));
+        let Some(&[(start, left), (absorbed, right)]) = closest else { return };
+        let (last, revision) = (right.last.clone(), left.revision.max(right.revision));
+        let (start, absorbed) = (start.clone(), absorbed.clone());
+        self.deletions.write(absorbed, None);
+        self.set_interval(start, Deletions { last, revision });
+    }
+
+    fn set_interval(&mut self, start: Key, interval: Deletions) {
+        let (at, value) = (self.revision, Record::Deletions(Arc::new(interval)));
+        let record = Versioned { created: at, modified: at, version: 1, value };
+        self.deletions.write(start, Some(Arc::new(record)));
+    }
+}
