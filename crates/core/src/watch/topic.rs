@@ -28,6 +28,7 @@ pub enum Topic {
 /// The revisions at which a topic may have changed: those in `spans`, and all after `through`. The
 /// default rules out none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Candidates {
     /// First and last revisions, ascending and disjoint.
     pub spans: Vec<(Revision, Revision)>,
@@ -89,6 +90,12 @@ impl Topic {
 }
 
 impl Candidates {
+    /// Creates the candidates from their parts.
+    #[must_use]
+    pub fn new(spans: Vec<(Revision, Revision)>, through: Revision) -> Self {
+        Self { spans, through }
+    }
+
     /// Returns the first candidate at or after `from`.
     #[must_use]
     pub fn first_from(&self, from: Revision) -> Revision {

@@ -134,7 +134,7 @@ impl Interest {
     #[must_use]
     pub fn candidates(&self) -> Candidates {
         let topics = self.index.0.lock();
-        Candidates { spans: topics.entries[&self.topic].spans.clone(), through: topics.through }
+        Candidates::new(topics.entries[&self.topic].spans.clone(), topics.through)
     }
 }
 

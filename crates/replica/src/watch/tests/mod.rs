@@ -35,7 +35,7 @@ impl Cursor {
     /// Steps without an index.
     fn step(&mut self, view: &Arc<View>) -> Step {
         let through = view.state.revision();
-        let all = Candidates { spans: vec![(Revision(0), through)], through };
+        let all = Candidates::new(vec![(Revision(0), through)], through);
         self.step_within(view, &all, |_| true).unwrap()
     }
 }
