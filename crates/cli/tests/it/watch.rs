@@ -100,8 +100,8 @@ fn a_workers_stream_has_its_connections_on_request() {
         let global = ["--endpoints", &cluster.endpoints, "--output", "json"];
         Running::start(command().args(global).args(args.split(' ')))
     };
-    let keys = |line: Value, list: &str| -> Value {
-        line[list].as_array().unwrap().iter().map(|it| it["key"].clone()).collect()
+    let keys = |line: Value| -> Value {
+        line["changes"].as_array().unwrap().iter().map(|it| it["key"].clone()).collect()
     };
     let file = cluster.dir().join("net.toml");
     std::fs::write(&file, format!("[policy]\npartitions = 2\n{NETWORK}")).unwrap();
@@ -111,12 +111,12 @@ fn a_workers_stream_has_its_connections_on_request() {
 
     let _worker = start("worker register --name w1");
     let grant = live.json_where(|line| line["type"] == "changes");
-    assert_eq!(keys(grant, "changes"), json!(["net/0", "net/1", "net/0->net/1"]));
+    assert_eq!(keys(grant), json!(["net/0", "net/1", "net/1->net/0"]));
     for (kinds, expected) in [
-        (" --kind partition,connection", json!(["net/0", "net/1", "net/0->net/1"])),
+        (" --kind partition,connection", json!(["net/0", "net/1", "net/1->net/0"])),
         ("", json!(["w1", "net/0", "net/1"])),
     ] {
         let late = start(&format!("watch --snapshot --worker w1{kinds}"));
-        assert_eq!(keys(late.json_where(|line| line["type"] == "snapshot"), "records"), expected);
+        assert_eq!(keys(late.json_where(|line| line["type"] == "snapshot")), expected);
     }
 }
