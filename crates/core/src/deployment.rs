@@ -3,6 +3,7 @@
 //! | key | written by | content |
 //! | --- | --- | --- |
 //! | `deploy/pending` | an apply that must drain first | a [`Deployment`] |
+//! | `deploy/paths` | saved state, with a caller's messages | nothing. A drained change deletes it, so older deduplication records hold the ids of former paths |
 //! | `suspend/lock` | the leader, or a command under its session | [`DRAIN`] or [`STOP`] |
 //! | `suspend/journal` | a command | its unfinished change of saved state |
 //! | `suspend/pause` | an operator, then the leader | anything, then [`DRAINED`]; workers drain while it exists |
@@ -141,6 +142,12 @@ pub fn deploy_prefix(network: &Name) -> String {
 #[must_use]
 pub fn pending_key(network: &Name) -> String {
     deploy_prefix(network) + "pending"
+}
+
+/// The key whose creation separates the deduplication records of the current paths from former ones.
+#[must_use]
+pub fn paths_key(network: &Name) -> String {
+    deploy_prefix(network) + "paths"
 }
 
 /// Returns the prefix of the keys that instruct workers to drain or stop.

@@ -74,7 +74,7 @@ pub mod deployment {
     pub use crate::deployment::{
         DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
         counted_up_to, deploy_prefix, find, has_deployments, has_fired, journal_key, lock_key,
-        orders_prefix, pause_key, pending_key, source_id, two_numbers,
+        orders_prefix, paths_key, pause_key, pending_key, source_id, two_numbers,
     };
 }
 
