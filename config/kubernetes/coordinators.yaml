@@ -1,4 +1,4 @@
-# Three coordinators with TLS. They need the Secret `quorate-tls`; docs/deployment.md has the steps.
+# Three coordinators with TLS. They need the Secret `quorate-tls`; docs/operations/deployment.md has the steps.
 apiVersion: v1
 kind: ConfigMap
 metadata:

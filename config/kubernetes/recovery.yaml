@@ -1,5 +1,5 @@
 # A pod with the volume and configuration of quorate-0, for `quorate recover` and `quorate snapshot restore` while the
-# coordinators are stopped. docs/deployment.md has the steps.
+# coordinators are stopped. docs/operations/deployment.md has the steps.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,4 +1,4 @@
-# Two workers with TLS. They need the Secret `quorate-worker-tls` and the account `worker`; docs/deployment.md has the
+# Two workers with TLS. They need the Secret `quorate-worker-tls` and the account `worker`; docs/operations/deployment.md has the
 # steps. Workers keep their state in the cluster: they are a StatefulSet for the DNS names that their certificate covers.
 apiVersion: v1
 kind: ConfigMap

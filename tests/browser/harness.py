@@ -141,7 +141,7 @@ class Cluster:
 
 
 class Proxy:
-    """nginx with the configuration that docs/http.md prints. It terminates TLS."""
+    """nginx with the configuration that docs/guides/http.md prints. It terminates TLS."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.folder = pathlib.Path(tempfile.mkdtemp(dir=cluster.folder))
@@ -161,7 +161,7 @@ class Proxy:
         cluster.children.append(self.process)
 
     def configuration(self, cluster: Cluster, address: str) -> str:
-        text = (ROOT / "docs/http.md").read_text().split("```nginx\n")[1].split("```")[0]
+        text = (ROOT / "docs/guides/http.md").read_text().split("```nginx\n")[1].split("```")[0]
         replacements = {
             "listen 443": f"listen {address}",
             "/etc/nginx/ca.pem": f"{(cluster.certificates if cluster.tls else self.folder)}/ca.pem",

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Takes screenshots of a healthy, a slow and a stuck network. healthy.png is docs/page.png.
+"""Takes screenshots of a healthy, a slow and a stuck network. healthy.png is docs/guides/page.png.
 
 pictures.py --binary target/debug/quorate DIR
 """

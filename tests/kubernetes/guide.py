@@ -1,4 +1,4 @@
-"""What both tests share: the commands of the Kubernetes section in docs/deployment.md, and ways to run and wait."""
+"""What both tests share: the commands of the Kubernetes section in docs/operations/deployment.md, and ways to run and wait."""
 
 import os
 import re
@@ -15,7 +15,7 @@ PATIENCE_S = 120
 
 def steps(heading: str = "Kubernetes") -> list[list[str]]:
     """The words of each command in a section's `sh` blocks."""
-    section = (ROOT / "docs/deployment.md").read_text().split(f"# {heading}\n")[1].split("\n##")[0]
+    section = (ROOT / "docs/operations/deployment.md").read_text().split(f"# {heading}\n")[1].split("\n##")[0]
     script = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).replace("\\\n", "")
     return [shlex.split(line) for line in script.splitlines()]
 

@@ -30,12 +30,12 @@ pub fn is_long() -> bool {
     std::env::var_os("QUORATE_LONG").is_some()
 }
 
-/// The examples of docs/embedding.md. One of them derives `serde::Deserialize`.
+/// The examples of docs/guides/embedding.md. One of them derives `serde::Deserialize`.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/embedding.md")]
+#[doc = include_str!("../../docs/guides/embedding.md")]
 pub struct Embedding;
 
-/// The example of docs/shards.md.
+/// The example of docs/guides/shards.md.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/shards.md")]
+#[doc = include_str!("../../docs/guides/shards.md")]
 pub struct Shards;

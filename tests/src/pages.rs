@@ -8,7 +8,19 @@ use std::{
 use anyhow::{Context, Result};
 
 /// Where pages are, below the project's folder.
-const FOLDERS: [&str; 4] = ["", "docs", "jepsen", "crates/testkit"];
+const FOLDERS: [&str; 11] = [
+    "",
+    "docs",
+    "docs/start",
+    "docs/concepts",
+    "docs/guides",
+    "docs/dataflow",
+    "docs/operations",
+    "docs/reference",
+    "docs/internals",
+    "jepsen",
+    "crates/testkit",
+];
 
 /// The project's folder.
 ///

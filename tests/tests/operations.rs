@@ -1,9 +1,9 @@
-//! The procedures of docs/runbooks.md, typed word for word, each in a cluster of its own whose data directories are mount points.
+//! The procedures of docs/operations/runbooks.md, typed word for word, each in a cluster of its own whose data directories are mount points.
 
 use anyhow::Result;
 use quorate_tests::story;
 
-const DOCUMENT: &str = "docs/runbooks.md";
+const DOCUMENT: &str = "docs/operations/runbooks.md";
 
 macro_rules! procedures {
     ($($test:ident: $heading:literal,)+) => {

@@ -1,4 +1,4 @@
-//! Secured connections of real processes: the cluster of docs/security.md, typed word for word, and alerts that are
+//! Secured connections of real processes: the cluster of docs/operations/security.md, typed word for word, and alerts that are
 //! posted by HTTPS.
 
 use std::{fs, net::Ipv4Addr, path::Path, time::Duration};
@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_secured_cluster_from_nothing() -> Result<()> {
-    story::follow("docs/security.md", "A secured cluster")
+    story::follow("docs/operations/security.md", "A secured cluster")
 }
 
 /// Makes a certificate for this machine, and returns whom to trust, and what to show.

@@ -1,4 +1,4 @@
-//! The first network of docs/workers.md, typed word for word: programs in Python and others run as processes.
+//! The first network of docs/dataflow/workers.md, typed word for word: programs in Python and others run as processes.
 
 use anyhow::Result;
 use quorate_tests::story;
@@ -8,5 +8,5 @@ fn the_first_network_runs_as_it_is_told() -> Result<()> {
     if quorate_skip::missing_programs(&["python3", "jq"]) {
         return Ok(());
     }
-    story::follow("docs/workers.md", "A first network")
+    story::follow("docs/dataflow/workers.md", "A first network")
 }

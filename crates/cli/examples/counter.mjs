@@ -1,4 +1,4 @@
-// A sharded counter: `POST /KEY/ID` adds one to KEY, once per ID, and returns the count. See docs/sidecar.md.
+// A sharded counter: `POST /KEY/ID` adds one to KEY, once per ID, and returns the count. See docs/guides/sidecar.md.
 import { createServer } from "node:http";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

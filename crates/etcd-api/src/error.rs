@@ -85,7 +85,7 @@ pub fn unsupported(path: &str) -> Status {
     let method = path.strip_prefix("/etcdserverpb.").unwrap_or(path);
     let instead =
         INSTEAD.iter().find(|(grpc, http, _)| method.starts_with(grpc) || method.starts_with(http));
-    let hint = instead.map_or("see docs/etcd.md".to_owned(), |it| format!("see `{}`", it.2));
+    let hint = instead.map_or("see docs/guides/etcd.md".to_owned(), |it| format!("see `{}`", it.2));
     let method: String = method.chars().take(100).collect();
     Status::unimplemented(format!("Quorate does not serve etcd's {method}: {hint}"))
 }

@@ -16,7 +16,7 @@ use url::Url;
 
 use crate::{Secret, retry::Statuses};
 
-/// Headers, credentials and retry policy of an endpoint. `docs/http-components.md` lists the keys.
+/// Headers, credentials and retry policy of an endpoint. `docs/dataflow/http-components.md` lists the keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RequestOptions {

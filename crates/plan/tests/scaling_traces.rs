@@ -1,4 +1,4 @@
-//! The load traces of `examples/scaling_traces`: what docs/scaling.md says of them holds, and its
+//! The load traces of `examples/scaling_traces`: what docs/dataflow/scaling.md says of them holds, and its
 //! table and drawing are the ones that the example makes.
 #![expect(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
@@ -22,9 +22,10 @@ use outcome::{Outcome, outcomes};
 use quorate_plan::ScalePolicy;
 use traces::{OptionSet, TRACES, option_sets};
 
-const DOCUMENT: &str = include_str!("../../../docs/scaling.md");
-const DRAWING: &str = include_str!("../../../docs/scaling.svg");
-const COMMAND: &str = "cargo run -p quorate-plan --example scaling_traces -- docs/scaling.svg";
+const DOCUMENT: &str = include_str!("../../../docs/dataflow/scaling.md");
+const DRAWING: &str = include_str!("../../../docs/dataflow/scaling.svg");
+const COMMAND: &str =
+    "cargo run -p quorate-plan --example scaling_traces -- docs/dataflow/scaling.svg";
 
 fn course(trace: &str, set: &str) -> Course {
     let trace = TRACES.iter().find(|one| one.name == trace).unwrap();
@@ -38,9 +39,9 @@ fn every_course_ends_well_and_is_as_documented() {
     assert_eq!(verdict::violations(&outcomes), Vec::<String>::new());
     assert!(DOCUMENT.contains(COMMAND));
     let table = table::table(&outcomes);
-    assert!(DOCUMENT.contains(&table), "docs/scaling.md has another table than\n{table}");
+    assert!(DOCUMENT.contains(&table), "docs/dataflow/scaling.md has another table than\n{table}");
     let is_drawn = plot::plot(&outcomes, option_sets().len()) == DRAWING;
-    assert!(is_drawn, "docs/scaling.svg is another drawing; make it with: {COMMAND}");
+    assert!(is_drawn, "docs/dataflow/scaling.svg is another drawing; make it with: {COMMAND}");
 }
 
 #[test]

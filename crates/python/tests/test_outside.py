@@ -14,7 +14,7 @@ from test_worker import PATIENCE_S, eventually, running, saved
 
 import quorate
 
-PAGE = pathlib.Path(__file__).parents[3] / "docs/workers.md"
+PAGE = pathlib.Path(__file__).parents[3] / "docs/dataflow/workers.md"
 
 
 @pytest.fixture

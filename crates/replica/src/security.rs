@@ -121,7 +121,7 @@ impl Security {
     pub fn exposure(&self) -> Option<&'static str> {
         self.is_exposed.then_some(
             "anyone who can reach this coordinator can read and change everything without \
-             authentication: set security.mode to tls (docs/security.md), or to plain if only \
+             authentication: set security.mode to tls (docs/operations/security.md), or to plain if only \
              trusted machines can reach it",
         )
     }

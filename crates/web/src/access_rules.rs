@@ -35,7 +35,7 @@ impl Rules {
             !peer_identity.auth_policy.is_open || peer_identity.account().is_some();
         if !is_authenticated && !self.is_local && !self.is_open {
             return Err(refused(
-                "this address serves only metrics and probes: enable TLS (docs/security.md), or \
+                "this address serves only metrics and probes: enable TLS (docs/operations/security.md), or \
                  set listen.http_data = true if only trusted machines reach it",
             ));
         }
@@ -57,7 +57,7 @@ impl Rules {
             Some(origin) if !self.is_same_origin(origin, host, peer_identity, headers) => {
                 Err(refused(&format!(
                     "cross-origin request from {origin:?} to {host:?} refused. Behind a proxy, pass on the Host header and \
-                     set X-Forwarded-Proto (docs/http.md)"
+                     set X-Forwarded-Proto (docs/guides/http.md)"
                 )))
             }
             _ => Ok(()),

@@ -28,7 +28,7 @@ fn main() -> Result<()> {
             let violations = Vec::from_iter(compare::violations(&read(current)?, &releases));
             ensure!(
                 violations.is_empty(),
-                "see docs/testing.md#rust-api\n{}",
+                "see docs/internals/testing.md#rust-api\n{}",
                 violations.join("\n")
             );
         }

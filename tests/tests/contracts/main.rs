@@ -1,6 +1,6 @@
 //! What callers may rely on, over real sockets: three coordinators in one process.
 //!
-//! The numbers that modules and tests name are those of the promises in docs/guarantees.md.
+//! The numbers that modules and tests name are those of the promises in docs/concepts/guarantees.md.
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says where")]
 

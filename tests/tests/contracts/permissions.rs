@@ -1,5 +1,5 @@
 //! What each call needs, measured: every method of the interface is called by somebody unknown, by who may read other
-//! keys, by who may write everything, and by an administrator. docs/permissions.md has the result.
+//! keys, by who may write everything, and by an administrator. docs/reference/permissions.md has the result.
 //!
 //! A method that is not listed here fails the test, so that nobody adds one without saying what it needs.
 
@@ -20,7 +20,7 @@ use crate::{
     secured::{client, files_of, grant, of_client, secured_cluster},
 };
 
-const PAGE: &str = "../docs/permissions.md";
+const PAGE: &str = "../docs/reference/permissions.md";
 const CALLERS: [&str; 4] = ["nobody", "reader", "writer", "alice"];
 
 /// Requests by method.
@@ -322,6 +322,6 @@ fn assert_is_documented(columns: usize, table: &str) {
         )
         .unwrap();
     } else {
-        assert_eq!(table, known, "UPDATE_PERMISSIONS=1 writes docs/permissions.md anew");
+        assert_eq!(table, known, "UPDATE_PERMISSIONS=1 writes docs/reference/permissions.md anew");
     }
 }

@@ -4,7 +4,7 @@
 //! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --test released -- --ignored
 //! ```
 //!
-//! The lists of commands keep their commands and get the answers of that binary. docs/testing.md has
+//! The lists of commands keep their commands and get the answers of that binary. docs/internals/testing.md has
 //! the steps for a new release.
 
 use std::{fs, time::Instant};

@@ -353,9 +353,9 @@ mod tests {
                 let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
                 assert!(help.contains("Example"), "{path} has no examples");
                 let name = path.trim_start_matches(" quorate ");
-                let is_documented =
-                    include_str!("../../../../docs/commands.md").contains(&format!("`{name}`"));
-                assert!(is_documented, "docs/commands.md does not name `{name}`");
+                let is_documented = include_str!("../../../../docs/reference/commands.md")
+                    .contains(&format!("`{name}`"));
+                assert!(is_documented, "docs/reference/commands.md does not name `{name}`");
             }
             for argument in command.get_arguments().filter(|a| !a.is_hide_set()) {
                 assert!(argument.get_help().is_some(), "{path}: {} has no help", argument.get_id());

@@ -1,5 +1,5 @@
 //! Load traces through the options of the scaler: `cargo run -p quorate-plan --example
-//! scaling_traces -- docs/scaling.svg` prints a table and writes a drawing.
+//! scaling_traces -- docs/dataflow/scaling.svg` prints a table and writes a drawing.
 //!
 //! It checks what every option set must do (`verdict`), and fails when one does not.
 

@@ -214,7 +214,7 @@ impl Definition {
 mod tests {
     use super::*;
 
-    /// The vectors of docs/shards.md, from Python's `zlib.crc32`.
+    /// The vectors of docs/guides/shards.md, from Python's `zlib.crc32`.
     #[test]
     fn the_key_hash_is_the_documented_one() {
         let vectors = [("", 0), ("cart/17", 61), ("123456789", 38), ("größe", 9)];

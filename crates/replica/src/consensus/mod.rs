@@ -72,7 +72,7 @@
 //! had acknowledged the log (`readmission`), and stops if it holds less (`confirmed`).
 //!
 //! Within this crate, openraft's types belong in this module and the startup code, though
-//! `store` and `session` also use the Raft handle. `docs/consensus.md` lists the openraft
+//! `store` and `session` also use the Raft handle. `docs/internals/consensus.md` lists the openraft
 //! faults that this module guards against.
 //!
 //! # Modules

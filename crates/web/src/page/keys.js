@@ -11,7 +11,7 @@ const PAGE = 100;
 const READ = 50;
 /** In a folder with at most this many entries, a subfolder with at most this many keys starts open. */
 const FEW = 12;
-/** What workers keep for themselves (docs/messages.md). State and dead letters are the user's. */
+/** What workers keep for themselves (docs/dataflow/messages.md). State and dead letters are the user's. */
 const INTERNAL = /^networks\/[^/]+\/(options$|(commits|timers|expiry|suspend|suspended|deploy|status|sent|marks|batches|source|spilled|failed-parts|problems|position|overflow)\/)/;
 
 export async function keys(place, signal, access) {

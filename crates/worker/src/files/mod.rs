@@ -1,4 +1,4 @@
-//! Files as sources and sinks of lines. `docs/files.md` describes the behavior.
+//! Files as sources and sinks of lines. `docs/dataflow/files.md` describes the behavior.
 //!
 //! ```text
 //!   content (gzip) -> split (encoding, limit) -> reader (one file) -> follow, directory -> source

@@ -1,4 +1,4 @@
-//! The NATS JetStream source and sink. `docs/nats.md` describes the behavior.
+//! The NATS JetStream source and sink. `docs/dataflow/nats.md` describes the behavior.
 //!
 //! ```text
 //!   broker (addresses, credentials) -> connection -> stream (API) -> consumer -> source

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! For comparison, the same load also runs with fixed instance counts. The results are the table in
-//! docs/scaling.md and the chart docs/day.svg; `UPDATE_GOLDEN=1` regenerates both.
+//! docs/dataflow/scaling.md and the chart docs/dataflow/day.svg; `UPDATE_GOLDEN=1` regenerates both.
 
 #![expect(
     clippy::cast_possible_truncation,
@@ -122,7 +122,7 @@ impl Outcome {
     }
 }
 
-/// The start of the table header in docs/scaling.md.
+/// The start of the table header in docs/dataflow/scaling.md.
 const HEAD: &str = "| load | late, s |";
 
 fn table(outcomes: &[Outcome]) -> String {
@@ -161,7 +161,7 @@ fn a_network_follows_its_load_better_than_any_fixed_size() {
         let (.., delay_s) = followed.minutes.last().expect("it took minutes");
         assert!(*delay_s < 5.0, "{}: {delay_s} s to wait at the end", load.name);
     }
-    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
+    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/dataflow");
     let (page, picture) = (docs.join("scaling.md"), docs.join("day.svg"));
     let drawing = drawing::draw(&outcomes);
     let told = std::fs::read_to_string(&page).expect("the page and its drawing are files");
@@ -173,7 +173,10 @@ fn a_network_follows_its_load_better_than_any_fixed_size() {
         std::fs::write(&picture, &drawing).expect("the page and its drawing are files");
     }
     let told = std::fs::read_to_string(&page).expect("the page and its drawing are files");
-    assert!(told.contains(&table), "docs/scaling.md has another table than\n{table}");
+    assert!(told.contains(&table), "docs/dataflow/scaling.md has another table than\n{table}");
     let drawn = std::fs::read_to_string(&picture).expect("the page and its drawing are files");
-    assert!(drawn == drawing, "docs/day.svg is of another course: UPDATE_GOLDEN=1 makes it");
+    assert!(
+        drawn == drawing,
+        "docs/dataflow/day.svg is of another course: UPDATE_GOLDEN=1 makes it"
+    );
 }

@@ -157,7 +157,7 @@ impl Oracle {
         }
     }
 
-    /// Returns the longest wait that docs/ownership.md allows a partition.
+    /// Returns the longest wait that docs/concepts/ownership.md allows a partition.
     fn bound_ms(&self, id: &PartitionId, since_ms: u64, options: &OwnershipOptions) -> u64 {
         let doublings = self.expiries.get(id).and_then(|count| count.checked_sub(3));
         let backoff_ms = doublings.map_or(0, |it| (30_000 << it.min(5)).min(600_000));

@@ -50,7 +50,10 @@ fn expiring(expiry: &Expiry, now: SystemTime) -> Option<Finding> {
         None => {
             ("the certificate".to_owned(), "renew it (`quorate certificate renew`, or your CA)")
         }
-        Some(ca) => (format!("the CA certificate {ca:?}"), "rotate the CA (docs/certificates.md)"),
+        Some(ca) => (
+            format!("the CA certificate {ca:?}"),
+            "rotate the CA (docs/operations/certificates.md)",
+        ),
     };
     let verb = if left.is_zero() { "has expired" } else { "expires" };
     let message = format!("{what} {verb} at {}: {remedy}", utc(expiry.at));

@@ -11,7 +11,7 @@ use super::Server;
 use crate::{rig::Rig, secured::DAY};
 
 const FAILING: &str = "source_failing/net/input";
-/// What docs/nats.md says that a source needs, except to pull messages.
+/// What docs/dataflow/nats.md says that a source needs, except to pull messages.
 const SOURCE_SUBJECTS: &str = r#""$JS.API.STREAM.INFO.IN", "$JS.API.STREAM.MSG.GET.IN",
     "$JS.API.CONSUMER.CREATE.IN.>", "$JS.API.CONSUMER.DELETE.IN.*""#;
 

@@ -1,5 +1,5 @@
 //! An hour of loads that drift apart, as the balancer sees it: every move is within the budget, and the
-//! deviation comes back. The drawing of it is `docs/balancing.svg`; `UPDATE_GOLDEN=1` makes it anew.
+//! deviation comes back. The drawing of it is `docs/operations/balancing.svg`; `UPDATE_GOLDEN=1` makes it anew.
 
 use std::fmt::Write as _;
 
@@ -93,12 +93,16 @@ fn loads_that_drift_for_an_hour_are_followed() {
     }
     assert_eq!(moves(45, 60), 0, "and then nothing moves");
     let drawing = draw(&course);
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/balancing.svg");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../docs/operations/balancing.svg");
     if std::env::var("UPDATE_GOLDEN").is_ok() {
         std::fs::write(&path, &drawing).unwrap();
     }
     let told = std::fs::read_to_string(&path).unwrap();
-    assert!(told == drawing, "docs/balancing.svg is of another course: UPDATE_GOLDEN=1 makes it");
+    assert!(
+        told == drawing,
+        "docs/operations/balancing.svg is of another course: UPDATE_GOLDEN=1 makes it"
+    );
 }
 
 /// The deviation as a line, and the moves of each look as bars.
