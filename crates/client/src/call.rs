@@ -18,6 +18,7 @@
 //! that sequence number.
 
 mod attempts;
+pub(crate) mod direct;
 pub(crate) mod pages;
 mod probe;
 
@@ -128,7 +129,7 @@ pub trait Operation: Clone + Send + Sync + 'static {
     /// Runs a call. Lists override this to read in pages.
     #[doc(hidden)]
     fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
-        async move { Attempts::new(&call)?.run().await }.boxed()
+        call.run()
     }
 }
 
@@ -144,8 +145,18 @@ pub trait Audited: Operation {}
 impl<O: Write> Audited for O {}
 
 /// Implements the parts of [`Operation`] that identify the RPC. `with others` allows the request on
-/// the pipelining stream. `in pages` reads a list through [`pages`].
+/// the pipelining stream. `in pages` reads a list through [`pages`]. `direct` tries
+/// [`direct`] first.
 macro_rules! rpc {
+    (Read, direct, $($rest:tt)+) => {
+        crate::call::rpc!(Read, $($rest)+);
+
+        fn run_call(
+            call: crate::Call<Self>,
+        ) -> futures::future::BoxFuture<'static, Result<crate::Response<Self::Output>, crate::Error>> {
+            crate::call::direct::run(call)
+        }
+    };
     (Read, in pages, $($procedure:tt)+) => {
         crate::call::rpc!(@procedure Read, unary, $($procedure)+);
 
@@ -213,7 +224,12 @@ struct Options {
 
 impl<O: Operation> Call<O> {
     pub(crate) fn new(client: &Client, operation: O) -> Self {
-        Self { client: client.clone(), operation, options: Options::default() }
+        Self { client: client.for_call(), operation, options: Options::default() }
+    }
+
+    /// Sends the operation's own request, with retries.
+    pub(crate) fn run(self) -> BoxFuture<'static, Result<Response<O::Output>, Error>> {
+        async move { Attempts::new(&self)?.run().await }.boxed()
     }
 
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_core::Revision;
 
 use crate::{
+    call::direct::thread_number,
     config::{ClientConfig, Endpoint},
     endpoint_pool::EndpointPool,
     error::Error,
@@ -14,6 +15,9 @@ use crate::{
     session::{Keeper, Link},
     watermark::Watermark,
 };
+
+/// The number of threads that can create calls without sharing a reference count.
+const STRIPES: usize = 64;
 
 /// A client of one cluster. Cheap to clone; clones share connections and the highest revision seen.
 ///
@@ -28,8 +32,20 @@ use crate::{
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone)]
-pub struct Client(Arc<Shared>);
+#[derive(Clone)]
+pub struct Client(Handles);
+
+#[derive(Clone)]
+struct Handles {
+    own: Arc<Stripe>,
+    /// The references that calls clone, by thread. Only with direct reads, which take less time than a
+    /// contended reference count.
+    stripes: Option<Arc<[Arc<Stripe>; STRIPES]>>,
+}
+
+/// A reference whose count has a cache line of its own.
+#[repr(align(128))]
+struct Stripe(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -74,57 +90,78 @@ impl Client {
         let endpoints = pool.endpoints().cloned().collect();
         let link = Arc::new(Link { config, pool, watermark, embedding });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
-        Ok(Self(Arc::new(Shared { link, endpoints, security, keeper, writes })))
+        let shared = Arc::new(Shared { link, endpoints, security, keeper, writes });
+        let stripe = || Arc::new(Stripe(shared.clone()));
+        let is_direct = shared.link.embedding.direct.is_some();
+        let stripes = is_direct.then(|| Arc::new(std::array::from_fn(|_| stripe())));
+        Ok(Self(Handles { own: stripe(), stripes }))
+    }
+
+    /// Returns a clone for one call.
+    pub(crate) fn for_call(&self) -> Self {
+        let Handles { own, stripes } = &self.0;
+        let own = stripes.as_ref().map_or(own, |stripes| &stripes[thread_number() % STRIPES]);
+        Self(Handles { own: own.clone(), stripes: None })
+    }
+
+    fn shared(&self) -> &Shared {
+        &self.0.own.0
     }
 
     /// Returns the configured coordinator addresses.
     #[must_use]
     pub fn endpoints(&self) -> &[Endpoint] {
-        &self.0.endpoints
+        &self.shared().endpoints
     }
 
     /// Returns the client's configuration.
     #[must_use]
     pub fn config(&self) -> &ClientConfig {
-        &self.0.link.config
+        &self.shared().link.config
     }
 
     /// Returns the client's TLS settings and credentials.
     #[must_use]
     pub fn security(&self) -> &Security {
-        &self.0.security
+        &self.shared().security
     }
 
     /// Returns the highest revision seen. No later read or stream returns older state.
     #[must_use]
     pub fn seen_revision(&self) -> Revision {
-        self.0.link.watermark.revision()
+        self.shared().link.watermark.revision()
     }
 
     pub(crate) fn pool(&self) -> &EndpointPool {
-        &self.0.link.pool
+        &self.shared().link.pool
     }
 
     pub(crate) fn watermark(&self) -> &Watermark {
-        &self.0.link.watermark
+        &self.shared().link.watermark
     }
 
     pub(crate) fn link(&self) -> &Arc<Link> {
-        &self.0.link
+        &self.shared().link
     }
 
     pub(crate) fn keeper(&self) -> &Keeper {
-        &self.0.keeper
+        &self.shared().keeper
     }
 
     pub(crate) fn writes(&self) -> &Writes {
-        &self.0.writes
+        &self.shared().writes
     }
 
     /// Closes the session that deduplicates this client's writes, if there is one. A later write
     /// opens a new session. Without this call, the session is closed in the background when the
     /// last clone is dropped; if the runtime stops first, it expires after its TTL.
     pub async fn close(&self) {
-        self.0.writes.close(self).await;
+        self.shared().writes.close(self).await;
+    }
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Client").field(self.shared()).finish()
     }
 }

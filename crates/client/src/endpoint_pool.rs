@@ -204,7 +204,7 @@ impl EndpointPool {
 
 /// Returns the backoff after `failures` earlier failures, jittered to between 50% and 100% of the
 /// bound.
-pub(crate) fn delay(backoff: Backoff, failures: u32) -> Duration {
+pub fn delay(backoff: Backoff, failures: u32) -> Duration {
     let doubled = backoff.min.saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX));
     doubled.min(backoff.max).mul_f64(rand::rng().random_range(0.5..=1.0))
 }

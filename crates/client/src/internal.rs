@@ -6,21 +6,24 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
+pub use crate::{
+    call::direct::{Direct, Responses, get_direct},
+    deployment::{
+        STALLED_AFTER, Waited, await_pause, await_switch, is_outdated, status as deployment_status,
+        submit, submit_once,
+    },
+    endpoint_pool::delay,
+    left_behind::state_warnings,
+    loads::{Observations, partition_loads, worker_loads},
+    mirror::{Mirror, Records, Update},
+    ownership::partition::{fenced_transaction, owner_read_revision},
+};
 use crate::{
     client::Client,
     config::ClientConfig,
     error::Error,
     security::Security,
     watermark::{Identity, Watermark},
-};
-pub use crate::{
-    deployment::{
-        STALLED_AFTER, Waited, await_pause, await_switch, is_outdated, status as deployment_status,
-        submit, submit_once,
-    },
-    left_behind::state_warnings,
-    loads::{Observations, partition_loads, worker_loads},
-    mirror::{Mirror, Records, Update},
 };
 
 /// Serves gRPC calls without a connection.
@@ -38,6 +41,8 @@ pub struct Embedding {
     pub owner: Option<Arc<dyn Any + Send + Sync>>,
     /// Replaces the connections to all endpoints.
     pub in_process: Option<InProcess>,
+    /// The same coordinator as `in_process`, for the calls that need no encoding.
+    pub direct: Option<Arc<dyn Direct>>,
 }
 
 impl Embedding {

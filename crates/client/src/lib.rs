@@ -1,4 +1,4 @@
-//! The client library of Quorate.
+//! The client library of Quorate, an embedded, consensus-backed cluster store.
 //!
 //! [`Client`] calls a cluster through several coordinators, one at a time. It fails over when one
 //! does not respond, backs off when asked to, and gives up at the deadline.
@@ -32,6 +32,7 @@ mod endpoint_pool;
 pub mod error;
 pub mod evictions;
 mod exactly_once;
+pub mod expiry;
 #[doc(hidden)]
 pub mod internal;
 mod left_behind;

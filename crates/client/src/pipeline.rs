@@ -7,7 +7,8 @@
 //!
 //! Each connection has one such stream, opened on first use. Unary RPCs are used instead for
 //! coordinators of the first release, which lack the stream, and for large requests, which would
-//! cause head-of-line blocking.
+//! cause head-of-line blocking. With a coordinator in this process, the stream carries the messages
+//! without encoding them.
 //!
 //! Invariant: a call is marked as sent when it is handed to the stream. If the stream breaks, calls
 //! in flight fail as unary RPCs would.
@@ -38,7 +39,11 @@ use tokio::{
 use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Status};
 
-use crate::{authorized::AuthorizedChannel, internal::Embedding, sent_mark::SentMark};
+use crate::{
+    authorized::AuthorizedChannel,
+    internal::{Direct, Embedding, Responses},
+    sent_mark::SentMark,
+};
 
 /// The maximum size of a pipelined request, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -103,6 +108,7 @@ pub(crate) struct Pipeline {
     is_unsupported: AtomicBool,
     /// The runtime for the stream's task. `None` uses the first caller's runtime.
     runtime: Option<Handle>,
+    direct: Option<Arc<dyn Direct>>,
     /// The stream's input queue, and the token that the stream was opened with.
     queue: Mutex<Option<Queue>>,
 }
@@ -134,8 +140,10 @@ impl Pipeline {
         embedding: &Embedding,
     ) -> Self {
         let is_unsupported = AtomicBool::new(false);
-        let (queue, runtime) = (Mutex::default(), embedding.runtime.clone());
-        Self { channel, message_bytes_max, is_unsupported, queue, runtime }
+        let (queue, direct) = (Mutex::default(), embedding.direct.clone());
+        let runtime =
+            direct.as_ref().map(|it| it.runtime()).or(embedding.runtime.as_ref()).cloned();
+        Self { channel, message_bytes_max, is_unsupported, queue, runtime, direct }
     }
 
     /// Sends a request on the stream and waits for its response.
@@ -148,7 +156,9 @@ impl Pipeline {
         timeout: Duration,
         mark: SentMark,
     ) -> Result<Result<M::Answer, Status>, M> {
-        if self.is_unsupported.load(Ordering::Relaxed) || request.encoded_len() > REQUEST_BYTES_MAX
+        let allowed = self.direct.as_ref().map_or(usize::MAX, |it| it.request_bytes_max());
+        if self.is_unsupported.load(Ordering::Relaxed)
+            || request.encoded_len() > REQUEST_BYTES_MAX.min(allowed)
         {
             return Err(request);
         }
@@ -183,7 +193,8 @@ impl Pipeline {
                 let (sender, waiting) = mpsc::channel(QUEUE_MAX);
                 let client = StoreServiceClient::new(self.channel.clone())
                     .max_decoding_message_size(self.message_bytes_max);
-                self.runtime.clone().unwrap_or_else(Handle::current).spawn(run(client, waiting));
+                let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
+                runtime.spawn(run(client, self.direct.clone(), waiting));
                 queue.insert((sender, token)).0.clone()
             }
         }
@@ -197,13 +208,19 @@ fn broken() -> Status {
 /// Opens the stream and drives it until it ends or all senders are dropped.
 async fn run(
     mut client: StoreServiceClient<AuthorizedChannel>,
+    direct: Option<Arc<dyn Direct>>,
     mut waiting: mpsc::Receiver<QueuedCall>,
 ) {
     let (requests, outgoing) = mpsc::channel(1);
-    let failure = match client.pipeline(ReceiverStream::new(outgoing)).await {
+    let outgoing = ReceiverStream::new(outgoing);
+    let opened = match direct {
+        Some(direct) => direct.pipeline(Box::pin(outgoing)),
+        None => client.pipeline(outgoing).await.map(|it| Box::pin(it.into_inner()) as Responses),
+    };
+    let failure = match opened {
         Ok(answers) => {
             let mut in_flight = InFlight::default();
-            let failure = pump(requests, answers.into_inner(), &mut waiting, &mut in_flight).await;
+            let failure = pump(requests, answers, &mut waiting, &mut in_flight).await;
             for answer in in_flight.answers.into_values() {
                 drop(answer.send(CallResult::Failure(failure.clone())));
             }
@@ -224,7 +241,7 @@ async fn run(
 /// Sends and receives until the stream ends, and returns the cause.
 async fn pump(
     requests: mpsc::Sender<v1::PipelineRequest>,
-    mut responses: tonic::Streaming<v1::PipelineResponse>,
+    mut responses: Responses,
     waiting: &mut mpsc::Receiver<QueuedCall>,
     in_flight: &mut InFlight,
 ) -> Status {

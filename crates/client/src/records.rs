@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::Stream;
-use quorate_core::{Key, KeyRange, KeyedRecord, Kind, Name, Record, SessionId, Versioned};
+use quorate_core::{Key, KeyRange, KeyedRecord, Kind, Name, Record, SessionId, State, Versioned};
 use quorate_proto::{
     ConvertError,
     convert::{
@@ -17,6 +17,7 @@ use quorate_proto::{
 use crate::{
     call::{
         Call, Carried, Operation, Read, Response, Write,
+        direct::{self, DirectRead},
         pages::{self, Continued},
         rpc,
     },
@@ -212,9 +213,15 @@ pub struct Get {
 
 impl Read for Get {}
 
+impl DirectRead for Get {
+    fn read_state(&self, state: &State) -> Option<Self::Output> {
+        direct::entry(state, &self.key)
+    }
+}
+
 impl Operation for Get {
     type Output = Option<FoundRecord>;
-    rpc!(Read, with others, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
+    rpc!(Read, direct, with others, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
 
     fn request(&self, carried: Carried) -> v1::RangeRequest {
         range_request(&KeyRange::Single(self.key.clone()), carried.read)
@@ -249,9 +256,17 @@ pub struct Page {
 
 impl Read for Range {}
 
+impl DirectRead for Range {
+    fn read_state(&self, state: &State) -> Option<Self::Output> {
+        let records = direct::entries(state, &self.range, self.limit)?;
+        let count = self.count.unwrap_or(records.len() as u64);
+        Some(Page { records, more: false, count })
+    }
+}
+
 impl Operation for Range {
     type Output = Page;
-    rpc!(Read, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
+    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
 
     fn request(&self, carried: Carried) -> v1::RangeRequest {
         let (limit, without_count) = (self.limit, self.count.is_some());
@@ -299,6 +314,9 @@ impl Call<Range> {
     /// # Errors
     /// Fails if a page cannot be read.
     pub async fn all(self) -> Result<Response<Vec<KeyedRecord>>, Error> {
+        if let Some(Response { header, value }) = direct::try_read(&self).await {
+            return Ok(Response { header, value: value.records });
+        }
         let limit = self.operation.limit;
         pages::all(self.without_count(), limit).await
     }
@@ -386,9 +404,28 @@ pub struct KeyPage {
 
 impl Read for Keys {}
 
+impl DirectRead for Keys {
+    fn read_state(&self, state: &State) -> Option<Self::Output> {
+        let records = direct::entries(state, &self.range, self.limit)?;
+        let count = self.count.unwrap_or(records.len() as u64);
+        let keys = records.into_iter().map(|(key, it)| {
+            (
+                key,
+                Versioned {
+                    value: (),
+                    created: it.created,
+                    modified: it.modified,
+                    version: it.version,
+                },
+            )
+        });
+        Some(KeyPage { keys: keys.collect(), more: false, count })
+    }
+}
+
 impl Operation for Keys {
     type Output = KeyPage;
-    rpc!(Read, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
+    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
 
     fn request(&self, carried: Carried) -> v1::RangeRequest {
         let (limit, without_count) = (self.limit, self.count.is_some());
@@ -421,6 +458,9 @@ impl Call<Keys> {
     /// # Errors
     /// Fails if a page cannot be read.
     pub async fn all(self) -> Result<Response<Vec<(Key, Versioned<()>)>>, Error> {
+        if let Some(Response { header, value }) = direct::try_read(&self).await {
+            return Ok(Response { header, value: value.keys });
+        }
         let limit = self.operation.limit;
         pages::all(self.without_count(), limit).await
     }
@@ -455,9 +495,15 @@ impl Count {
 
 impl Read for Count {}
 
+impl DirectRead for Count {
+    fn read_state(&self, state: &State) -> Option<Self::Output> {
+        direct::entries(state, &self.range, 0).map(|records| records.len() as u64)
+    }
+}
+
 impl Operation for Count {
     type Output = u64;
-    rpc!(Read, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
+    rpc!(Read, direct, store_service_client::StoreServiceClient.range(RangeRequest) -> RangeResponse);
 
     fn request(&self, carried: Carried) -> v1::RangeRequest {
         v1::RangeRequest { count_only: true, ..range_request(&self.range, carried.read) }

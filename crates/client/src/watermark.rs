@@ -49,7 +49,10 @@ impl Watermark {
     pub(crate) fn observe(&self, header: &Header) -> Result<(), String> {
         let Header { cluster_id, restore_epoch, .. } = *header;
         self.check(Identity { cluster_id, restore_epoch })?;
-        self.revision.fetch_max(header.revision.get(), Ordering::AcqRel);
+        // Most reads see nothing new, and a write would take the cache line from the other cores.
+        if header.revision > self.revision() {
+            self.revision.fetch_max(header.revision.get(), Ordering::AcqRel);
+        }
         Ok(())
     }
 

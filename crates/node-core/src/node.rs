@@ -38,7 +38,10 @@ mod seeded;
 
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
-use futures::future::BoxFuture;
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, join, join_all},
+};
 use internal::Sockets;
 use quorate_control::{
     coordinator::{Coordinator, HasStore},
@@ -47,7 +50,9 @@ use quorate_control::{
 use quorate_replica::{
     clock::SystemClock,
     config::{Config, Listeners, ServerConfig, ServerConfigExt},
-    log, memory, rejoin,
+    log, memory,
+    outcome::Freshness,
+    rejoin,
     security::Security,
     tasks::Tasks,
     transport::{
@@ -58,8 +63,8 @@ use quorate_replica::{
 
 /// Grace period for calls in flight at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long startup may take before a temporary server reports to clients what the node waits for.
-const SOON: Duration = Duration::from_millis(300);
+/// How much of that period consensus keeps running, so that those calls can succeed.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// A running coordinator.
 pub struct Node {
@@ -69,7 +74,9 @@ pub struct Node {
     addresses: Addresses,
     /// The client services, for calls from this process.
     routes: Routes,
-    servers: Vec<JoinHandle<()>>,
+    direct: internal::DirectStore,
+    client_server: JoinHandle<()>,
+    other_servers: Vec<JoinHandle<()>>,
     stop_clients: CancellationToken,
     stop_peers: CancellationToken,
     _stop_on_drop: [DropGuard; 2],
@@ -249,7 +256,11 @@ impl Node {
             servers.serve_metrics(listener, stop_clients.clone())
         });
         let metrics = metrics.transpose().map_err(security_error)?;
-        let coordinator = match join(&replica, &servers, listeners.client.as_ref()).await {
+        let client_server = {
+            let _services = services.enter();
+            serve_clients(&replica, &servers, listeners.client, stop_clients.clone())?
+        };
+        let coordinator = match replica.join().await {
             Ok(coordinator) => coordinator,
             Err(error) => {
                 stop_clients.cancel();
@@ -259,8 +270,8 @@ impl Node {
             }
         };
         let _services = services.enter();
-        let (clients, routes, vitals) =
-            servers.serve_clients(&coordinator, listeners.client, stop_clients.clone())?;
+        let (routes, direct, vitals) =
+            servers.start_services(&coordinator, stop_clients.clone())?;
         replica.inner.set_introspection(Arc::new(vitals));
         replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
         tokio::spawn(
@@ -281,7 +292,9 @@ impl Node {
             security,
             addresses,
             routes,
-            servers: [peers, clients].into_iter().chain(metrics).collect(),
+            direct,
+            client_server,
+            other_servers: [peers].into_iter().chain(metrics).collect(),
             stop_clients,
             stop_peers,
             _stop_on_drop: stop_on_drop,
@@ -340,10 +353,18 @@ impl Node {
         Box::pin(async move {
             let member = self.replica.member_id();
             log::info!(%member, "stopping");
+            let has_led = self.coordinator.status().leader == Some(member);
             self.replica.inner.leave().await;
             self.stop_clients.cancel();
-            let finished = futures::future::join_all(self.servers);
+            let drained = self.client_server.map(drop).shared();
+            let finished = join(drained.clone(), join_all(self.other_servers));
             let stopped = async {
+                let until = tokio::time::Instant::now() + DRAIN_MAX;
+                if has_led && self.coordinator.status().leader.is_some_and(|it| it != member) {
+                    // Forwarded writes get their responses here, once the successor commits them.
+                    drop(self.coordinator.read(Freshness::Linearizable, until).await);
+                }
+                let _ = tokio::time::timeout_at(until, drained).await;
                 self.replica.shutdown().await;
                 self.stop_peers.cancel();
             };
@@ -412,28 +433,19 @@ fn disk_of(config: &Config) -> Result<Arc<dyn Disk>, StartError> {
     Ok(Arc::new(SledDisk::new(&config.node.data_dir, options)?))
 }
 
-/// Joins the cluster. If that takes longer than `SOON`, reports to clients what the node waits for.
-async fn join(
+fn serve_clients(
     replica: &Arc<Replica>,
     servers: &Servers,
-    clients: Option<&TcpListener>,
-) -> Result<Coordinator, StartError> {
-    let Some(clients) = clients else { return replica.join().await };
-    let mut joining = std::pin::pin!(replica.join());
-    if let Ok(joined) = tokio::time::timeout(SOON, &mut joining).await {
-        return joined;
+    listener: Option<TcpListener>,
+    stop: CancellationToken,
+) -> Result<JoinHandle<()>, StartError> {
+    if listener.is_some() {
+        servers.warn_of_few_descriptors();
     }
-    let stop = CancellationToken::new();
-    let _stop_on_drop = stop.clone().drop_guard();
     // A weak reference, so that an open connection does not keep the storage open.
     let replica = Arc::downgrade(replica);
     let waits_for = move || replica.upgrade().map(|it| it.inner.waits_for()).unwrap_or_default();
-    let serving = servers.serve_forming(Arc::new(waits_for), clients, stop.clone())?;
-    let joined = joining.await;
-    stop.cancel();
-    // A client that holds a call open must not delay the start.
-    drop(tokio::time::timeout(SOON, serving).await);
-    joined
+    servers.serve_clients(Arc::new(waits_for), listener, stop)
 }
 
 async fn open(config: Config, environment: Environment) -> Result<Replica, StartError> {

@@ -1,8 +1,14 @@
 //! The servers of a node: gRPC for clients, and HTTP for metrics and health.
 
-use std::{io, net::SocketAddr, os::fd::AsFd as _, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    os::fd::AsFd as _,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use futures::StreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_control::{
     activity::Panics,
     coordinator::{Coordinator, HasStore},
@@ -15,7 +21,9 @@ use quorate_grpc::{
         Context, WaitsFor,
         call_slots::CallSlots,
         connection_limit::{self, Budgets},
+        direct::DirectStore,
         forming_routes, routes_with,
+        startup::Startup,
     },
 };
 use quorate_replica::{
@@ -44,8 +52,18 @@ const CANCELLED_MAX: usize = 100_000;
 
 /// Interval of HTTP/2 pings to an idle client.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum concurrent calls per connection while the cluster is forming.
-const FORMING_STREAMS_MAX: u32 = 100;
+/// How long startup may take before clients are told what the node waits for.
+pub(crate) const SOON: Duration = Duration::from_millis(300);
+
+/// The HTTP/2 receive window of a connection. It also sets h2's limit against floods of small
+/// frames: each unread one counts as up to 256 bytes, and half this window closes the connection.
+/// That allows 32,768 frames.
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// The receive window of a stream where etcd's clients are served. They send a frame for each lease
+/// or watch. At 8 bytes or more each, flow control pauses the stream before it reaches h2's limit.
+const ETCD_STREAM_WINDOW_BYTES: u32 = CONNECTION_WINDOW_BYTES / 64;
+/// The receive window of a stream elsewhere. Our clients batch their messages.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 /// Converts a duplicate metric name into a start error. It is a bug, not a configuration mistake.
 pub(crate) fn metrics_error(error: prometheus::Error) -> StartError {
@@ -76,6 +94,10 @@ pub(crate) struct Servers {
     etcd: Option<EtcdLimits>,
     budgets: Budgets,
     tasks: Tasks,
+    startup: Arc<Startup>,
+    panics: Arc<OnceLock<Panics>>,
+    /// The tasks of the client services.
+    service_tasks: TaskTracker,
 }
 
 impl Servers {
@@ -117,6 +139,9 @@ impl Servers {
             etcd,
             budgets,
             tasks,
+            startup: Startup::new(config.limits.clone(), etcd.is_some()),
+            panics: Arc::default(),
+            service_tasks: TaskTracker::new(),
         })
     }
 
@@ -137,67 +162,14 @@ impl Servers {
         Ok(tokio::spawn(self.tasks.critical("metrics server", until, serving)))
     }
 
-    /// Until `stop`, responds to clients with what this coordinator waits for before it is part of
-    /// a cluster. Later connections queue on the same socket for the next server.
-    pub(crate) fn serve_forming(
-        &self,
-        waits_for: WaitsFor,
-        listener: &TcpListener,
-        stop: CancellationToken,
-    ) -> io::Result<JoinHandle<()>> {
-        let acceptor = self.security.of_clients().map_err(io::Error::other)?;
-        let incoming = connection_limit::limit(
-            TcpIncoming::from(duplicate(listener)?).with_nodelay(Some(true)),
-            acceptor,
-            (self.config.limits.clone(), self.budgets.clone()),
-            self.metrics.connections.clone(),
-            Panics::default(),
-        );
-        let routes = forming_routes(self.config.clone(), waits_for);
-        Ok(tokio::spawn(async move {
-            let server = Server::builder()
-                .max_concurrent_streams(FORMING_STREAMS_MAX)
-                .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-                .add_routes(routes);
-            let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
-            if let Err(error) = served.await {
-                log::warn!(%error, "cannot report to clients what this coordinator is waiting for");
-            }
-        }))
-    }
-
-    /// Serves clients until `stop`, then lets open calls finish. Without a listener, the services are only
-    /// called through the returned routes and over HTTP.
+    /// Serves clients until `stop`, then lets open calls finish. Before [`Self::start_services`], they
+    /// learn what this coordinator waits for.
     pub(crate) fn serve_clients(
         &self,
-        coordinator: &Coordinator,
+        waits_for: WaitsFor,
         listener: Option<TcpListener>,
         stop: CancellationToken,
-    ) -> Result<(JoinHandle<()>, Routes, Vitals), StartError> {
-        let limits = self.config.metrics.clone();
-        let collector = StateCollector::new(coordinator.clone(), limits);
-        self.metrics.add(collector).map_err(metrics_error)?;
-        self.security.use_accounts(coordinator.store().published());
-        let tasks = TaskTracker::new();
-        let supervising = self.budgets.responses.clone().supervise(stop.clone());
-        tasks.spawn(coordinator.store().critical("memory for responses", &stop, supervising));
-        if listener.is_some() {
-            self.warn_of_few_descriptors();
-        }
-        let context = Context {
-            coordinator: coordinator.clone(),
-            config: self.config.clone(),
-            metrics: self.metrics.clone(),
-            tasks: tasks.clone(),
-            shutdown: stop.clone(),
-        };
-        let data_dir = self.config.node.data_dir.clone();
-        let vitals = Vitals::new(coordinator.store(), data_dir, self.page.clone());
-        let routes = self.client_routes(&context, vitals.clone());
-        #[cfg(feature = "web")]
-        self.site.connect(&context, routes.clone(), vitals.clone());
-        // After the gateway, so that calls are served once `/ready` says so.
-        self.shown.coordinator.get_or_init(|| coordinator.clone());
+    ) -> Result<JoinHandle<()>, StartError> {
         let accepted = match listener {
             Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
             None => futures::stream::pending().right_stream(),
@@ -207,33 +179,75 @@ impl Servers {
             self.security.of_clients().map_err(security_error)?,
             (self.config.limits.clone(), self.budgets.clone()),
             self.metrics.connections.clone(),
-            coordinator.panics().clone(),
+            self.panics.clone(),
         );
-        let served = routes.clone();
-        #[cfg(feature = "etcd")]
-        let served = match self.etcd {
-            Some(limits) => self.site.with_etcd_gateway(served, &context, limits),
-            None => served,
-        };
+        let forming = self.with_gateway(forming_routes(self.config.clone(), waits_for), None);
+        let service = self.startup.clone().service(forming, stop.clone());
+        let window = self.etcd.map_or(STREAM_WINDOW_BYTES, |_| ETCD_STREAM_WINDOW_BYTES);
         let server = Server::builder()
             .accept_http1(self.etcd.is_some())
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(window)
             .max_concurrent_streams(CallSlots::streams(self.config.limits.connection_streams_max))
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
-            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-            .add_routes(served);
-        let until = stop.clone();
-        let serving = tokio::spawn(self.tasks.critical("client server", until, async move {
-            let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned());
-            if let Err(error) = served.await {
+            .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
+        let (startup, tasks) = (self.startup.clone(), self.service_tasks.clone());
+        Ok(tokio::spawn(self.tasks.critical("client server", stop.clone(), async move {
+            stop.run_until_cancelled(tokio::time::timeout(SOON, startup.joined())).await;
+            let incoming = incoming.map_ok(move |connection| startup.adapt(connection));
+            let stop = stop.cancelled_owned();
+            if let Err(error) = server.serve_with_incoming_shutdown(service, incoming, stop).await {
                 log::error!(%error, "serving clients failed");
             }
             tasks.close();
             tasks.wait().await;
-        }));
-        Ok((serving, routes, vitals))
+        })))
     }
 
-    fn client_routes(&self, context: &Context, vitals: Vitals) -> Routes {
+    /// Starts the client services, which run until `stop`. Returns their routes, for calls from this
+    /// process.
+    pub(crate) fn start_services(
+        &self,
+        coordinator: &Coordinator,
+        stop: CancellationToken,
+    ) -> Result<(Routes, DirectStore, Vitals), StartError> {
+        let limits = self.config.metrics.clone();
+        let collector = StateCollector::new(coordinator.clone(), limits);
+        self.metrics.add(collector).map_err(metrics_error)?;
+        self.security.use_accounts(coordinator.store().published());
+        self.panics.get_or_init(|| coordinator.panics().clone());
+        let tasks = self.service_tasks.clone();
+        let supervising = self.budgets.responses.clone().supervise(stop.clone());
+        tasks.spawn(coordinator.store().critical("memory for responses", &stop, supervising));
+        let context = Context {
+            coordinator: coordinator.clone(),
+            config: self.config.clone(),
+            metrics: self.metrics.clone(),
+            tasks,
+            shutdown: stop,
+        };
+        let data_dir = self.config.node.data_dir.clone();
+        let vitals = Vitals::new(coordinator.store(), data_dir, self.page.clone());
+        let (routes, direct) = self.client_routes(&context, vitals.clone());
+        #[cfg(feature = "web")]
+        self.site.connect(&context, routes.clone(), vitals.clone());
+        self.startup.install(self.with_gateway(routes.clone(), Some(&context)), &context);
+        // Last, so that calls are served once `/ready` says so.
+        self.shown.coordinator.get_or_init(|| coordinator.clone());
+        Ok((routes, direct, vitals))
+    }
+
+    /// Adds etcd's HTTP paths, if its API is served.
+    #[cfg_attr(not(feature = "etcd"), expect(unused_variables, reason = "there is no gateway"))]
+    fn with_gateway(&self, routes: Routes, context: Option<&Context>) -> Routes {
+        #[cfg(feature = "etcd")]
+        if let Some(limits) = self.etcd {
+            return self.site.with_etcd_gateway(routes, &self.shown, context, limits);
+        }
+        routes
+    }
+
+    fn client_routes(&self, context: &Context, vitals: Vitals) -> (Routes, DirectStore) {
         #[cfg(feature = "etcd")]
         if let Some(limits) = self.etcd {
             let etcd = |shared| quorate_etcd_server::router(context, limits, shared);
@@ -242,7 +256,7 @@ impl Servers {
         routes_with(context, vitals, &self.security, None)
     }
 
-    fn warn_of_few_descriptors(&self) {
+    pub(crate) fn warn_of_few_descriptors(&self) {
         let (descriptors, configured) =
             (&self.budgets.descriptors, self.config.limits.connections_max);
         // A limit slightly below the default is still enough for most deployments.

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-/// Why a node, shard set, router or followed value failed.
+use quorate_client::{LockError, network_file::FileError, security::TlsError};
+use quorate_core::{
+    access::{InvalidAccountName, InvalidPermission},
+    name::InvalidName,
+};
+
+/// Why a node, shard set, router, lock or typed value failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -34,7 +40,7 @@ pub enum Error {
         /// The cause, as far as this process knows it.
         cause: String,
     },
-    /// A followed key does not hold the expected JSON.
+    /// A key does not hold the expected JSON.
     #[error("cannot decode the key {key:?}: {cause}")]
     #[non_exhaustive]
     Decode {
@@ -43,4 +49,54 @@ pub enum Error {
         /// What is wrong with its value.
         cause: String,
     },
+    /// A value cannot be stored as JSON. Nothing was written.
+    #[error("cannot encode a value for the key {key:?}: {cause}")]
+    #[non_exhaustive]
+    Encode {
+        /// The key.
+        key: String,
+        /// What is wrong with the value.
+        cause: String,
+    },
+    /// Other writers came first at every attempt of an update. Nothing was written.
+    #[error("cannot update the key {key:?}: other writers keep changing it")]
+    #[non_exhaustive]
+    Contended {
+        /// The key.
+        key: String,
+    },
+    /// A lock or a leadership was not acquired. A failed call is [`Error::Call`] instead.
+    #[error(transparent)]
+    Lock(LockError),
+    /// Shards ended without a complete save, so changes since they were loaded may be lost.
+    #[error("the state of shards {shards:?} of {set} is lost: {cause}")]
+    #[non_exhaustive]
+    StateLost {
+        /// The shard set.
+        set: String,
+        /// The shards' numbers, sorted.
+        shards: Vec<u32>,
+        /// The cause for the first of them. The log has all.
+        cause: String,
+    },
 }
+
+impl From<LockError> for Error {
+    fn from(error: LockError) -> Self {
+        match error {
+            LockError::Call(error) => Self::Call(error),
+            error => Self::Lock(error),
+        }
+    }
+}
+
+macro_rules! invalid_argument {
+    ($($type:ty),*) => {$(
+        impl From<$type> for Error {
+            fn from(error: $type) -> Self {
+                Self::Invalid(error.to_string())
+            }
+        }
+    )*};
+}
+invalid_argument!(FileError, InvalidAccountName, InvalidName, InvalidPermission, TlsError);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use quorate_client::IntoKey as _;
-use quorate_core::{Filter, Kind, Record, text_file};
+use quorate_core::{Filter, Kind, Record};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::{Client, Error, background::LogLimit, mirror::LiveMirror};
+use crate::{Client, Error, background::LogLimit, mirror::LiveMirror, values};
 
 /// The latest valid value of a key. Cheap to clone. See [`Client::follow`].
 #[derive(Debug)]
@@ -111,14 +111,11 @@ async fn update<T: DeserializeOwned>(
 }
 
 fn decode<T: DeserializeOwned>(key: &str, record: Option<&Record>) -> Result<T, Error> {
-    let decoded = match record {
-        Some(Record::Entry(entry)) => text_file::decode(entry.value.to_vec())
-            .map_err(|error| error.to_string())
-            .and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())),
-        _ => serde_json::from_str("null").or_else(|_| serde_json::from_str("{}")).map_err(|_| {
-            "it does not exist; write it first, or follow an Option or a type with #[serde(default)]"
-                .to_owned()
-        }),
-    };
-    decoded.map_err(|cause| Error::Decode { key: key.to_owned(), cause })
+    if let Some(Record::Entry(entry)) = record {
+        return values::decode(key, &entry.value);
+    }
+    let cause =
+        "it does not exist; write it first, or follow an Option or a type with #[serde(default)]";
+    let missing = |_| Error::Decode { key: key.to_owned(), cause: cause.to_owned() };
+    serde_json::from_str("null").or_else(|_| serde_json::from_str("{}")).map_err(missing)
 }

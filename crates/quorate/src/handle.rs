@@ -13,6 +13,7 @@ use crate::{
     Error,
     background::{Background, LogLimit, Threads},
     host::{Host, Probe},
+    metrics::NodeStatus,
 };
 
 /// A client of one cluster. Cheap to clone.
@@ -26,6 +27,8 @@ pub struct Client {
     pub(crate) background: Arc<Background>,
     pub(crate) session_ttl: Duration,
     pub(crate) embedding: Embedding,
+    /// `None` for a client of remote coordinators.
+    pub(crate) node: Option<Arc<dyn NodeStatus>>,
     /// The host's event loop. `None` means the tokio runtime of the task that starts shards or a
     /// singleton.
     host: Option<Host>,
@@ -68,7 +71,7 @@ impl Client {
 
     fn of(raw: quorate_client::Client, background: Background, embedding: Embedding) -> Self {
         let (background, session_ttl) = (Arc::new(background), SessionOptions::default().ttl);
-        Self { raw, background, session_ttl, embedding, host: None }
+        Self { raw, background, session_ttl, embedding, node: None, host: None }
     }
 
     /// Returns a handle whose shards and singletons use this session TTL instead of 10 s. Other

@@ -1,5 +1,6 @@
-//! An embedded, consensus-backed cluster store: shards, singleton jobs, locks and live configuration
-//! for a service that runs on several machines, without an external coordination service.
+//! An embedded, consensus-backed cluster store. It keeps a linearizable partition registry,
+//! allocations, connection maps and your own keys, and workers subscribe to its committed changes.
+//! Shards, dataflow and etcd's API are built on it.
 //!
 //! ```no_run
 //! # #[cfg(feature = "coordinator-core")]
@@ -32,16 +33,19 @@
 //! disturb the cluster. Nothing here ends the process. Logs go to [`tracing`](https://docs.rs/tracing).
 
 mod background;
+pub mod cluster;
 mod error;
 mod follow;
 mod handle;
 mod host;
+mod metrics;
 mod mirror;
 #[cfg(feature = "coordinator-core")]
 mod node;
 mod session;
 mod shards;
 mod singleton;
+mod values;
 #[cfg(feature = "worker")]
 pub mod worker;
 
@@ -49,12 +53,17 @@ pub use self::{
     error::Error,
     follow::Followed,
     handle::Client,
+    metrics::Metrics,
     session::Session,
-    shards::{Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, WarmUp, WarmUps},
+    shards::{
+        Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, StatefulShardSet,
+        StatefulShards, WarmUp, WarmUps,
+    },
     singleton::{JobError, Singleton, SingletonContext},
+    values::{FollowedMap, Values},
 };
 #[cfg(feature = "coordinator-core")]
-pub use node::{Node, NodeBuilder};
+pub use node::{Node, NodeBuilder, StartError, StartErrorKind};
 #[cfg(feature = "coordinator-core")]
 pub use quorate_node_core::config;
 
@@ -64,15 +73,21 @@ pub mod store {
 
     pub use bytes::Bytes;
     pub use quorate_client::{
-        Call, Client as RawClient, ClientConfig, Error as CallError, ErrorKind, IntoKey, IntoRange,
-        Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss, Reason, Response, Role,
-        Session as RawSession, SessionLoss, SessionOptions, Start, TransactionBuilder, Watch,
-        WatchEvent, WatchOptions, WriteOutcome, entries, network_file,
+        Backoff, Call, Client as RawClient, ClientConfig, Code, Consistency, DeletedRecords,
+        Endpoint, Error as CallError, ErrorKind, FirstEndpoint, FoundRecord, Header, IntoKey,
+        IntoRange, KeyPage, Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss, Page,
+        Position, Previous, Reason, Response, ResumeToken, Role, Session as RawSession,
+        SessionLoss, SessionOptions, Start, TransactionBuilder, Watch, WatchEvent, WatchOptions,
+        WatchedChange, WriteOutcome, entries, network_file,
+        records::{Count, Delete, Get, Keys, Put, Range},
         security::{Files, Security},
+        transaction::Commit,
     };
     pub use quorate_core::{
-        Epoch, Filter, Key, KeyRange, Kind, MemberId, Name, OperationReply, PartitionId, Record,
-        Revision, SessionId, Versioned,
+        ClusterId, Entry, Epoch, Filter, Guard, Key, KeyRange, KeyedRecord, Kind, LogIndex,
+        MemberId, Name, Notice, NoticeKind, Operation, OperationReply, Origin, PartitionId,
+        Precondition, Record, RestoreEpoch, Revision, SessionId, Term, Test, Transaction,
+        TransactionReply, Versioned, name::InvalidName,
     };
 }
 
@@ -83,5 +98,6 @@ pub mod internal {
         handle::{from_raw, with_probe},
         host::Probe,
         shards::external::{OwnerMap, PartitionOwner, enroll, exists, shard_number},
+        shards::stateful::state_of,
     };
 }

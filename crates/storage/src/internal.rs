@@ -1,4 +1,5 @@
-//! What `node` needs to work on the data directory of a stopped coordinator. Not part of the released API.
+//! What `node` needs for direct reads, and to work on the data directory of a stopped coordinator.
+//! Not part of the released API.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -10,6 +11,7 @@ use openraft::{
 use quorate_core::{Stamp, State, Term, apply_request};
 
 pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, holds_member, is_vacant};
+pub use crate::view_cache::ViewCache;
 use crate::{
     Executor, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions, Started, Storage,
 };

@@ -88,6 +88,7 @@ pub mod restore;
 pub mod runtime;
 pub mod storage;
 pub mod view;
+mod view_cache;
 
 pub use backup::{Backup, BackupError, BackupPiece, BackupPieces};
 pub use checkpoint::{Checkpoint, CheckpointBuilder, CheckpointWriter, Checkpoints};

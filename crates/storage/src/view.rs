@@ -3,13 +3,16 @@
 //! Invariants: views are published in log order; a reader that was notified of an index finds a
 //! view at least as new; a view never changes while a reader holds it.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{Arc, OnceLock},
+};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use quorate_core::{LogIndex, Revision, State, StateHash, Term};
 use tokio::sync::watch;
 
-use crate::raft_types::StoredMembership;
+use crate::{raft_types::StoredMembership, view_cache::ViewCache};
 
 /// An immutable state with its log position. Holding it never blocks apply, but forces apply to
 /// copy what it changes. A task that inspects every view should therefore drop it before waiting.
@@ -61,6 +64,7 @@ pub struct Published {
     view: RwLock<Arc<View>>,
     applied: watch::Sender<LogIndex>,
     marks: Mutex<VecDeque<Mark>>,
+    pub(crate) cache: OnceLock<Arc<ViewCache>>,
 }
 
 impl Published {
@@ -68,7 +72,12 @@ impl Published {
     #[must_use]
     pub fn new(view: View) -> Self {
         let applied = watch::Sender::new(view.index);
-        Self { view: RwLock::new(Arc::new(view)), applied, marks: Mutex::default() }
+        Self {
+            view: RwLock::new(Arc::new(view)),
+            applied,
+            marks: Mutex::default(),
+            cache: OnceLock::new(),
+        }
     }
 
     /// Returns the newest view.
@@ -87,7 +96,7 @@ impl Published {
     pub fn publish(&self, view: View) {
         let index = view.index;
         // Free the old view only after releasing the lock.
-        let _older = std::mem::replace(&mut *self.view.write(), Arc::new(view));
+        let _older = std::mem::replace(&mut *self.lock(), Arc::new(view));
         self.applied.send_replace(index);
     }
 
@@ -103,12 +112,21 @@ impl Published {
     /// Changes the newest view in place, while readers wait. Copies only the parts of the state
     /// that readers still hold, which makes small changes to a large state several times cheaper.
     pub(crate) fn change_in_place<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
-        let mut view = self.view.write();
+        let mut view = self.lock();
         let result = change(Arc::make_mut(&mut view));
         let index = view.index;
         drop(view);
         self.applied.send_replace(index);
         result
+    }
+
+    /// Locks the view for a change.
+    fn lock(&self) -> RwLockWriteGuard<'_, Arc<View>> {
+        let view = self.view.write();
+        if let Some(cache) = self.cache.get() {
+            cache.invalidate();
+        }
+        view
     }
 
     /// Retains a mark of `state` if `index` is a positive multiple of `Mark::EVERY`.

@@ -11,6 +11,7 @@ use quorate_proto::{
         connection_service_server::{self, ConnectionServiceServer},
         definition_service_server::{self, DefinitionServiceServer},
         eviction_service_server::{self, EvictionServiceServer},
+        expiry_service_server::{self, ExpiryServiceServer},
         list_service_server::{self, ListServiceServer},
         network_service_server::{self, NetworkServiceServer},
         ownership_service_server::{self, OwnershipServiceServer},
@@ -31,7 +32,7 @@ use tonic::{Status, service::Routes};
 
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
-    connections::Connections, evictions::Evictions, health, lists::Lists,
+    connections::Connections, direct::DirectStore, evictions::Evictions, health, lists::Lists,
     load_reports::LoadReports, network::Networks, ownership::Policies, partitions::Partitions,
     pipeline::Pipelines, quotas::Quotas, read::Reader, request_memory::RequestMemory,
     request_size::network_bytes_max, resources::Pools, senders::Senders, sessions::Sessions,
@@ -40,9 +41,10 @@ use super::{
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 19] = [
+const SERVICES: [&str; 20] = [
     "",
     store_service_server::SERVICE_NAME,
+    expiry_service_server::SERVICE_NAME,
     list_service_server::SERVICE_NAME,
     watch_service_server::SERVICE_NAME,
     session_service_server::SERVICE_NAME,
@@ -83,7 +85,7 @@ pub struct SharedServices {
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
     let vitals = Vitals::new(context.coordinator.store(), data_dir, String::new());
-    routes_with(context, vitals, &Security::default(), None)
+    routes_with(context, vitals, &Security::default(), None).0
 }
 
 /// Like [`client_routes`], for a coordinator that has a web UI and may serve etcd's API.
@@ -92,7 +94,7 @@ pub fn routes_with(
     vitals: Vitals,
     security: &Security,
     etcd: Option<&dyn Fn(SharedServices) -> axum::Router>,
-) -> Routes {
+) -> (Routes, DirectStore) {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
@@ -107,6 +109,7 @@ pub fn routes_with(
         response_bytes_max,
         pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
     };
+    let direct = DirectStore::new(&store, context);
     let cluster = cluster_service(context, reader.clone(), vitals);
     let sessions = session_service(context, reader.clone(), writer.clone());
     let pools = Pools { reader: reader.clone(), writer: writer.clone(), response_bytes_max };
@@ -132,7 +135,9 @@ pub fn routes_with(
     };
     let etcd = etcd.map_or_else(etcd_off, |router| router(shared));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
+    let expiry = ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max);
     let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
+        .add_service(expiry)
         .add_service(WatchServer::new(watches))
         .add_service(ListServiceServer::new(lists).max_decoding_message_size(bytes_max))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
@@ -151,7 +156,7 @@ pub fn routes_with(
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
-    Routes::from(router.merge(etcd)).prepare()
+    (Routes::from(router.merge(etcd)).prepare(), direct)
 }
 
 fn cluster_service(context: &Context, reader: Reader, vitals: Vitals) -> Cluster {

@@ -3,8 +3,10 @@
 
 use quorate_control::coordinator::HasStore;
 pub use quorate_control::health::why_unusable;
+pub use quorate_grpc::service::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::config::{Listeners, ServerConfig};
+pub use quorate_storage::OpenError;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use tonic::service::Routes;
 
@@ -63,11 +65,22 @@ pub fn routes(node: &Node) -> Routes {
     node.routes.clone()
 }
 
+/// The node's store service, for calls without encoding.
+#[must_use]
+pub fn direct(node: &Node) -> DirectStore {
+    node.direct.clone()
+}
+
 /// Returns a receiver of what the node waits for before it is ready, as text that completes
 /// "waiting for". `None`: it is ready.
 #[must_use]
 pub fn pending(node: &Node) -> watch::Receiver<Option<&'static str>> {
     node.coordinator.store().pending().subscribe()
+}
+
+/// Reports that the node is about to stop, and returns whether that ends the quorum. Idempotent.
+pub async fn announce_stop(node: &Node) -> bool {
+    node.replica.inner.announce_stop().await
 }
 
 /// Performs the first part of a graceful stop: transfers the member's vote and leadership.

@@ -11,7 +11,7 @@ use quorate_node_core::{
 };
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, time::timeout};
 
-use super::{Node, Running, calls};
+use super::{Node, Running, StartError, StartErrorKind, calls, direct::Attachment};
 use crate::{Client, Error, background::Threads};
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:7201";
@@ -147,30 +147,44 @@ impl NodeBuilder {
     /// rolling deploy may stop the next copy.
     ///
     /// # Errors
-    /// Fails with [`Error::Start`], which gives the cause.
+    /// Fails with [`Error::Start`], which gives the cause as text. See also [`NodeBuilder::try_start`].
     pub async fn start(self) -> Result<Node, Error> {
+        Ok(self.start_boxed().await?)
+    }
+
+    /// Like [`NodeBuilder::start`], for a program that acts on the cause of a failure.
+    ///
+    /// # Errors
+    /// Fails with a [`StartError`], which has a kind and a source.
+    pub async fn try_start(self) -> Result<Node, StartError> {
         self.start_boxed().await
     }
 
     /// Boxed, so that the start is compiled in this crate and not with every edit of the host's.
-    fn start_boxed(self) -> BoxFuture<'static, Result<Node, Error>> {
+    fn start_boxed(self) -> BoxFuture<'static, Result<Node, StartError>> {
         Box::pin(async move {
             let cores = std::thread::available_parallelism().map_or(2, usize::from);
-            let threads = Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX))?;
+            let threads =
+                Threads::start(cores.clamp(2, 4) - 1, Some(JOIN_MAX)).map_err(StartError::other)?;
             // A single dedicated thread: calls cannot delay it, and a heartbeat wakes no second thread.
-            let consensus = Threads::start(1, Some(JOIN_MAX))?;
+            let consensus = Threads::start(1, Some(JOIN_MAX)).map_err(StartError::other)?;
             let (waiting, waits_for) = watch::channel("the data directory".to_owned());
-            let limit = self.start_timeout;
+            let (limit, data_dir) = (self.start_timeout, self.data_dir.clone());
             let started = timeout(limit, async {
                 let serving = self.serve(threads.handle().clone(), waiting.clone());
                 let serving = consensus.handle().spawn(serving);
-                let (coordinator, security) = serving.await.map_err(failed)??;
-                let node = assemble(coordinator, security, threads, consensus)?;
-                wait_until_ready(&node, &waiting).await?;
+                let (coordinator, security) = serving
+                    .await
+                    .map_err(|error| StartError::of(StartErrorKind::Other, error))??;
+                let node = assemble(coordinator, security, threads, consensus)
+                    .map_err(StartError::other)?;
+                node.client.background.node.get_or_init(|| (data_dir, node.member_id()));
+                wait_until_ready(&node, &waiting).await.map_err(StartError::other)?;
                 Ok(node)
             });
             started.await.unwrap_or_else(|_| {
-                Err(failed(format!("after {limit:?}, still waiting for {}", *waits_for.borrow())))
+                let message = format!("after {limit:?}, still waiting for {}", *waits_for.borrow());
+                Err(StartError::new(StartErrorKind::Timeout, message))
             })
         })
     }
@@ -180,25 +194,26 @@ impl NodeBuilder {
         self,
         services: Handle,
         waiting: watch::Sender<String>,
-    ) -> Result<(quorate_node_core::Node, Security), Error> {
-        let name =
-            Name::new(&self.name).map_err(|error| failed(format!("cluster name: {error}")))?;
+    ) -> Result<(quorate_node_core::Node, Security), StartError> {
+        let name = Name::new(&self.name).map_err(|error| invalid(error).context("cluster name"))?;
         let mut server = ServerConfig::seeded(name, self.data_dir, self.seeds);
         self.changes.into_iter().for_each(|change| change(&mut server));
         let peer = match self.peer {
             Listen::Address(address) => bind(&address).await?,
             Listen::Socket(socket) => {
-                socket.set_nonblocking(true).map_err(failed)?;
-                TcpListener::from_std(socket).map_err(failed)?
+                socket.set_nonblocking(true).map_err(StartError::of_socket)?;
+                TcpListener::from_std(socket).map_err(StartError::of_socket)?
             }
         };
         let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
         let files = server.security.files();
-        let node = internal::serve(server, sockets, services, waiting).await.map_err(failed)?;
+        let node = internal::serve(server, sockets, services, waiting)
+            .await
+            .map_err(StartError::of_coordinator)?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
-        let security = files.map(Security::read).transpose().map_err(failed)?;
+        let security = files.map(Security::read).transpose().map_err(invalid)?;
         Ok((node, security.unwrap_or_default()))
     }
 }
@@ -211,13 +226,15 @@ impl std::fmt::Debug for NodeBuilder {
     }
 }
 
-fn failed(cause: impl std::fmt::Display) -> Error {
-    Error::Start(cause.to_string())
+fn invalid(cause: impl std::error::Error + Send + Sync + 'static) -> StartError {
+    StartError::of(StartErrorKind::Config, cause)
 }
 
-async fn bind(address: &str) -> Result<TcpListener, Error> {
+async fn bind(address: &str) -> Result<TcpListener, StartError> {
     let bound = TcpListener::bind(address).await;
-    bound.map_err(|error| failed(format!("cannot listen on {address:?}: {error}")))
+    bound.map_err(|error| {
+        StartError::of_socket(error).context(format!("cannot listen on {address:?}"))
+    })
 }
 
 fn assemble(
@@ -229,10 +246,17 @@ fn assemble(
     let (routes, runtime) = (Arc::new(internal::routes(&coordinator)), threads.handle().clone());
     let mut embedding = Embedding::default();
     embedding.in_process = Some(calls::service(Arc::downgrade(&routes), runtime.clone()));
+    let direct = Attachment::new(internal::direct(&coordinator), runtime.clone());
+    embedding.direct = Some(direct.0.clone());
     let address: SocketAddr = coordinator.client_address();
     let endpoint = if address.port() == 0 { IN_PROCESS.to_owned() } else { address.to_string() };
-    let client = Client::embedded(ClientConfig::new([endpoint]), security, runtime, embedding)?;
-    Ok(Node { client, running: Some(Running { coordinator, routes, threads, consensus }) })
+    let mut client = Client::embedded(ClientConfig::new([endpoint]), security, runtime, embedding)?;
+    client.node = Some(direct.0.clone());
+    Ok(Node {
+        client,
+        is_graceful: false,
+        running: Some(Running { coordinator, routes, direct, threads, consensus }),
+    })
 }
 
 /// Waits until the coordinator is ready. The coordinator itself logs a long wait.

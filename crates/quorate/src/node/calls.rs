@@ -37,7 +37,7 @@ pub(super) fn service(routes: Weak<Routes>, runtime: Handle) -> InProcess {
 
 /// The error after shutdown, which is not retried. It has no reason, because the client would take
 /// one as the outcome of an earlier attempt.
-fn stopped() -> Status {
+pub(super) fn stopped() -> Status {
     let details = ErrorDetails::new(Reason::PreconditionFailed, "the embedded node was shut down");
     ErrorDetails { reason: None, ..details }.with_code(Code::FailedPrecondition).into()
 }

@@ -5,15 +5,22 @@
 
 mod builder;
 mod calls;
+mod direct;
+mod start_error;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, thread, time::Duration};
 
+use futures::FutureExt as _;
 use quorate_core::MemberId;
+use quorate_node_core::internal::announce_stop;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::service::Routes;
 
-pub use self::builder::NodeBuilder;
-use crate::{Client, Error, background::Threads};
+pub use self::{
+    builder::NodeBuilder,
+    start_error::{StartError, StartErrorKind},
+};
+use crate::{Client, Error, background::Threads, shards::pause::save_other_copies};
 
 /// How long a dropped node tries to release its shards and singletons. Otherwise they expire.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
@@ -26,12 +33,15 @@ pub struct Node {
     client: Client,
     /// `None` only during shutdown.
     running: Option<Running>,
+    /// Whether the stop waits for other copies. A dropped node does not.
+    is_graceful: bool,
 }
 
 struct Running {
     coordinator: quorate_node_core::Node,
     /// The gRPC routes. The client holds only a weak reference.
     routes: Arc<Routes>,
+    direct: direct::Attachment,
     /// The runtime for calls, controllers and the client's background tasks.
     threads: Threads,
     consensus: Threads,
@@ -84,8 +94,12 @@ impl Node {
     /// Stops gracefully: hands off shards and singletons, transfers its vote and leadership, and
     /// closes the data directory. If you consume [`Shards::next`](crate::Shards::next), keep doing
     /// so during the shutdown.
+    ///
+    /// If the cluster has no quorum without this node, the other copies of its shard sets save their
+    /// shards first. [`StatefulShards::stop`](crate::StatefulShards::stop) reports failed saves.
     pub async fn shutdown(mut self) {
         self.client.background.close().await;
+        self.is_graceful = true;
         let (stopped, wait) = oneshot::channel::<()>();
         self.stop(stopped);
         drop(wait.await);
@@ -97,17 +111,22 @@ impl Node {
 
     /// Stops on a new thread, because the caller's may belong to a runtime. Drops `done` afterwards.
     fn stop(&mut self, done: impl Send + 'static) {
-        let Some(Running { coordinator, routes, threads, consensus }) = self.running.take() else {
+        let Some(Running { coordinator, routes, direct, threads, consensus }) = self.running.take()
+        else {
             return;
         };
-        let client = self.client.clone();
+        let (client, is_graceful) = (self.client.clone(), self.is_graceful);
         let stop = move || {
             threads.handle().block_on(async {
+                if is_graceful {
+                    let ends_quorum = || announce_stop(&coordinator).boxed();
+                    save_other_copies(&client.background, &ends_quorum).await;
+                }
                 client.background.aborting.cancel();
                 if timeout(RELEASE_MAX, client.close()).await.is_err() {
                     tracing::debug!("the node's sessions expire instead of closing");
                 }
-                drop(routes);
+                drop((routes, direct));
                 coordinator.shutdown().await;
             });
             drop((threads, consensus));

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod direct;
 mod follow;
 mod guest;
 mod node;
@@ -10,4 +11,6 @@ mod rig;
 mod secured;
 mod shards;
 mod singleton;
+mod stateful;
+mod values;
 mod worker;

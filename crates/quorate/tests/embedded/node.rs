@@ -1,9 +1,9 @@
 //! Start and stop of a node, and its client.
 
-use std::time::Duration;
+use std::{error::Error as _, io, time::Duration};
 
 use quorate::{
-    Error, Node, ShardEvent,
+    Error, Node, ShardEvent, StartErrorKind,
     store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -96,6 +96,24 @@ async fn a_start_that_fails_says_why() {
     assert!(name.contains("cluster name: \"my shop\""), "{name}");
     let shared = rig.builder(0).listen(rig.peer(1)).start().await.unwrap_err().to_string();
     assert!(shared.contains(rig.dir(0).to_str().unwrap()), "{shared}");
+}
+
+#[tokio::test]
+async fn a_start_error_has_a_kind_and_a_source() {
+    let (rig, _node) = single().await;
+    let (file, alone) = (tempfile::NamedTempFile::new().unwrap(), Rig::new(3));
+    for (builder, kind, has_io_source) in [
+        (rig.builder(1).listen(rig.peer(0)), StartErrorKind::Listen, true),
+        (Node::builder("my shop", rig.dir(1)), StartErrorKind::Config, false),
+        (Node::builder("shop", file.path()).listen("127.0.0.1:0"), StartErrorKind::Storage, true),
+        (rig.builder(0).listen(rig.peer(1)), StartErrorKind::Locked, false),
+        (alone.builder(0).start_timeout(Duration::from_millis(50)), StartErrorKind::Timeout, false),
+    ] {
+        let error = builder.try_start().await.unwrap_err();
+        let is_io = error.source().is_some_and(|source| source.is::<io::Error>());
+        assert_eq!((error.kind(), is_io), (kind, has_io_source), "{error:?}");
+        assert!(matches!(error.into(), Error::Start(_)));
+    }
 }
 
 #[tokio::test]

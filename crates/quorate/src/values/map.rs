@@ -1,0 +1,153 @@
+//! The decoded values of a prefix, kept current in memory by a watch.
+//!
+//! Invariants: the changes of one revision appear together. An invalid value affects only its own key.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use quorate_core::{Filter, Key, Kind};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use super::{Values, decode_entry, name};
+use crate::{Error, background::LogLimit, mirror::LiveMirror};
+
+/// The latest valid values under a prefix. Cheap to clone. See [`Values::follow`].
+#[derive(Debug)]
+pub struct FollowedMap<T>(watch::Receiver<Contents<T>>);
+
+#[derive(Debug)]
+struct Contents<T> {
+    values: BTreeMap<String, Arc<T>>,
+    problem: Option<String>,
+}
+
+/// The task behind a [`FollowedMap`].
+struct Updater<T> {
+    prefix: Arc<str>,
+    mirror: LiveMirror,
+    contents: watch::Sender<Contents<T>>,
+    /// The keys whose stored value is invalid, each with its error.
+    invalid: BTreeMap<Key, String>,
+    log: LogLimit,
+}
+
+impl<T: DeserializeOwned + Send + Sync + 'static> Values<T> {
+    /// Loads all values, and keeps them current in memory.
+    ///
+    /// A key whose value cannot be decoded keeps its last valid value, or is absent if this map has seen
+    /// none. That is logged, and [`FollowedMap::problem`] reports it.
+    ///
+    /// # Errors
+    /// Fails with [`Error::Call`].
+    pub async fn follow(&self) -> Result<FollowedMap<T>, Error> {
+        let Self { client, prefix, .. } = self.clone();
+        let key_prefix = prefix.to_string().into();
+        let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
+        // A snapshot is no older than what the client has seen, so this makes it linearizable.
+        client.get(&*prefix).await?;
+        let mirror = LiveMirror::open(&client.raw, filter).await?;
+        let keys: Vec<_> = mirror.keys().cloned().collect();
+        let (contents, _) = watch::channel(Contents { values: BTreeMap::new(), problem: None });
+        let (invalid, log) = Default::default();
+        let mut updater = Updater { prefix, mirror, contents, invalid, log };
+        updater.refresh(keys);
+        let map = FollowedMap(updater.contents.subscribe());
+        client.background.follow(updater.run());
+        Ok(map)
+    }
+}
+
+impl<T> FollowedMap<T> {
+    /// Returns the latest valid value of a key, from memory.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<Arc<T>> {
+        self.0.borrow().values.get(key).cloned()
+    }
+
+    /// Returns a copy of the map, as of one revision.
+    #[must_use]
+    pub fn entries(&self) -> BTreeMap<String, Arc<T>> {
+        self.0.borrow().values.clone()
+    }
+
+    /// Waits until the map has changed since this method last returned on this handle. Cancel-safe.
+    ///
+    /// # Errors
+    /// Fails with [`Error::Stopped`] after the node was shut down.
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        self.0.changed().await.map_err(|_| Error::Stopped)
+    }
+
+    /// Returns why the map may be stale: a stored value is invalid, or the cluster is unreachable.
+    /// `None` if no problem is known.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        match self.0.has_changed() {
+            Ok(_) => self.0.borrow().problem.clone(),
+            Err(_) => Some(Error::Stopped.to_string()),
+        }
+    }
+}
+
+impl<T> Clone for FollowedMap<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<T: DeserializeOwned> Updater<T> {
+    /// Runs until the last handle is dropped.
+    async fn run(mut self) {
+        let mut log = LogLimit::default();
+        loop {
+            let changed = tokio::select! {
+                () = self.contents.closed() => return,
+                changed = self.mirror.next() => changed,
+            };
+            match changed {
+                Ok(changed) => self.refresh(changed.into_iter().map(|(key, _)| key)),
+                Err(error) => {
+                    if log.is_due() {
+                        tracing::warn!(prefix = &*self.prefix, %error, "cannot follow a prefix; retrying");
+                    }
+                    self.publish(Vec::new(), Some(error.to_string()));
+                }
+            }
+        }
+    }
+
+    /// Decodes the keys before it locks the map, so that readers do not wait for that.
+    fn refresh(&mut self, keys: impl IntoIterator<Item = Key>) {
+        let mut changes = Vec::new();
+        for key in keys {
+            self.invalid.remove(&key);
+            match self.mirror.get(&key).map(|record| decode_entry(&self.prefix, &key, record)) {
+                None => {
+                    changes.extend(name(&self.prefix, &key).map(|name| (name.to_owned(), None)))
+                }
+                Some(Ok((name, value))) => changes.push((name, Some(Arc::new(value)))),
+                Some(Err(error)) => {
+                    if self.log.is_due() {
+                        tracing::warn!(%error, "ignoring an invalid value");
+                    }
+                    self.invalid.insert(key, error.to_string());
+                }
+            }
+        }
+        self.publish(changes, self.invalid.values().next().cloned());
+    }
+
+    fn publish(&self, changes: Vec<(String, Option<Arc<T>>)>, problem: Option<String>) {
+        self.contents.send_if_modified(|contents| {
+            let is_modified = !changes.is_empty();
+            contents.problem = problem;
+            for (name, value) in changes {
+                match value {
+                    Some(value) => contents.values.insert(name, value),
+                    None => contents.values.remove(&name),
+                };
+            }
+            is_modified
+        });
+    }
+}
