@@ -15,6 +15,8 @@ use crate::{Figures, SHARDS, copy::now};
 
 const COPIES: usize = 4;
 const SEEDS: usize = 3;
+const ROLES: [(Role, &str); 2] =
+    [(Role::Follower, "a follower"), (Role::Leader, "the Raft leader")];
 const IDLE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +53,15 @@ pub(crate) async fn measure() -> Result<Figures> {
     note("even after the first start of three copies, s", fleet.even().await? - began);
     note("idle CPU of the busiest copy, % of a core", fleet.idle_percent().await?);
 
+    for (role, name) in ROLES {
+        let (copy, began) = (fleet.find(role).await?, now());
+        fleet.kill(copy).await?;
+        fleet.start(copy)?;
+        let served = fleet.until(|replay| replay.owners.len() == SHARDS as usize).await?;
+        note(&format!("all served after kill -9 and restart of {name}, s"), served - began);
+        fleet.even().await?;
+    }
+
     let began = now();
     fleet.start(SEEDS)?;
     note("even after a fourth copy starts, s", fleet.even().await? - began);
@@ -66,7 +77,7 @@ pub(crate) async fn measure() -> Result<Figures> {
     note("even after the last start of a rolling restart, s", fleet.even().await? - restarted);
     note("longest time unserved in the rolling restart, ms", 1e3 * fleet.longest_gap_since(began)?);
 
-    for (role, name) in [(Role::Follower, "a follower"), (Role::Leader, "the Raft leader")] {
+    for (role, name) in ROLES {
         let (copy, began) = (fleet.find(role).await?, now());
         fleet.kill(copy).await?;
         fleet.even().await?;

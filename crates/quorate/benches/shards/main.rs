@@ -1,21 +1,21 @@
 //! Measures an embedded, sharded service with default settings: `cargo bench -p quorate`.
 //!
 //! Each figure is the median of three rounds. Every round checks its answers, and that no shard has two
-//! owners.
+//! owners. With `-- store`, it measures only reads and writes.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod copy;
 mod fleet;
+mod load;
+mod owner;
 mod reads;
 
 use anyhow::Result;
 
-const SHARDS: u32 = 64;
-const ROUNDS: usize = 3;
+use crate::load::Figures;
 
-/// The figures of one round, by name.
-type Figures = Vec<(String, f64)>;
+const SHARDS: u32 = 64;
 
 #[tokio::main]
 async fn main() -> Result<()> {
@@ -25,21 +25,8 @@ async fn main() -> Result<()> {
     {
         return copy::run(data_dir, peer, clients, seeds).await;
     }
-    let mut rounds = Vec::new();
-    for round in 1..=ROUNDS {
-        eprintln!("round {round} of {ROUNDS}, about a minute");
-        rounds.push([fleet::measure().await?, reads::measure().await?].concat());
+    if arguments.iter().any(|argument| argument == "store") {
+        return load::report(reads::measure).await;
     }
-    println!("{:<64}{:>10}{:>10}{:>10}", "", "median", "min", "max");
-    for (row, (name, _)) in rounds[0].iter().enumerate() {
-        let mut values: Vec<f64> = rounds.iter().map(|figures| figures[row].1).collect();
-        values.sort_by(f64::total_cmp);
-        println!(
-            "{name:<64}{:>10.2}{:>10.2}{:>10.2}",
-            values[ROUNDS / 2],
-            values[0],
-            values[ROUNDS - 1]
-        );
-    }
-    Ok(())
+    load::report(async || Ok([fleet::measure().await?, reads::measure().await?].concat())).await
 }

@@ -1,4 +1,4 @@
-//! Routing, and reads in process compared with reads over loopback, on three nodes in this process.
+//! Routing, writes, and reads in process compared with reads over loopback, on three nodes in this process.
 
 use std::{
     net::TcpListener,
@@ -12,7 +12,7 @@ use quorate::{
     store::{Record, Role},
 };
 
-use crate::{Figures, SHARDS};
+use crate::{Figures, SHARDS, load, owner::Owner};
 
 const ROUTES: u32 = 2_000_000;
 const READ_FOR: Duration = Duration::from_secs(1);
@@ -32,7 +32,15 @@ pub(crate) async fn measure() -> Result<Figures> {
     tokio::time::sleep(Duration::from_secs(4)).await;
     let mut figures = vec![("route a key, ns".to_owned(), route_ns(&copies[0]).await?)];
 
-    let follower = follower(&nodes).await?;
+    let (leader, follower) =
+        (find(&nodes, Role::Leader).await?, find(&nodes, Role::Follower).await?);
+    let shard = copies[follower].owned().pop().context("every copy owns a shard")?;
+    let (leader, follower) = (&nodes[leader], &nodes[follower]);
+    let owner = Owner::new(follower.client(), shard);
+    load::fill(&owner, &owner).await?;
+    figures.push(("an owner's read, µs".to_owned(), 1e6 / load::read_rate(&owner, 1).await?));
+    figures.extend(load::measure(&leader.client(), &follower.client()).await?);
+
     let address = follower.client_address().context("it listens for clients")?;
     let (embedded, loopback) = (follower.client(), Client::connect([address.to_string()])?);
     embedded.put("key", vec![7; 256]).await?;
@@ -51,14 +59,28 @@ pub(crate) async fn measure() -> Result<Figures> {
     Ok(figures)
 }
 
-async fn follower(nodes: &[Node]) -> Result<&Node> {
-    for node in nodes {
+impl load::Store for Client {
+    async fn write(&self, key: &str, value: Vec<u8>) -> Result<()> {
+        Ok(self.put(key, value).await.map(drop)?)
+    }
+
+    async fn holds(&self, key: &str, value: &[u8]) -> Result<bool> {
+        Ok(self.get(key).local().await?.value.is_some_and(|found| has_value(&found.value, value)))
+    }
+}
+
+pub(crate) fn has_value(record: &Record, value: &[u8]) -> bool {
+    matches!(record, Record::Entry(entry) if entry.value == value)
+}
+
+async fn find(nodes: &[Node], role: Role) -> Result<usize> {
+    for (copy, node) in nodes.iter().enumerate() {
         let client = node.client();
-        if client.status(&client.endpoints()[0]).await?.value.role == Role::Follower {
-            return Ok(node);
+        if client.status(&client.endpoints()[0]).await?.value.role == role {
+            return Ok(copy);
         }
     }
-    anyhow::bail!("no node is a follower")
+    anyhow::bail!("no node is a {role:?}")
 }
 
 /// A third of the keys are local.
@@ -85,9 +107,7 @@ async fn rate(client: &Client, tasks: usize, is_local: bool) -> Result<f64> {
         while began.elapsed() < READ_FOR {
             let call = client.get("key");
             let found = if is_local { call.local().await? } else { call.await? }.value;
-            let is_right = found.is_some_and(
-                |it| matches!(&it.value, Record::Entry(it) if it.value[..] == [7; 256]),
-            );
+            let is_right = found.is_some_and(|it| has_value(&it.value, &[7; 256]));
             ensure!(is_right, "a read returned the wrong value");
             reads += 1;
         }
