@@ -52,7 +52,7 @@ fn members(cluster: &Cluster) {
 }
 
 fn failover(cluster: &Cluster) {
-    let some = ["bench", "failover", "--workers", "5", "--partitions", "30", "--ttl", "3s"];
+    let some = ["bench", "failover", "--workers", "5", "--partitions", "30"];
     let line = cluster.json(&[&some[..], &["--kill", "2"]].concat()).pop().unwrap();
     for (field, value) in [("op", "failover".into()), ("errors", Value::from(0))] {
         assert_eq!(line[field], value, "{line}");

@@ -19,7 +19,7 @@ use quorate_client::{
     Client, Error, Reason, Session, SessionOptions, Start, Watch, WatchEvent, WatchOptions,
     WatchedChange,
 };
-use quorate_core::{Filter, Key, KeyedRecord, Kind, Name, Record, Revision, SessionId};
+use quorate_core::{Filter, Key, KeyedRecord, Kind, Name, Record, Revision, SessionId, Worker};
 use tokio::time::Instant;
 
 use super::{
@@ -293,9 +293,26 @@ impl<'a> Stage<'a> {
         };
         match worker {
             Some(worker) => self.deliver(&worker, revision, changes),
-            None => self.ledger.take(revision, changes),
+            None => {
+                self.must_stay_up(&changes)?;
+                self.ledger.take(revision, changes);
+            }
         }
         Ok(false)
+    }
+
+    /// Fails if a running worker has lost its session, which voids the measurement.
+    fn must_stay_up(&self, changes: &Changes) -> Result<()> {
+        let down = changes
+            .iter()
+            .filter(|(_, it)| matches!(it, Some(Record::Worker(it)) if it.session.is_none()));
+        let mut names = down.filter_map(|(key, _)| key.id::<Worker>());
+        let Some(name) = names.find(|it| self.running.contains_key(it)) else { return Ok(()) };
+        Err(Failure::rejected(format!(
+            "the session of worker {name} expired although it was running"
+        ))
+        .hint("the cluster or this machine is overloaded: use fewer --workers or a longer --ttl")
+        .into())
     }
 
     fn deliver(&mut self, worker: &Name, revision: Revision, changes: Changes) {
