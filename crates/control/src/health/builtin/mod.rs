@@ -1,25 +1,35 @@
-//! The built-in health checks.
+//! The built-in health checks. `docs/reference/alerts.md` is generated from this table.
 //!
-//! | check | scope | finds |
-//! | --- | --- | --- |
-//! | `member_unheard` | cluster | a member that is unreachable from the leader |
-//! | `fault_tolerance` | cluster | two voters, or running members that could tolerate more failures |
-//! | `member_stands_still` | cluster | a voter that responds but acknowledges no new entries |
-//! | `security` | member | a certificate that expires soon or is invalid; exposure without TLS that was not explicitly configured |
-//! | `disk_space` | member | a data directory with little space left |
-//! | `worker_down` | cluster | a worker that has been down for too long |
-//! | `worker_load` | cluster | a worker with a higher observed load than the settings allow |
-//! | `worker_partitions` | cluster | a worker with more partitions than the settings allow |
-//! | `partition_unowned` | cluster | a partition that has had no owner for too long, and why |
-//! | `connection_unusable` | cluster | a connection between partitions that has been unusable for too long |
-//! | `pool_waiting` | cluster | a pool in which a request has waited for too long |
-//! | `store_quota`, `prefix_quota` | cluster | a quota that is 80% used |
-//! | `state_differs` | cluster | a member whose state diverges from the others' after the same log entry |
-//! | `partition_releasing` | cluster | a partition that its owner does not release |
-//! | `partition_crash_loop`, `worker_mass_loss` | cluster | owners that keep dying; a fleet that has lost most workers |
-//! | `partition_not_run` | cluster | a partition whose owner cannot run it |
-//! | `deployment_stalled` | cluster | a pending definition that was rejected, or whose drain makes no progress |
-//! | `process_stuck` and others | cluster | what workers report of their processes: see `pipeline.rs` |
+//! | alert | raised when |
+//! | --- | --- |
+//! | `member_unheard` | a member does not respond to the leader, except a learner that was stopped gracefully |
+//! | `fault_tolerance` | there are two voters, or the running members could [tolerate more failures](docs/operations/membership.md#fault-tolerance) |
+//! | `member_stands_still` | a voter responds, but acknowledges no new log entries |
+//! | `state_differs` | a member's [state has diverged](docs/operations/runbooks.md#replicas-have-diverged) |
+//! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
+//! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
+//! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
+//! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
+//! | `worker_down` | a lost worker has not returned |
+//! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
+//! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long |
+//! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
+//! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
+//! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
+//! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
+//! | `pool_waiting` | an allocation [has waited](docs/operations/runbooks.md#a-pool-is-full) for too long |
+//! | `process_stuck` | a message or a write is retried for 10 s, a handler runs for 15 s (plus its `timeout_ms`), or a full queue blocks |
+//! | `source_failing` | a source cannot be opened or read, its command died, its offset is corrupt, or it has `shards` |
+//! | `source_lagging` | a source [falls further and further behind](docs/dataflow/messages.md#lag) |
+//! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) makes no progress, or was rejected when it was due |
+//! | `link_failing` | a link between workers stays down or keeps breaking, or messages wait for a process that runs nowhere |
+//! | `partition_releasing` | a worker does not give up a partition |
+//! | `dead_letters_growing` | a message failed in the last minute |
+//! | `dead_letter_overflow` | failed messages were discarded; stays until `--retry` or `--drop` |
+//! | `input_skipped` | a source had to skip input |
+//! | `output_dropped` | a process with connections sends on a port that has none, or a program writes something that is almost a reply |
+//! | `keys_dropped` | a batch command loses keys that a downstream process may need |
+//! | `state_corrupt` | a deduplication record, a timer, a batch record or saved in-flight messages cannot be read |
 //!
 //! Each check is a pure function of its context, in a file named after its subject. To check
 //! another kind of record, add a file and a line in [`all`].

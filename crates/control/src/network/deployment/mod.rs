@@ -33,7 +33,7 @@ use quorate_core::{
         PROTOCOL_LABEL,
         deployment::{
             DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, confirmations_prefix, find,
-            has_deployments, journal_key, lock_key, pause_key, pending_key,
+            has_deployments, journal_key, lock_key, paths_key, pause_key, pending_key,
         },
     },
 };
@@ -212,7 +212,8 @@ pub(crate) fn next_step(
         None | Some(true) if wanted.force => return order(STOP, "stops for a forced deployment"),
         None => return order(DRAIN, "drains for a deployment"),
         Some(true) if waited.is_settled && has_obeyed() => {
-            return order(STOP, "has drained, and stops");
+            let stop = vec![put(lock_key(name), STOP.into()), delete(single(paths_key(name)))];
+            return Some(Step::Write(write(if_lock_stays, stop), "has drained, and stops"));
         }
         // A timer that frees a quota may fire after its worker's confirmation. Only now is the store final.
         Some(false) if !wanted.force && has_obeyed() && unfinished(state, name).is_some() => {
