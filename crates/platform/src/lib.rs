@@ -92,6 +92,14 @@ pub fn try_lock(file: &File) -> io::Result<bool> {
     }
 }
 
+/// Returns a text that no other open file has, on any machine or after a reboot. The fallback returns `None`.
+#[must_use]
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn lock_identity(file: &File) -> Option<String> {
+    on_linux!(linux::lock_identity(file));
+    None
+}
+
 /// Returns the space of the file system that holds `path`. Blocks if the disk hangs.
 ///
 /// # Errors

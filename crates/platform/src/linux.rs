@@ -1,6 +1,6 @@
 //! The calls that only Linux has.
 
-use std::{fs::File, io, sync::LazyLock, time::Duration};
+use std::{fs::File, io, os::unix::fs::MetadataExt as _, sync::LazyLock, time::Duration};
 
 use rustix::{
     fs::{Advice, fadvise},
@@ -30,6 +30,12 @@ pub(crate) fn set_thread_niceness(niceness: i32) -> io::Result<()> {
 pub(crate) fn drop_cached_pages(file: &File) {
     // This is only advice: a failure affects performance, not correctness.
     let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+pub(crate) fn lock_identity(file: &File) -> Option<String> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let (boot, file) = (boot.trim(), file.metadata().ok()?);
+    (!boot.is_empty()).then(|| format!("{boot}/{}/{}", file.dev(), file.ino()))
 }
 
 fn read(clock: ClockId) -> Duration {

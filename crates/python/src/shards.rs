@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     client::seconds,
     face::{CallAdapter, wait},
+    record::Record,
     runtime::InRuntime,
     text::Text,
     transaction::Transaction,
@@ -51,7 +52,7 @@ pub(crate) struct ShardOptions {
     capacity: Option<u32>,
     zone: Option<String>,
     restart_grace: Option<f64>,
-    warm_up: Option<f64>,
+    pub(crate) warm_up: Option<f64>,
     release_deadline: Option<f64>,
 }
 
@@ -103,7 +104,7 @@ enum Request {
 }
 
 impl Shard {
-    fn new(shard: quorate::Shard, face: CallAdapter) -> Self {
+    pub(crate) fn new(shard: quorate::Shard, face: CallAdapter) -> Self {
         Self { face, shard: InRuntime::new((shard, Mutex::default())) }
     }
 
@@ -129,6 +130,20 @@ impl Shard {
     #[getter]
     fn is_owned(&self) -> bool {
         self.shard.checked().is_ok_and(|(shard, _)| shard.is_owned())
+    }
+
+    /// Returns the state of a routed shard, if its set has one.
+    fn state(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
+        let guard = self.shard.checked()?.1.lock();
+        let state = guard.as_ref().and_then(quorate::internal::state_of::<Py<PyAny>>);
+        Ok(state.map(|state| state.clone_ref(py)))
+    }
+
+    fn get(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let (shard, key) = (self.shard.checked()?.0.clone(), quorate_core::Key::entry(key.0));
+        self.face.run(py, async move {
+            Ok(shard.get(key.clone()).await?.and_then(|found| Record::new(&key, &found)))
+        })
     }
 
     fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
@@ -160,6 +175,17 @@ impl Router {
 
     fn try_route(&self, key: Text) -> PyResult<Option<Routed>> {
         Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
+    }
+
+    fn wait_for_move(
+        &self,
+        py: Python<'_>,
+        key: Text,
+        owner: String,
+        timeout: f64,
+    ) -> PyResult<Py<PyAny>> {
+        let (router, limit) = (self.router.checked()?.clone(), seconds(timeout)?);
+        self.face.run(py, async move { Ok(router.wait_for_move(key.0, &owner, limit).await) })
     }
 
     fn route(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
@@ -263,8 +289,8 @@ impl Shards {
     }
 }
 
-/// Serves requests. Reads an event only while Python waits for one, because once a shard's `Gained`
-/// is read, its handoff waits for the reader.
+/// Serves requests. Reads an event only while Python waits for one, because after the first read,
+/// every handoff waits for the reader.
 async fn serve(
     mut shards: quorate::Shards,
     mut requests: mpsc::UnboundedReceiver<Request>,

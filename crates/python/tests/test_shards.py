@@ -243,3 +243,43 @@ def test_a_move_waits_for_the_warm_up_and_shards_wait_for_a_restart(run):
             await until(lambda: len(first.owned()) == 2)
 
     run(work)
+
+
+def test_state_is_preloaded_saved_and_loaded_by_the_next_owner(run):
+    async def work(client):
+        preloads = []
+
+        async def preload(number):
+            return f"warm {number}"
+
+        async def load(shard, preloaded):
+            preloads.append(preloaded)
+            found = await shard.get(f"seen/{shard.number}")
+            return found.value.decode().split() if found else []
+
+        async def save(shard, state):
+            await shard.put(f"seen/{shard.number}", " ".join(state))
+
+        def serve(address):
+            return client.shards("stateful", 2, address=address, warm_up=600).with_state(load, save, preload=preload)
+
+        async with serve("a:1") as first:
+            for key in KEYS:
+                async with first.router.route(key) as route:
+                    route.state.append(key)
+            async with serve("b:1") as second:
+                await until(second.owned)
+                assert preloads == [None, None, f"warm {second.owned()[0].number}"]
+        async with serve("c:1") as third:
+            for key in KEYS:
+                assert await third.router.wait_for_move(key, "a:1", PATIENCE_S)
+                async with third.router.route(key) as route:
+                    assert route.state.count(key) == 1
+
+    run(work)
+
+
+def test_a_failed_save_is_raised(client):
+    shards = client.shards("unsaved", 1, address="a:1", handoff_timeout=0.5).with_state(lambda *_: 0, lambda _, it: 1 / it)
+    with pytest.raises(quorate.Unavailable, match=r"shards \[0\] of unsaved is lost"), shards:
+        eventually("it is loaded", shards.owned)

@@ -1,4 +1,5 @@
 //! A sharded HTTP service. `POST /carts/ID` adds an item to a cart and returns the number of its items.
+//! `GET` only returns that number, which the owner reads without a quorum.
 //! Any copy takes the request, and redirects it to the cart's owner.
 //!
 //! ```text
@@ -13,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Path, State},
-    http::{StatusCode, Uri},
+    http::{Method, StatusCode, Uri},
     response::{IntoResponse as _, Redirect, Response},
 };
 use quorate::{Client, Node, Route, Router};
@@ -34,7 +35,7 @@ struct Carts {
 }
 
 impl Carts {
-    async fn add_item(&self, cart: &str, uri: &Uri) -> Result<Response, Failure> {
+    async fn serve(&self, cart: &str, method: Method, uri: &Uri) -> Result<Response, Failure> {
         let key = format!("carts/{cart}");
         let shard = match self.router.route(&key).await? {
             Route::Local(shard) => shard,
@@ -42,13 +43,14 @@ impl Carts {
                 return Ok(Redirect::temporary(&format!("http://{owner}{uri}")).into_response());
             }
         };
+        let carts = self.client.values::<u64>("carts/").through(&shard);
+        if method != Method::POST {
+            return Ok(format!("{}\n", carts.get(cart).await?.unwrap_or(0)).into_response());
+        }
         let _turn = self.locks[shard.number() as usize].lock().await;
-        let items = match self.client.value(&key).await? {
-            Some(items) => str::from_utf8(&items)?.parse::<u64>()? + 1,
-            None => 1,
-        };
+        let items = carts.get(cart).await?.unwrap_or(0) + 1;
         // Fenced: the write fails if another copy has taken the shard over since the read.
-        shard.put(&key, items.to_string()).await?;
+        carts.put(cart, &items).await?;
         Ok(format!("{items}\n").into_response())
     }
 }
@@ -87,11 +89,11 @@ async fn main() -> Result<(), Failure> {
     let locks = std::array::from_fn(|_| Mutex::new(()));
     let carts = Arc::new(Carts { client, router: shards.router(), locks });
 
-    let add_item = async |State(carts): State<Arc<Carts>>, Path(cart): Path<String>, uri: Uri| {
-        let added = carts.add_item(&cart, &uri).await;
-        added.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
+    let serve = async |carts: State<Arc<Carts>>, Path(cart): Path<String>, method, uri: Uri| {
+        let served = carts.serve(&cart, method, &uri).await;
+        served.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
     };
-    let app = axum::Router::new().route("/carts/{cart}", axum::routing::post(add_item));
+    let app = axum::Router::new().route("/carts/{cart}", axum::routing::post(serve).get(serve));
     let mut terminate = signal(SignalKind::terminate())?;
     let stop = async move {
         tokio::select! {

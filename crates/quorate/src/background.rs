@@ -2,10 +2,12 @@
 //!
 //! Invariant: no background task waits for a task of the host, except with a timeout.
 
-use std::{thread, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, thread, time::Duration};
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use quorate_client::internal::Successor;
+use quorate_core::MemberId;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinHandle,
@@ -13,7 +15,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::Error;
+use crate::{
+    Error,
+    shards::{metrics::ShardMetrics, pause::ServedSet},
+};
 
 /// The pause before a background task retries a failed call.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -57,7 +62,7 @@ impl Drop for Threads {
 }
 
 /// State shared by the background tasks of one client.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct Background {
     /// A client that the host never uses, so a blocked host task cannot hold one of its locks.
     pub(crate) control: quorate_client::Client,
@@ -68,13 +73,23 @@ pub(crate) struct Background {
     pub(crate) closing: CancellationToken,
     /// Cancelled to request a release without waiting for the host.
     pub(crate) aborting: CancellationToken,
+    /// The client's own metrics.
+    pub(crate) registry: prometheus::Registry,
+    pub(crate) shard_metrics: ShardMetrics,
+    /// The shard sets that the client has served, by name.
+    pub(crate) served: Mutex<BTreeMap<String, ServedSet>>,
+    /// The data directory and id of the embedded node, if any.
+    pub(crate) node: OnceLock<(PathBuf, MemberId)>,
 }
 
 impl Background {
     pub(crate) fn new(control: quorate_client::Client, runtime: Handle) -> Self {
         let aborting = CancellationToken::new();
         let closing = aborting.child_token();
-        Self { control, runtime, owners: TaskTracker::new(), closing, aborting }
+        let (owners, registry, served, node) = Default::default();
+        let shard_metrics =
+            ShardMetrics::register(&registry).expect("the names are valid and distinct");
+        Self { control, runtime, owners, closing, aborting, registry, shard_metrics, served, node }
     }
 
     /// Starts a task that only reads. It ends before the node's coordinator stops.

@@ -89,8 +89,36 @@ impl Lifecycle {
     /// Transfers this member's vote and leadership, as far as that is possible in a few seconds. A
     /// failed member does not report a graceful stop.
     pub(crate) async fn leave(&self, has_failed: bool) {
+        self.begin_to_leave(has_failed).await;
+        let has_successor = {
+            let view = self.store.view();
+            let runs = |id| id != self.me() && presence(&view.state, id) != Some(Presence::Stopped);
+            view.membership.voter_ids().map(MemberId).any(runs)
+        };
+        if has_successor
+            && self.store.status().role == Role::Leader
+            && let Err(error) =
+                self.store.transfer_leader(None, Instant::now() + TRANSFER_MAX).await
+        {
+            log::debug!(%error, "leadership was not transferred");
+        }
+    }
+
+    /// Whether this member votes, and the other voters that respond and are not stopping are no quorum.
+    /// The log orders the reports of members that stop concurrently, so the decisive one sees the others.
+    pub(crate) async fn ends_quorum(&self) -> bool {
+        let (responding, me) = (self.responding().await, self.me());
+        let voters: Vec<_> = self.store.view().membership.voter_ids().map(MemberId).collect();
+        let staying = voters.iter().filter(|id| **id != me && responding.contains_key(id));
+        voters.contains(&me) && 2 * staying.count() <= voters.len()
+    }
+
+    /// Reports the stop and transfers the vote. Only the first call has an effect.
+    pub(crate) async fn begin_to_leave(&self, has_failed: bool) {
         self.leaving.cancel();
-        self.store.pending().send_replace(Some(STOPPING));
+        if self.store.pending().send_replace(Some(STOPPING)) == Some(STOPPING) {
+            return;
+        }
         let mut contact = self.store.in_contact();
         tokio::select! {
             biased;
@@ -100,12 +128,6 @@ impl Lifecycle {
                 "the leader did not complete this member's handoff in time; check `quorate health` \
                  before you stop another"
             ),
-        }
-        if self.store.status().role == Role::Leader
-            && let Err(error) =
-                self.store.transfer_leader(None, Instant::now() + TRANSFER_MAX).await
-        {
-            log::debug!(%error, "leadership was not transferred");
         }
     }
 

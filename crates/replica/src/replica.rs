@@ -473,6 +473,17 @@ impl Replica {
         })
     }
 
+    /// Performs the first step of [`Replica::leave`], after which this member still serves. Returns
+    /// whether its stop ends the quorum. Idempotent.
+    pub fn announce_stop(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let has_failed = self.fatal.borrow().is_some();
+            let Some(lifecycle) = self.lifecycle.get() else { return false };
+            lifecycle.begin_to_leave(has_failed).await;
+            !has_failed && lifecycle.ends_quorum().await
+        })
+    }
+
     /// Makes this coordinator fail with the result of `watching`, if there is one.
     pub fn fail_after(&self, watching: impl Future<Output = String> + Send + 'static) {
         let (stop, fatal) = (self.stop.clone(), self.fatal.clone());

@@ -1,4 +1,4 @@
-//! The vocabulary of the workload `shards`: increments of carts, and the cluster's membership.
+//! The vocabulary of the workload `shards`: increments and reads of carts, and the cluster's membership.
 
 use std::fmt;
 
@@ -26,15 +26,20 @@ pub(crate) enum CartCall {
         /// The cart.
         cart: u32,
     },
+    /// Reads a cart's counter at its owner, which needs no quorum.
+    Read {
+        /// The cart.
+        cart: u32,
+    },
 }
 
 /// A successful response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub(crate) enum CartAnswer {
-    /// The increment was applied.
+    /// The request was served.
     Counted {
-        /// The counter after it. 0: the body was not a number.
+        /// The counter after it. Also 0 if the body was not a number.
         count: u64,
     },
 }
@@ -71,7 +76,7 @@ pub(crate) struct Stranded {
 impl CartCall {
     /// The cart.
     pub(crate) const fn cart(self) -> u32 {
-        let Self::Increment { cart } = self;
+        let (Self::Increment { cart } | Self::Read { cart }) = self;
         cart
     }
 }
@@ -91,7 +96,10 @@ impl Roster {
 
 impl fmt::Display for CartCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "increment cart {}", self.cart())
+        match self {
+            Self::Increment { cart } => write!(f, "increment cart {cart}"),
+            Self::Read { cart } => write!(f, "read cart {cart}"),
+        }
     }
 }
 

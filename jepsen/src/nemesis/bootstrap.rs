@@ -51,6 +51,7 @@ pub(crate) fn plan(seed: u64, classes: &[FaultClass]) -> Vec<Round> {
     let seeds: Vec<MemberId> = (1..).map(MemberId).take(SEEDS).collect();
     let wiped = seeds[rng.random_range(0..SEEDS)];
     let mut rounds = Vec::new();
+    let last = classes.iter().rfind(|class| FaultClass::OF_SERVICE.contains(class));
     if classes.contains(&FaultClass::Partition) {
         let faults = Vec::from_iter(injection(FaultClass::Partition, &seeds, wiped, rng));
         rounds.push(Round { awaits_plan: false, delay: Duration::ZERO, faults });
@@ -58,7 +59,7 @@ pub(crate) fn plan(seed: u64, classes: &[FaultClass]) -> Vec<Round> {
     for (awaits_plan, delay_ms_max) in [(true, 300), (false, 1_500)] {
         let mut faults = Vec::new();
         for class in classes {
-            if classes.last() == Some(class) || rng.random_bool(0.6) {
+            if last == Some(class) || rng.random_bool(0.6) {
                 faults.extend(injection(*class, &seeds, wiped, rng));
             }
         }

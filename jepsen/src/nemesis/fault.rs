@@ -310,7 +310,7 @@ impl FaultClass {
         Self::Mixed,
     ];
 
-    /// The classes that copies of a service run under.
+    /// The classes that copies of a service run under, besides stalled connections and disks.
     pub(crate) const OF_SERVICE: [Self; 4] = [Self::Partition, Self::Kill, Self::Pause, Self::Wipe];
 
     /// As the command line names it.

@@ -167,7 +167,9 @@ impl Workload {
     /// Whether it runs under a class of faults.
     pub(crate) fn supports(self, class: FaultClass) -> bool {
         match (self.program(), class) {
-            (_, FaultClass::None | FaultClass::Mixed) => true,
+            (_, FaultClass::None | FaultClass::Mixed | FaultClass::Hold | FaultClass::HungDisk) => {
+                true
+            }
             (Program::Service, _) => FaultClass::OF_SERVICE.contains(&class),
             (Program::Coordinator, _) => class != FaultClass::Wipe,
         }

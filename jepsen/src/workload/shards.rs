@@ -1,4 +1,4 @@
-//! Increments of carts, over HTTP, at copies of the example service `carts`.
+//! Increments and reads of carts, over HTTP, at copies of the example service `carts`.
 //!
 //! A client leaves a slow request open and continues as a new process. Closing the connection would
 //! cancel the handler, and the late write of a paused owner is what fencing must reject.
@@ -35,6 +35,7 @@ use crate::{
 const NETWORK: &str = "carts";
 /// Half of the requests go to so many carts, so that requests for one cart overlap.
 const HOT_CARTS: usize = 8;
+const READ_SHARE: f64 = 0.4;
 const REDIRECTS_MAX: usize = 4;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Longer than any fault.
@@ -74,8 +75,13 @@ impl Carts {
         while !stop.is_cancelled() {
             let among = if pace.rng.random_bool(0.5) { HOT_CARTS } else { self.ids.len() };
             let cart = self.ids[pace.rng.random_range(0..among)];
+            let call = if pace.rng.random_bool(READ_SHARE) {
+                CartCall::Read { cart }
+            } else {
+                CartCall::Increment { cart }
+            };
             let (carts, (done, step)) = (self.clone(), oneshot::channel());
-            open.spawn(async move { drop(done.send(carts.increment(habit.node, cart).await)) });
+            open.spawn(async move { drop(done.send(carts.request(habit.node, call).await)) });
             let step = timeout(SLOW, step).await.ok().and_then(Result::ok);
             pace.rest(&self.bench, step.as_ref().map_or(Stage::Ok, Step::stage), &stop).await;
             while open.try_join_next().is_some() {}
@@ -84,15 +90,15 @@ impl Carts {
         drop(timeout(habit.answer_within, open.join_all()).await);
     }
 
-    /// One recorded increment, as a process of its own.
-    async fn increment(&self, node: MemberId, cart: u32) -> Step<CartAnswer> {
-        let (actor, call) = (Actor::onlooker(&self.bench, node), CartCall::Increment { cart });
-        self.bench.record(&actor, call, What::Cart, self.follow_redirects(node, cart)).await
+    /// One recorded request, as a process of its own.
+    async fn request(&self, node: MemberId, call: CartCall) -> Step<CartAnswer> {
+        let actor = Actor::onlooker(&self.bench, node);
+        self.bench.record(&actor, call, What::Cart, self.follow_redirects(node, call)).await
     }
 
-    async fn follow_redirects(&self, mut host: MemberId, cart: u32) -> Step<CartAnswer> {
+    async fn follow_redirects(&self, mut host: MemberId, call: CartCall) -> Step<CartAnswer> {
         for _ in 0..=REDIRECTS_MAX {
-            let text = match post(host, cart).await {
+            let text = match send(host, call).await {
                 Ok(text) => text,
                 Err(step) => return step,
             };
@@ -124,7 +130,9 @@ impl Carts {
         let mut requests = JoinSet::new();
         for (cart, node) in self.ids.iter().zip(self.bench.nodes.iter().cycle()) {
             let (carts, cart, node) = (self.clone(), *cart, *node);
-            requests.spawn(async move { (cart, carts.increment(node, cart).await) });
+            requests.spawn(async move {
+                (cart, carts.request(node, CartCall::Increment { cart }).await)
+            });
         }
         let served = requests.join_all().await.into_iter().filter_map(|(cart, step)| match step {
             Step::Ok { stamp, .. } => Some((cart, stamp.member)),
@@ -164,15 +172,19 @@ impl Load for Carts {
     }
 }
 
-/// The whole response, or how the increment ends without one.
-async fn post(host: MemberId, cart: u32) -> Result<String, Step<CartAnswer>> {
+/// The whole response, or how the request ends without one.
+async fn send(host: MemberId, call: CartCall) -> Result<String, Step<CartAnswer>> {
     let address = endpoint(host, Port::Service);
     let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
     let mut stream = connected
         .unwrap_or_else(|elapsed| Err(elapsed.into()))
         .map_err(|error| Step::Fail { error: format!("not connected: {error}") })?;
+    let (method, cart) = match call {
+        CartCall::Increment { cart } => ("POST", cart),
+        CartCall::Read { cart } => ("GET", cart),
+    };
     let request =
-        format!("POST /carts/{cart} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+        format!("{method} /carts/{cart} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     let mut text = String::new();
     let exchange = async {
         stream.write_all(request.as_bytes()).await?;

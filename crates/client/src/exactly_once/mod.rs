@@ -12,10 +12,13 @@
 
 mod serials;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use parking_lot::Mutex;
-use quorate_core::Serial;
+use quorate_core::{Serial, SessionId};
 use quorate_proto::v1;
 use tokio::{
     sync::Notify,
@@ -37,7 +40,13 @@ pub(crate) struct Writes {
     dedup: Mutex<Option<Arc<DedupSession>>>,
     /// Held while opening a session.
     opening: tokio::sync::Mutex<()>,
+    /// Whether a session was given up that the cluster may still consider alive.
+    has_closed: AtomicBool,
 }
+
+/// All sequence numbers that a client had issued at some point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Issued(Option<(SessionId, Serial)>);
 
 /// A deduplication session with its window of sequence numbers.
 #[derive(Debug)]
@@ -78,6 +87,19 @@ impl Writes {
         }
     }
 
+    pub(crate) fn issued(&self) -> Issued {
+        Issued(self.dedup.lock().as_ref().map(|it| (it.lease.id(), it.serials.lock().issued())))
+    }
+
+    /// Returns whether none of `issued` can be applied after a write that begins now: that write
+    /// acknowledges them all, or the cluster has ended their session.
+    pub(crate) fn retires(&self, issued: Issued) -> bool {
+        let is_open = self.dedup.lock().as_ref().zip(issued.0).is_some_and(|(it, (id, serial))| {
+            it.lease.id() == id && it.serials.lock().acknowledged() < serial
+        });
+        !is_open && !self.has_closed.load(Ordering::SeqCst)
+    }
+
     fn current(&self) -> Option<Arc<DedupSession>> {
         self.dedup.lock().clone().filter(|dedup| dedup.lease.remaining().is_ok())
     }
@@ -114,6 +136,7 @@ impl Writes {
 
     /// Closes the session, if there is one.
     pub(crate) async fn close(&self, client: &Client) {
+        self.has_closed.store(true, Ordering::SeqCst);
         let Some(dedup) = self.dedup.lock().take() else { return };
         dedup.lease.end(SessionLoss::Closed);
         client.keeper().forget(dedup.lease.id());

@@ -32,7 +32,12 @@ impl Serials {
             return None;
         }
         self.given.push_back(false);
-        Some(Serial(self.acknowledged + self.given.len() as u64))
+        Some(self.issued())
+    }
+
+    /// Returns the highest sequence number issued.
+    pub(crate) fn issued(&self) -> Serial {
+        Serial(self.acknowledged + self.given.len() as u64)
     }
 
     /// Marks a sequence number as finished: its response arrived, or its call was abandoned.

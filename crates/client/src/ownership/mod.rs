@@ -85,8 +85,9 @@
 mod event;
 mod holdings;
 mod incarnation;
-mod partition;
+pub(crate) mod partition;
 mod registration;
+mod writes;
 
 use std::{fmt, time::Duration};
 
@@ -95,6 +96,7 @@ use quorate_core::{Epoch, Name, PartitionId, internal::policy::WARM_UP_LABEL};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
 
+pub(crate) use self::writes::FencedWrites;
 pub use self::{
     event::{IncomingPartition, OwnershipEvent},
     partition::OwnedPartition,

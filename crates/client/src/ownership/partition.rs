@@ -5,10 +5,11 @@
 
 use std::sync::Arc;
 
-use quorate_core::{Epoch, Partition, PartitionId, PlacedProcess};
+use quorate_core::{Epoch, Partition, PartitionId, PlacedProcess, Revision};
 use tokio::sync::watch;
 
-use crate::session::Lease;
+use super::FencedWrites;
+use crate::{Client, TransactionBuilder, session::Lease};
 
 /// A partition during one ownership epoch. Cheap to clone: give one to each running process.
 #[derive(Debug, Clone)]
@@ -25,6 +26,7 @@ struct Permit {
     lease: Arc<Lease>,
     /// Set to true when the epoch ends for this worker.
     revoked: watch::Sender<bool>,
+    writes: Arc<FencedWrites>,
 }
 
 impl OwnedPartition {
@@ -35,7 +37,8 @@ impl OwnedPartition {
         record: Arc<Partition>,
         lease: Arc<Lease>,
     ) -> Self {
-        let permit = Arc::new(Permit { lease, revoked: watch::Sender::new(false) });
+        let permit =
+            Arc::new(Permit { lease, revoked: watch::Sender::new(false), writes: Arc::default() });
         Self { id, epoch, record, permit }
     }
 
@@ -97,4 +100,20 @@ impl OwnedPartition {
             _ = self.permit.lease.lost() => {}
         }
     }
+}
+
+/// Starts a transaction that is fenced by the partition's epoch, and that [`owner_read_revision`] accounts
+/// for. All of an epoch's transactions must use the same client.
+pub fn fenced_transaction(client: &Client, partition: &OwnedPartition) -> TransactionBuilder {
+    let mut builder = client.transaction().guard_partition(partition.id.clone(), partition.epoch);
+    builder.fenced = Some(partition.permit.writes.clone());
+    builder
+}
+
+/// Returns a revision that includes every fenced write to the partition so far, by any owner. A read that
+/// has already begun is linearizable on any state at or after it. `None` means that it needs a quorum.
+#[must_use]
+pub fn owner_read_revision(partition: &OwnedPartition) -> Option<Revision> {
+    let written = partition.permit.writes.settled()?;
+    partition.may_act().then(|| written.max(partition.epoch.revision))
 }

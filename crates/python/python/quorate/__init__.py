@@ -1,4 +1,4 @@
-"""Locks, elections, configuration and data networks on a Quorate cluster.
+"""Python package of Quorate, an embedded, consensus-backed cluster store.
 
 `Client` is for code in an event loop, `quorate.sync.Client` for all other code. `process`, `source` and `run` make a worker.
 `quorate.testing` has clusters for tests.
@@ -23,7 +23,7 @@ from quorate.errors import (
 from quorate.failures import Refuse, Retry
 from quorate.network import Network
 from quorate.sessions import Leadership, Lock, Session
-from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, WarmUp
+from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.watches import Changes, States
 from quorate.worker import Worker, run
@@ -61,6 +61,7 @@ __all__ = [
     "Shards",
     "Singleton",
     "SingletonContext",
+    "StatefulShards",
     "States",
     "Step",
     "TransactionResult",

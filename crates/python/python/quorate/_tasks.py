@@ -11,10 +11,15 @@ from quorate import _native
 _running: set[asyncio.Task[None]] = set()
 
 
-def check_job(job: Callable[..., Any]) -> None:
+def check_job(job: Callable[..., Any], name: str = "a job", takes: str = "a context") -> None:
     """Refuses what cannot be a job of this API."""
     if not callable(job) or inspect.isasyncgenfunction(job):
-        raise TypeError("a job must be an `async def` function that takes a context")
+        raise TypeError(f"{name} must be an `async def` function that takes {takes}")
+
+
+async def pause(seconds: float) -> None:
+    """Waits without blocking other tasks."""
+    await asyncio.sleep(seconds)
 
 
 class Task:

@@ -1,11 +1,12 @@
 """Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
-from typing import Literal, Self
+from typing import Any, Literal, Self
 
 from quorate import _native
-from quorate._native import Condition, Step, TransactionResult
+from quorate._native import Condition, Record, Step, TransactionResult
+from quorate._tasks import Task, check_job
 
 Text = str | bytes
 
@@ -37,9 +38,14 @@ class Shard:
         """Whether this process still owns it. It turns false before another process gets the shard, and stays false."""
         return self._native.is_owned
 
-    async def put(self, key: Text, value: Text) -> int:
-        """A fenced write. Returns the revision."""
-        return (await self.transaction([], [Step.put(key, value)])).revision
+    async def get(self, key: Text) -> Record | None:
+        """Reads an entry, without a quorum if possible. It is linearizable if the key is only written through this shard."""
+        found: Record | None = await self._native.get(key)
+        return found
+
+    async def put(self, key: Text, value: Text, *, ttl: float | None = None) -> int:
+        """A fenced write. Returns the revision. With `ttl`, the key is deleted after that many seconds."""
+        return (await self.transaction([], [Step.put(key, value, ttl=ttl)])).revision
 
     async def delete(self, key: Text) -> bool:
         """A fenced delete. Returns whether the key existed."""
@@ -91,16 +97,19 @@ class Route:
 
     shard: Shard | None
     address: str | None
+    state: Any
+    """What `load` returned for a local shard. See `Shards.with_state`."""
 
     def __init__(self, router: _native.Router, key: Text) -> None:
         self._router, self._key = router, key
-        self.shard = self.address = None
+        self.shard = self.address = self.state = None
 
     async def __aenter__(self) -> Self:
         if self.shard is not None:
             raise RuntimeError("a route can be entered only once: ask the router again")
         shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key)
         self.shard = Shard(shard) if shard else None
+        self.state = shard.state() if shard else None
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -126,11 +135,69 @@ class Router:
         """
         return Route(self._native, key)
 
+    async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
+        """Waits up to `timeout` seconds until the key is no longer routed to `address`, and returns whether that happened.
+
+        Call it when forwarding has failed, then route again in either case.
+        """
+        has_moved: bool = await self._native.wait_for_move(key, address, timeout)
+        return has_moved
+
+
+class StatefulShards:
+    """This copy's share of a shard set with state, within a `with`. See `Shards.with_state`.
+
+    The end of the `with` saves every shard. It raises `Unavailable` if any state was lost, then or earlier.
+    """
+
+    def __init__(self, serve: Callable[[], Any], functions: dict[str, Callable[..., Any]]) -> None:
+        self._serve, self._functions = serve, functions
+        self._native: _native.StatefulShards | None = None
+
+    async def __aenter__(self) -> Self:
+        if self._native is not None:
+            raise RuntimeError("shards can be entered only once: ask the client again")
+        self._native = await self._serve()
+        Task(self._dispatch)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._get().stop()
+
+    @property
+    def router(self) -> Router:
+        """A router whose routes are local for this copy's loaded shards, and have their `state`."""
+        return Router(self._get().router())
+
+    def owned(self) -> list[Shard]:
+        """The loaded shards that this copy serves now, by number."""
+        return [Shard(it) for it in self._get().owned()]
+
+    def _get(self) -> _native.StatefulShards:
+        if self._native is None:
+            raise RuntimeError("shards are served only inside `with`")
+        return self._native
+
+    async def _dispatch(self) -> None:
+        while call := await self._get().next_call():
+            Task(self._run, call)
+
+    async def _run(self, call: _native.StateCall) -> None:
+        shard, state = call.arguments()
+        arguments = (Shard(shard), state) if shard else (call.number,)
+        function = self._functions.get(call.kind)
+        try:
+            call.finish(await function(*arguments) if function else None, None)
+        except BaseException as error:
+            call.finish(None, repr(error))
+            if not isinstance(error, Exception):
+                raise
+
 
 class Shards:
     """This copy's share of a shard set, within a `with`. Iterate over it for `ShardEvent`s; that is optional.
 
-    After you have read that a shard was gained, keep reading: its handoff waits for you, up to `handoff_timeout`.
+    Once you have started to iterate, keep reading: each handoff waits for you, up to `handoff_timeout`.
 
     >>> async with client.shards("carts", 64, address="10.0.0.7:8080") as carts:
     ...     async with carts.router.route("cart/17") as route:
@@ -179,6 +246,26 @@ class Shards:
     def owned(self) -> list[Shard]:
         """The shards that this copy serves now, by number."""
         return [Shard(it) for it in self._get()[0].owned()]
+
+    def with_state(
+        self, load: Callable[[Shard, Any], Any], save: Callable[[Shard, Any], Any], *, preload: Callable[[int], Any] | None = None
+    ) -> StatefulShards:
+        """Gives each shard a state in memory. Enter the result instead of this object.
+
+        `load(shard, preloaded)` returns the state, and requests wait for it. `save(shard, state)` runs after the shard's last
+        request. Both run concurrently across shards, and are retried if they raise. With the option `warm_up`,
+        `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
+        """
+        if self._joined is not None:
+            raise RuntimeError("call with_state before the `with`")
+        functions: dict[str, Callable[..., Any]] = {"load": load, "save": save}
+        if preload is not None:
+            if self._options[3]["warm_up"] is None:
+                raise ValueError("preload needs the option warm_up")
+            functions["preload"] = preload
+        for name, function in functions.items():
+            check_job(function, name, "a shard")
+        return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options), functions)
 
     async def warm_ups(self) -> AsyncIterator[WarmUp]:
         """The shards that are about to move here, until this copy leaves. There are none without the option `warm_up`."""

@@ -9,7 +9,7 @@ use quorate_client::{
 };
 pub(super) use quorate_core::internal::shard_of;
 use quorate_core::{
-    Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources,
+    Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources, Worker,
     component::{COMPONENT_VALUE, component_label},
     internal::validate_options,
 };
@@ -74,6 +74,12 @@ impl Definition {
     pub(super) fn includes(&self, partition: &Partition) -> bool {
         let (label, count) = self.label();
         partition.requires.get(&label) == Some(&count)
+    }
+
+    /// Returns whether a worker is a copy of this set.
+    pub(super) fn is_served_by(&self, worker: &Worker) -> bool {
+        let (label, count) = self.label();
+        worker.labels.get(&label) == Some(&count)
     }
 
     /// Returns the prefix of the names of the set's workers.

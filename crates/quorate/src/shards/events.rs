@@ -1,16 +1,21 @@
 //! The ownership changes that the host has yet to read.
 //!
-//! Invariants: the host receives the end of an epoch if and only if it has read the epoch's
-//! `Gained`, and before the `Gained` of the same shard's next epoch. So at most two events per
-//! shard are unread, however slow the host is.
+//! Invariants: a host that reads events gets `Gained`, then `Leaving`, for every shard that is handed
+//! off. The end of an epoch comes before the `Gained` of the same shard's next one. Of the epochs that
+//! are lost before their `Gained` is read, only a shard's latest with requests is kept. So the queue is
+//! bounded, however slow the host is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeMap, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_core::Epoch;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::{Shard, ShardGuard};
+use super::{Shard, ShardGuard, progress::Progress};
+
+/// How long after `Shards::stop` a host may ask for its first event.
+const FIRST_READ_MAX: Duration = Duration::from_secs(1);
 
 /// A change of ownership. See [`Shards::next`](crate::Shards::next).
 #[derive(Debug)]
@@ -36,77 +41,115 @@ fn ownership_id(shard: &Shard) -> OwnershipId {
 pub(super) struct Events {
     queue: Mutex<Queue>,
     changed: Notify,
+    pub(super) progress: Progress,
+    /// Cancelled once this copy has left the set.
+    pub(super) finished: CancellationToken,
+    /// Cancelled when the host first asks for an event.
+    subscribed: CancellationToken,
+    unsubscribed: CancellationToken,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    unread: BTreeMap<OwnershipId, ShardEvent>,
-    /// The current ownership periods whose `Gained` the host has read.
-    announced: BTreeSet<OwnershipId>,
-    is_finished: bool,
+    /// Invariant: no period is empty.
+    unread: BTreeMap<OwnershipId, Period>,
+    expects_reader: bool,
+}
+
+/// The unread events of one ownership period.
+#[derive(Debug, Default)]
+struct Period {
+    gained: Option<Shard>,
+    last: Option<ShardEvent>,
 }
 
 impl Events {
     pub(super) async fn next(&self) -> Option<ShardEvent> {
+        self.subscribed.cancel();
         loop {
-            {
-                let mut queue = self.queue.lock();
-                if let Some((ownership_id, event)) = queue.unread.pop_first() {
-                    if matches!(event, ShardEvent::Gained(_)) {
-                        queue.announced.insert(ownership_id);
-                    }
-                    return Some(event);
-                }
-                if queue.is_finished {
-                    return None;
-                }
+            let is_finished = self.finished.is_cancelled();
+            let event = self.queue.lock().pop();
+            if event.is_some() || is_finished {
+                self.progress.advance();
+                return event;
             }
-            self.changed.notified().await;
+            self.finished.run_until_cancelled(self.changed.notified()).await;
         }
     }
 
+    /// Returns whether the host has ever asked for an event.
+    pub(super) fn has_reader(&self) -> bool {
+        self.subscribed.is_cancelled()
+    }
+
+    /// Makes handoffs wait briefly for a host that has not asked for an event yet.
+    pub(super) fn expect_reader(&self) {
+        self.queue.lock().expects_reader = true;
+    }
+
     pub(super) fn gained(&self, shard: &Shard) {
+        self.change(|queue| queue.period(shard).gained = Some(shard.clone()));
+    }
+
+    /// Queues `Leaving`, unless the host does not read events.
+    pub(super) async fn leaving(&self, shard: &Shard) {
+        if self.queue.lock().expects_reader {
+            let reader = timeout(FIRST_READ_MAX, self.subscribed.cancelled());
+            self.unsubscribed.run_until_cancelled(reader).await;
+        }
         self.change(|queue| {
-            drop(queue.unread.insert(ownership_id(shard), ShardEvent::Gained(shard.clone())))
+            if self.has_reader() {
+                queue.period(shard).last = Some(ShardEvent::Leaving(shard.guard(None)));
+            } else {
+                queue.unread.remove(&ownership_id(shard));
+            }
         });
     }
 
-    pub(super) fn leaving(&self, shard: &Shard) {
-        self.change(|queue| queue.replace(shard, Some(ShardEvent::Leaving(shard.guard()))));
-    }
-
-    /// Ends an ownership period. `last` is its final event, or `None` if the handoff completed.
-    pub(super) fn ended(&self, shard: &Shard, last: Option<ShardEvent>) {
+    /// Ends an ownership period whose handoff did not complete.
+    pub(super) fn lost(&self, shard: &Shard) {
         self.change(|queue| {
-            queue.replace(shard, last);
-            queue.announced.remove(&ownership_id(shard));
+            let id = ownership_id(shard);
+            let gained = queue.unread.remove(&id).and_then(|it| it.gained);
+            if gained.is_some() {
+                if !(self.has_reader() && shard.was_routed()) {
+                    return;
+                }
+                queue
+                    .unread
+                    .retain(|it, period| it.0 != id.0 || *it > id || period.gained.is_none());
+            }
+            queue.unread.insert(id, Period { gained, last: Some(ShardEvent::Lost(shard.clone())) });
         });
     }
 
-    /// Marks the end of the events.
-    pub(super) fn finish(&self) {
-        self.change(|queue| queue.is_finished = true);
-    }
-
-    /// Discards all events, because the host no longer reads them.
+    /// Discards all events, now and later, because the host no longer reads them.
     pub(super) fn unsubscribe(&self) {
-        *self.queue.lock() = Queue::default();
+        self.unsubscribed.cancel();
+        self.queue.lock().unread.clear();
     }
 
     fn change(&self, change: impl FnOnce(&mut Queue)) {
-        change(&mut self.queue.lock());
-        self.changed.notify_one();
+        let mut queue = self.queue.lock();
+        if !self.unsubscribed.is_cancelled() {
+            change(&mut queue);
+            self.changed.notify_one();
+        }
     }
 }
 
 impl Queue {
-    /// Replaces the unread event of an ownership period. If the host never read its `Gained`, it
-    /// gets nothing.
-    fn replace(&mut self, shard: &Shard, event: Option<ShardEvent>) {
-        let ownership_id = ownership_id(shard);
-        self.unread.remove(&ownership_id);
-        self.unread.extend(
-            event.filter(|_| self.announced.contains(&ownership_id)).map(|it| (ownership_id, it)),
-        );
+    fn period(&mut self, shard: &Shard) -> &mut Period {
+        self.unread.entry(ownership_id(shard)).or_default()
+    }
+
+    fn pop(&mut self) -> Option<ShardEvent> {
+        let mut first = self.unread.first_entry()?;
+        let period = first.get_mut();
+        let event = period.gained.take().map(ShardEvent::Gained).or_else(|| period.last.take());
+        if period.last.is_none() {
+            first.remove();
+        }
+        event
     }
 }

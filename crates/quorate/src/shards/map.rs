@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_client::{Client, Error};
-use quorate_core::{Filter, Key, Kind, Name, Partition, PartitionState, Record};
+use quorate_core::{Filter, Key, Kind, Name, Partition, PartitionState, Record, WorkerState};
 
 use super::{
     definition::{Definition, numbers},
@@ -72,6 +72,14 @@ impl Map {
     }
 
     fn publish_all(&self) {
+        let own = self.own.as_ref().map(Key::worker);
+        let mut others = self.workers.keys().filter(|key| Some(*key) != own.as_ref());
+        self.table.set_has_successor(others.any(|key| match self.workers.get(key) {
+            Some(Record::Worker(it)) => {
+                it.state == WorkerState::Active && self.definition.is_served_by(it)
+            }
+            _ => false,
+        }));
         self.partitions.values().for_each(|record| self.publish(record));
     }
 

@@ -6,35 +6,47 @@
 //! ```text
 //! cluster --owner: this copy's grants--> table <--map: remote owners----- cluster
 //!              |                           |
-//!            events                      router
+//!   events, or load and save             router
 //! ```
 
 mod definition;
 mod events;
 pub(crate) mod external;
+mod handoff;
+mod lifecycle;
 mod map;
+pub(crate) mod metrics;
 mod owner;
+pub(crate) mod pause;
+mod progress;
 mod router;
 mod shard;
+pub(crate) mod stateful;
 mod table;
+mod takeover;
 mod warm_up;
 
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_client::definition::OwnershipOptions;
+use quorate_client::{WorkerProfile, definition::OwnershipOptions};
+use quorate_core::Name;
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
     definition::{CopyOptions, Definition},
     events::Events,
+    lifecycle::Lifecycle,
     owner::Owner,
+    pause::ServedSet,
+    takeover::RunLock,
 };
 pub use self::{
     events::ShardEvent,
     router::{Route, Router},
     shard::{Shard, ShardGuard},
+    stateful::{StatefulShardSet, StatefulShards},
     warm_up::{WarmUp, WarmUps},
 };
 use crate::{
@@ -73,8 +85,9 @@ pub struct ShardSet {
 }
 
 impl ShardSet {
-    /// Sets how long a moving shard waits for its [`ShardGuard`]s before it is released anyway. The
-    /// default is 10 s.
+    /// Sets how long a moving shard waits for its requests, and then for its `Leaving` guard or `save`,
+    /// before it is released anyway. The second wait restarts whenever the host reads an event or
+    /// finishes another shard. The default is 10 s.
     pub fn handoff_timeout(self, timeout: Duration) -> Self {
         Self { handoff_timeout: timeout, ..self }
     }
@@ -119,41 +132,85 @@ impl ShardSet {
     /// Creates the set unless it exists, and takes this copy's share of it. Routers elsewhere get
     /// `address`, which also identifies this copy across restarts unless it has an identity.
     ///
-    /// After a crash, it waits until the previous run's session has expired. On an embedded node, it also
-    /// waits for a quorum.
+    /// After a crash, it waits until the previous run's session has expired, unless the data directory of
+    /// an embedded node proves that run dead. On an embedded node, it also waits for a quorum.
     ///
     /// # Errors
     /// Fails with [`Error::Invalid`] if the set exists with another count or another live process
     /// serves it at this address, or with [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
-        let (address, mut log) = (address.to_string(), LogLimit::default());
-        loop {
-            match self.serve_boxed(&address).await {
-                Err(error) if self.client.should_retry_startup(&error, &mut log) => {
-                    sleep(RETRY_AFTER).await
-                }
-                served => return served,
-            }
-        }
+        self.start(address.to_string(), None).await
     }
 
     /// Boxed, so that the owner's loop is compiled in this crate and not with every edit of the host's.
     #[inline(never)]
-    fn serve_boxed<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Shards, Error>> {
-        Box::pin(self.serve(address))
+    fn start(
+        self,
+        address: String,
+        lifecycle: Option<Arc<Lifecycle>>,
+    ) -> BoxFuture<'static, Result<Shards, Error>> {
+        Box::pin(async move {
+            let mut log = LogLimit::default();
+            loop {
+                match self.serve(&address, lifecycle.clone()).await {
+                    Err(error) if self.client.should_retry_startup(&error, &mut log) => {
+                        sleep(RETRY_AFTER).await
+                    }
+                    served => return served,
+                }
+            }
+        })
     }
 
-    async fn serve(&self, address: &str) -> Result<Shards, Error> {
+    /// On an embedded node, ends what an earlier run has left: a pause, and its session.
+    async fn recover(
+        &self,
+        set: &Name,
+        profile: &mut WorkerProfile,
+    ) -> Result<Option<RunLock>, Error> {
+        let Some((dir, member)) = self.client.background.node.get() else { return Ok(None) };
+        pause::resume(&self.client, set).await?;
+        let lock = RunLock::acquire(dir, *member, set).unwrap_or_else(|error| {
+            tracing::warn!(%set, %error, "cannot lock the set's file; a restart after a crash waits for the session TTL");
+            None
+        });
+        if let Some(lock) = &lock {
+            lock.take_over(&self.client.background.control, profile).await?;
+        }
+        Ok(lock)
+    }
+
+    async fn serve(
+        &self,
+        address: &str,
+        lifecycle: Option<Arc<Lifecycle>>,
+    ) -> Result<Shards, Error> {
         let background = &self.client.background;
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
         let definition = Definition::new(&self.name, self.count)?;
-        let (worker, profile, options) = external::enroll(self, address).await?;
+        let (worker, mut profile, options) = external::enroll(self, address).await?;
+        let lock = self.recover(&definition.name, &mut profile).await?;
+        let is_paused = pause::follow(&self.client, &definition.name).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
         let warm_ups = WarmUps::new(stop.clone());
+        if let Some(lifecycle) = lifecycle.clone() {
+            events.unsubscribe();
+            background.follow(lifecycle.warm_up(warm_ups.clone()));
+        }
+        let served = ServedSet {
+            definition: definition.clone(),
+            worker: worker.clone(),
+            events: lifecycle.is_none().then(|| events.clone()),
+            timeout: self.handoff_timeout.saturating_mul(2).saturating_add(self.client.session_ttl),
+        };
         let owner = Owner {
+            lifecycle,
+            lock,
+            is_paused,
+            metrics: background.shard_metrics.of(&self.name),
             options,
             warm_ups: self.ownership.warm_up_ms.map(|_| warm_ups.clone()),
             client: self.client.clone(),
@@ -170,6 +227,7 @@ impl ShardSet {
         let task = background.owners.spawn_on(owner.run(registered), &background.runtime);
         let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
+        background.served.lock().insert(self.name.clone(), served);
         Ok(Shards { router, events: unsubscribe, warm_ups, task, stop, _stop_on_drop })
     }
 
@@ -228,7 +286,7 @@ impl Shards {
     /// Waits for the next change of ownership. Returns `None` once this copy has left the set.
     /// Cancel-safe.
     ///
-    /// Reading events is optional. After you have read a shard's `Gained`, its handoff waits for you to
+    /// Reading events is optional. Once you have called this, every shard's handoff waits for you to
     /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.
     pub async fn next(&mut self) -> Option<ShardEvent> {
         self.events.0.next().await
@@ -243,6 +301,7 @@ impl Shards {
     /// Starts to leave the set: [`Shards::next`] returns `Leaving` for each shard, then None.
     /// [`Client::close`] and `Node::shutdown` do this too.
     pub fn stop(&self) {
+        self.events.0.expect_reader();
         self.stop.cancel();
     }
 

@@ -1,10 +1,5 @@
 //! The background task that owns this copy's shards.
 //!
-//! ```text
-//! granted -> routed here -> release requested -> requests finish -> Leaving is dropped -> released
-//!                 \______________ session lost, host blocked, handoff timeout ______-> Lost
-//! ```
-//!
 //! Invariant: a shard is released only when it has no guards, or after the handoff timeout, and
 //! `is_owned` is false by then.
 
@@ -15,11 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{
-    FutureExt as _, StreamExt as _,
-    future::{BoxFuture, join_all},
-    stream::FuturesUnordered,
-};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_client::{
     IncomingPartition, OwnedPartition, Ownership, OwnershipEvent, Reason, SessionOptions,
     WorkerProfile, definition::OwnershipOptions, internal::Successor,
@@ -35,10 +26,14 @@ use tokio_util::{
 };
 
 use super::{
-    Shard, ShardEvent, WarmUp, WarmUps,
+    Shard, WarmUp, WarmUps,
     definition::{Definition, numbers},
     events::Events,
+    handoff,
+    lifecycle::Lifecycle,
+    metrics::SetMetrics,
     table::Table,
+    takeover::RunLock,
 };
 use crate::{
     Client, Error,
@@ -67,6 +62,12 @@ pub(super) struct Owner {
     pub(super) warm_ups: Option<WarmUps>,
     pub(super) table: Arc<Table>,
     pub(super) events: Arc<Events>,
+    /// `None` if the host handles events instead.
+    pub(super) lifecycle: Option<Arc<Lifecycle>>,
+    pub(super) metrics: SetMetrics,
+    pub(super) is_paused: watch::Receiver<bool>,
+    /// Invariant: held until no shard of this task is owned.
+    pub(super) lock: Option<RunLock>,
     pub(super) stop: CancellationToken,
 }
 
@@ -99,21 +100,64 @@ impl Owner {
                 continue;
             }
             let clients = holder.clients.clone();
+            self.table.set_has_left(holder.leaving.is_cancelled());
             holder.leave().await;
-            if self.stop.is_cancelled()
-                || self.stop.run_until_cancelled(self.host.responds()).await.is_none()
-            {
+            let resumed = async {
+                self.until_paused_is(false).await;
+                self.host.responds().await;
+            };
+            if self.stop.is_cancelled() || self.stop.run_until_cancelled(resumed).await.is_none() {
                 return;
             }
-            tracing::info!(%set, "the host responds again; taking shards");
+            tracing::info!(%set, "taking shards again");
+            self.table.set_has_left(false);
             holder = Holder::new(&self, clients);
+        }
+    }
+
+    async fn until_paused_is(&self, wanted: bool) {
+        // The sender ends only when this task is aborted.
+        if self.is_paused.clone().wait_for(|it| *it == wanted).await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Waits until this copy must leave, cancels `leaving`, and returns when the handoffs may start.
+    ///
+    /// The worker is drained first, so that a released shard is not granted to it again. With a restart grace, the shards
+    /// are to wait for this copy instead: they stay its own until it leaves.
+    async fn drain(
+        &self,
+        control: &quorate_client::Client,
+        leaving: &CancellationToken,
+        mut is_empty: watch::Receiver<bool>,
+    ) {
+        let set = &self.definition.name;
+        if leaving.run_until_cancelled(self.until_paused_is(true)).await.is_some() {
+            tracing::warn!(%set, "a stopping node ends the quorum; handing off all shards until it is back");
+            leaving.cancel();
+        }
+        if self.options.restart_grace_ms.is_some() {
+            return;
+        }
+        if let Err(error) = control.drain_worker(&self.worker).timeout(LEAVE_MAX).await {
+            tracing::debug!(%set, %error, "the worker was not drained");
+        } else if let Some(ms) = self.options.warm_up_ms {
+            // The cluster requests each release when the successor is ready.
+            tokio::select! {
+                _ = is_empty.wait_for(|it| *it) => {}
+                () = sleep(Duration::from_millis(ms) + LEAVE_MAX) => {}
+                () = self.until_paused_is(true) => {}
+            }
         }
     }
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.events.finish();
+        drop(self.lock.take());
+        self.table.set_has_left(true);
+        self.events.finished.cancel();
     }
 }
 
@@ -122,9 +166,11 @@ struct Holder<'a> {
     owner: &'a Owner,
     clients: OwnerClients,
     ownership: Ownership,
+    /// Cancelled when the owner is stopped or the set is paused.
+    leaving: CancellationToken,
     /// Cancelling a token starts the handoff of that ownership.
     handoffs: BTreeMap<(PartitionId, Epoch), CancellationToken>,
-    ownerships: FuturesUnordered<BoxFuture<'a, ShardOwnership<'a>>>,
+    ownerships: FuturesUnordered<BoxFuture<'a, handoff::Ended<'a>>>,
     reporter: Option<AbortOnDropHandle<()>>,
     /// Tells the host's warm-ups of the grant. Dropping one cancels them.
     incoming: BTreeMap<PartitionId, watch::Sender<bool>>,
@@ -142,6 +188,7 @@ impl<'a> Holder<'a> {
             owner,
             clients,
             ownership,
+            leaving: owner.stop.child_token(),
             handoffs: BTreeMap::new(),
             ownerships: FuturesUnordered::new(),
             reporter: None,
@@ -185,32 +232,14 @@ impl<'a> Holder<'a> {
         }
     }
 
-    /// Handles ownership events until the owner is stopped and has handed off every shard, or the
+    /// Handles ownership events until the copy must leave and has handed off every shard, or the
     /// cluster was restored.
     async fn serve(&mut self) {
         let (owner, control) = (self.owner, self.clients.control.clone());
         let set = &owner.definition.name;
-        // Drained first, so that a released shard is not granted to this worker again. With a restart grace, the shards are
-        // to wait for this copy instead: they stay its own until it leaves.
-        let keeps = || owner.options.restart_grace_ms.is_some() && owner.stop.is_cancelled();
-        let is_empty = watch::Sender::new(false);
-        let mut drain = pin!(async {
-            owner.stop.cancelled().await;
-            if keeps() {
-                return;
-            }
-            match control.drain_worker(&owner.worker).timeout(LEAVE_MAX).await {
-                // The cluster requests each release when the successor is ready.
-                Ok(_) => {
-                    if let Some(ms) = owner.options.warm_up_ms {
-                        let (max, mut is_empty) =
-                            (Duration::from_millis(ms) + LEAVE_MAX, is_empty.subscribe());
-                        drop(timeout(max, is_empty.wait_for(|it| *it)).await);
-                    }
-                }
-                Err(error) => tracing::debug!(%set, %error, "the worker was not drained"),
-            }
-        });
+        let (leaving, is_empty) = (self.leaving.clone(), watch::Sender::new(false));
+        let keeps = || owner.options.restart_grace_ms.is_some() && leaving.is_cancelled();
+        let mut drain = pin!(owner.drain(&control, &leaving, is_empty.subscribe()));
         let (mut is_drained, mut retry_at, mut log) = (false, None, LogLimit::default());
         while !(is_drained && self.ownerships.is_empty()) {
             is_empty
@@ -260,18 +289,15 @@ impl<'a> Holder<'a> {
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
                 // A known epoch means that a move was cancelled. Its handoff cannot be undone.
                 let Entry::Vacant(vacant) = self.handoffs.entry(key(&partition)) else { return };
-                if owner.stop.is_cancelled() {
+                if self.leaving.is_cancelled() {
                     if owner.options.restart_grace_ms.is_none() {
                         self.ownership.release(&partition);
                     }
                 } else {
                     self.incoming.remove(partition.id()).inspect(|it| _ = it.send_replace(true));
                     let handoff = vacant.insert(CancellationToken::new()).clone();
-                    self.ownerships.push(
-                        ShardOwnership::begin(owner, &self.clients.fenced, partition)
-                            .run(handoff)
-                            .boxed(),
-                    );
+                    let client = self.clients.fenced.clone();
+                    self.ownerships.push(handoff::own(owner, client, partition, handoff).boxed());
                 }
             }
             OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
@@ -287,7 +313,7 @@ impl<'a> Holder<'a> {
             }
             OwnershipEvent::WarmUp(partition) => self.warm_up(&partition),
             OwnershipEvent::WarmUpCancelled(id) => drop(self.incoming.remove(&id)),
-            // Each `ShardOwnership` detects the end of its own epoch.
+            // Each ownership detects the end of its own epoch.
             _ => {}
         }
     }
@@ -323,7 +349,7 @@ impl<'a> Holder<'a> {
     async fn leave(self) {
         let Self { owner, ownership, mut ownerships, .. } = self;
         let ended = async { while ownerships.next().await.is_some() {} };
-        // The first poll of `ownership.leave()` ends every epoch, which ends each `ShardOwnership`.
+        // The first poll of `ownership.leave()` ends every epoch, which ends each ownership.
         let (left, ()) = futures::join!(timeout(LEAVE_MAX, ownership.leave()), ended);
         let left =
             left.map_or(Err("no quorum".to_owned()), |it| it.map_err(|error| error.to_string()));
@@ -335,71 +361,6 @@ impl<'a> Holder<'a> {
 
 fn key(partition: &OwnedPartition) -> (PartitionId, Epoch) {
     (partition.id().clone(), partition.epoch())
-}
-
-/// The ownership of one partition's shards in one epoch. Dropping it notifies the routers and the
-/// host that it has ended.
-struct ShardOwnership<'a> {
-    owner: &'a Owner,
-    partition: OwnedPartition,
-    shards: Vec<Shard>,
-    is_handed_off: bool,
-}
-
-impl<'a> ShardOwnership<'a> {
-    fn begin(owner: &'a Owner, client: &quorate_client::Client, partition: OwnedPartition) -> Self {
-        let shard = |number| {
-            Shard::new(number, partition.clone(), client.clone(), owner.table.has_load.clone())
-        };
-        let shards: Vec<_> = numbers(partition.processes()).map(shard).collect();
-        for shard in &shards {
-            owner.table.publish(shard);
-            owner.events.gained(shard);
-        }
-        Self { owner, partition, shards, is_handed_off: false }
-    }
-
-    /// Waits until the partition must be released.
-    async fn run(mut self, handoff: CancellationToken) -> Self {
-        self.is_handed_off = tokio::select! {
-            biased;
-            () = self.partition.ended() => false,
-            is_handed_off = handoff.cancelled().then(|()| self.hand_off()) => is_handed_off,
-        };
-        self
-    }
-
-    /// Waits for routed requests, then for the host. Returns false if the handoff timeout expires.
-    async fn hand_off(&self) -> bool {
-        let handoff_timeout = &self.owner.handoff_timeout;
-        let finished = join_all(self.shards.iter().map(|shard| self.hand_off_shard(shard)));
-        let is_finished = timeout(*handoff_timeout, finished).await.is_ok();
-        if !is_finished {
-            tracing::warn!(
-                shard = %self.partition.id(),
-                timeout = ?handoff_timeout,
-                "releasing a shard whose guard was not dropped or whose Leaving event was not read"
-            );
-        }
-        is_finished
-    }
-
-    async fn hand_off_shard(&self, shard: &Shard) {
-        self.owner.table.withdraw(shard);
-        shard.unguarded().await;
-        self.owner.events.leaving(shard);
-        shard.unguarded().await;
-    }
-}
-
-impl Drop for ShardOwnership<'_> {
-    fn drop(&mut self) {
-        for shard in &self.shards {
-            self.owner.table.withdraw(shard);
-            let last = (!self.is_handed_off).then(|| ShardEvent::Lost(shard.clone()));
-            self.owner.events.ended(shard, last);
-        }
-    }
 }
 
 /// Sends the loads that the host has reported.

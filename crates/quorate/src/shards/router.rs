@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::Name;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -13,6 +13,9 @@ use super::{
     table::Table,
 };
 use crate::{Client, Error};
+
+/// How long a copy that has left waits for a successor to appear, since its map can lag.
+const SUCCESSOR_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// Where a key is served.
 #[derive(Debug)]
@@ -72,20 +75,38 @@ impl Router {
     ///
     /// # Errors
     /// Fails with [`Error::NoOwner`] after the session TTL plus the client's timeout (15 s by
-    /// default), or with [`Error::Stopped`] after the node was shut down.
+    /// default), or within a second if this copy has left and no other remains. Fails with
+    /// [`Error::Stopped`] after the node was shut down.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
         let number = self.shard_of(key);
         match self.0.table.route(number) {
             Some(route) => Ok(route),
             None => {
                 let found = timeout(self.0.timeout, self.wait_for_owner(number)).await;
-                found.unwrap_or_else(|_| Err(self.no_owner(number)))
+                found.unwrap_or_else(|_| Err(self.no_owner(number, self.0.timeout)))
             }
         }
     }
 
+    /// Waits until the map no longer routes `key` to `owner`, for at most `limit`. Returns whether it has
+    /// changed. Call it when forwarding has failed, then route again in either case: an owner can
+    /// recover without a change of the map.
+    pub async fn wait_for_move(&self, key: impl AsRef<[u8]>, owner: &str, limit: Duration) -> bool {
+        let (table, number) = (&self.0.table, self.shard_of(key));
+        let moved = async {
+            loop {
+                let changed = table.changed();
+                if !matches!(table.route(number), Some(Route::Remote(at)) if &*at == owner) {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        timeout(limit, moved).await.is_ok()
+    }
+
     async fn wait_for_owner(&self, number: u32) -> Result<Route, Error> {
-        let table = &self.0.table;
+        let (table, began) = (&self.0.table, Instant::now());
         loop {
             let changed = table.changed();
             if let Some(route) = table.route(number) {
@@ -94,18 +115,24 @@ impl Router {
             if table.is_stopped() {
                 return Err(Error::Stopped);
             }
-            changed.await;
+            if !table.is_abandoned() {
+                changed.await;
+            } else if timeout(SUCCESSOR_LAG_MAX, changed).await.is_err() {
+                return Err(self.no_owner(number, began.elapsed()));
+            }
         }
     }
 
-    fn no_owner(&self, shard: u32) -> Error {
+    fn no_owner(&self, shard: u32, waited: Duration) -> Error {
         let set = self.0.definition.name.to_string();
-        let cause = match self.0.table.problem() {
-            Some(problem) => format!("the shard map is outdated: {problem}"),
-            None => {
+        let cause = match (self.0.table.load_problem(shard), self.0.table.problem()) {
+            (Some(cause), _) => cause,
+            _ if self.0.table.is_abandoned() => "the last copy has left the set".to_owned(),
+            (_, Some(problem)) => format!("the shard map is outdated: {problem}"),
+            _ => {
                 format!("does a copy serve the set? See `quorate partition explain {set}/{shard}`")
             }
         };
-        Error::NoOwner { set, shard, waited: self.0.timeout, cause }
+        Error::NoOwner { set, shard, waited, cause }
     }
 }

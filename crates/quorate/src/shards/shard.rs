@@ -1,15 +1,27 @@
 //! One shard in one epoch of its ownership.
 
-use std::{ops::Deref, sync::Arc};
+use std::{
+    any::Any,
+    ops::Deref,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_client::{
-    Call, Client, IntoKey, IntoRange, OwnedPartition, TransactionBuilder, transaction::Commit,
+    Call, Client, Error, FoundRecord, IntoKey, IntoRange, OwnedPartition, TransactionBuilder,
+    internal::{fenced_transaction, get_direct, owner_read_revision},
+    transaction::Commit,
 };
 use quorate_core::Epoch;
 use tokio::sync::Notify;
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
+
+/// The host's state of a shard.
+pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
 
 /// A shard that this process owns, or owned, in one epoch. Cheap to clone. Holding one does not delay
 /// a handoff; a [`ShardGuard`] does.
@@ -21,6 +33,7 @@ struct State {
     partition: OwnedPartition,
     client: Client,
     guards: TaskTracker,
+    was_routed: AtomicBool,
     load: Mutex<Option<f64>>,
     /// Notified of the first reported load.
     has_load: Arc<Notify>,
@@ -30,6 +43,7 @@ struct State {
 #[derive(Debug)]
 pub struct ShardGuard {
     shard: Shard,
+    pub(super) state: Option<AnyState>,
     _token: TaskTrackerToken,
 }
 
@@ -48,6 +62,7 @@ impl Shard {
             partition,
             client,
             guards,
+            was_routed: false.into(),
             load: Mutex::default(),
             has_load,
         }))
@@ -78,10 +93,29 @@ impl Shard {
         self.0.partition.ended().await;
     }
 
+    /// Reads an entry, without a quorum if possible. The read is linearizable, provided that the key is
+    /// only ever written through this shard, on any copy.
+    ///
+    /// It needs a quorum once the ownership has ended, while a write through this shard is in flight,
+    /// and from a write with an unknown outcome until a later one succeeds.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unreachable or rejects the read.
+    pub async fn get(&self, key: impl IntoKey) -> Result<Option<FoundRecord>, Error> {
+        let (State { client, partition, .. }, key) = (&*self.0, key.into_key());
+        let Some(revision) = owner_read_revision(partition) else {
+            return Ok(client.get(key).await?.value);
+        };
+        match get_direct(client, &key, revision) {
+            Some(found) => Ok(found),
+            None => Ok(client.get(key).at_least(revision).await?.value),
+        }
+    }
+
     /// Starts a fenced transaction: once this epoch has ended, it fails with `STALE_EPOCH` and changes
     /// nothing.
     pub fn transaction(&self) -> TransactionBuilder {
-        self.0.client.transaction().guard_partition(self.0.partition.id().clone(), self.epoch())
+        fenced_transaction(&self.0.client, &self.0.partition)
     }
 
     /// Writes an entry, fenced by this epoch. See [`Shard::transaction`].
@@ -112,8 +146,19 @@ impl Shard {
         &self.0.partition
     }
 
-    pub(super) fn guard(&self) -> ShardGuard {
-        ShardGuard { shard: self.clone(), _token: self.0.guards.token() }
+    pub(super) fn guard(&self, state: Option<AnyState>) -> ShardGuard {
+        ShardGuard { shard: self.clone(), state, _token: self.0.guards.token() }
+    }
+
+    /// Returns the guard of a routed request.
+    pub(super) fn admit(&self, state: Option<AnyState>) -> ShardGuard {
+        self.0.was_routed.store(true, Ordering::Relaxed);
+        self.guard(state)
+    }
+
+    /// Returns whether a request has reached the shard, so that the host may have state for it.
+    pub(super) fn was_routed(&self) -> bool {
+        self.0.was_routed.load(Ordering::Relaxed)
     }
 
     /// Waits until all guards of the shard are dropped.

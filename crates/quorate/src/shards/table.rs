@@ -10,7 +10,7 @@ use std::sync::{
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, futures::Notified};
 
-use super::{Route, Shard};
+use super::{Route, Shard, shard::AnyState};
 
 /// The routing table of a shard set: one slot per shard, with its local or remote owner.
 #[derive(Debug)]
@@ -20,6 +20,10 @@ pub(super) struct Table {
     /// Why the table may be outdated.
     problem: Mutex<Option<String>>,
     is_stopped: AtomicBool,
+    /// Whether this process has left the set, for good or during a pause.
+    has_left: AtomicBool,
+    /// Whether another copy accepts shards.
+    has_successor: AtomicBool,
     /// Notified when the host first reports a load for a shard.
     pub(super) has_load: Arc<Notify>,
 }
@@ -27,7 +31,25 @@ pub(super) struct Table {
 #[derive(Debug, Default)]
 struct Slot {
     local: Option<Shard>,
+    state: Option<AnyState>,
+    /// Why a shard that was granted to this process is not served yet.
+    loading: Option<String>,
     remote: Option<Arc<str>>,
+}
+
+/// Marks a shard as loading, until it is dropped.
+pub(super) struct Loading<'a>(&'a Table, u32);
+
+impl Loading<'_> {
+    pub(super) fn explain(&self, cause: &str) {
+        self.0.change(self.1, |slot| slot.loading = Some(cause.to_owned()));
+    }
+}
+
+impl Drop for Loading<'_> {
+    fn drop(&mut self) {
+        self.0.change(self.1, |slot| slot.loading = None);
+    }
 }
 
 impl Table {
@@ -38,6 +60,8 @@ impl Table {
             changed: Notify::new(),
             problem: Mutex::default(),
             is_stopped: false.into(),
+            has_left: false.into(),
+            has_successor: false.into(),
             has_load: Arc::default(),
         }
     }
@@ -46,7 +70,7 @@ impl Table {
     pub(super) fn route(&self, number: u32) -> Option<Route> {
         let slot = self.slots.get(number as usize)?.read();
         match &slot.local {
-            Some(shard) if shard.is_owned() => Some(Route::Local(shard.guard())),
+            Some(shard) if shard.is_owned() => Some(Route::Local(shard.admit(slot.state.clone()))),
             _ => slot.remote.clone().map(Route::Remote),
         }
     }
@@ -58,20 +82,47 @@ impl Table {
     }
 
     /// Routes a shard's requests to this process.
-    pub(super) fn publish(&self, shard: &Shard) {
-        self.change(shard.number(), |slot| slot.local = Some(shard.clone()));
+    pub(super) fn publish(&self, shard: &Shard, state: Option<AnyState>) {
+        self.change(shard.number(), |slot| (slot.local, slot.state) = (Some(shard.clone()), state));
     }
 
     /// Stops routing a shard's requests to this process, unless a later epoch has replaced this
     /// one.
     pub(super) fn withdraw(&self, shard: &Shard) {
         self.change(shard.number(), |slot| {
-            drop(slot.local.take_if(|it| it.epoch() == shard.epoch()))
+            if slot.local.take_if(|it| it.epoch() == shard.epoch()).is_some() {
+                slot.state = None;
+            }
         });
     }
 
     pub(super) fn set_remote(&self, number: u32, address: Option<Arc<str>>) {
         self.change(number, |slot| slot.remote = address);
+    }
+
+    pub(super) fn loading(&self, number: u32) -> Loading<'_> {
+        let loading = Loading(self, number);
+        loading.explain("load has not finished");
+        loading
+    }
+
+    pub(super) fn load_problem(&self, number: u32) -> Option<String> {
+        self.slots.get(number as usize)?.read().loading.clone()
+    }
+
+    pub(super) fn set_has_left(&self, has_left: bool) {
+        self.has_left.store(has_left, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn set_has_successor(&self, has_successor: bool) {
+        self.has_successor.store(has_successor, Ordering::SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Returns whether this process has left, and no copy remains that could take a shard.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.has_left.load(Ordering::SeqCst) && !self.has_successor.load(Ordering::SeqCst)
     }
 
     pub(super) fn problem(&self) -> Option<String> {

@@ -1,5 +1,5 @@
 //! The rules of the workload `shards`:
-//! - each cart is a linearizable counter;
+//! - each cart is a linearizable counter, including the reads that its owner serves locally;
 //! - there is one cluster, and it never has fewer voters than seeds;
 //! - after healing, every cart is served, every copy owns shards, and the membership is complete.
 
@@ -23,26 +23,26 @@ use crate::{
     nemesis::fault::FaultClass,
 };
 
-type Increment = Paired<CartCall, CartAnswer>;
+type Request = Paired<CartCall, CartAnswer>;
 
-/// An acknowledged increment.
+/// An acknowledged increment or read.
 #[derive(Clone, Copy)]
 struct Acknowledged<'a> {
     count: u64,
     at: Nanos,
     host: MemberId,
-    increment: &'a Increment,
+    request: &'a Request,
 }
 
 /// All rules.
 pub(crate) fn check<'a>(lines: &'a [Line], registers: Vec<Place<'a>>) -> Result<Found, Malformed> {
-    let increments = pair::events(lines, |what| match what {
+    let requests = pair::events(lines, |what| match what {
         What::Cart(event) => Some(event),
         _ => None,
     })?;
-    let mut carts: BTreeMap<u32, Vec<&Increment>> = BTreeMap::new();
-    for increment in &increments {
-        carts.entry(increment.call.cart()).or_default().push(increment);
+    let mut carts: BTreeMap<u32, Vec<&Request>> = BTreeMap::new();
+    for request in &requests {
+        carts.entry(request.call.cart()).or_default().push(request);
     }
     let mut findings = Vec::from_iter(one_cluster(lines));
     findings.extend(carts.values().filter_map(|cart| counter(cart)).take(FINDINGS_MAX));
@@ -53,7 +53,7 @@ pub(crate) fn check<'a>(lines: &'a [Line], registers: Vec<Place<'a>>) -> Result<
     };
     if let Some(healed) = healed_at(lines) {
         let copies = usize::try_from(start.nodes).unwrap_or(usize::MAX);
-        findings.extend(all_served(&increments, healed, copies));
+        findings.extend(all_served(&requests, healed, copies));
         findings.extend(complete_at_the_end(lines, healed, copies));
     }
     Ok(Found { findings, work: work(lines, start, &carts) })
@@ -73,49 +73,59 @@ fn shares(owners: &BTreeMap<u32, MemberId>) -> BTreeMap<u64, usize> {
     shares
 }
 
-fn acknowledged(increment: &Increment) -> Option<Acknowledged<'_>> {
-    let End::Ok { at, answer: CartAnswer::Counted { count }, stamp } = increment.end else {
+fn acknowledged(request: &Request) -> Option<Acknowledged<'_>> {
+    let End::Ok { at, answer: CartAnswer::Counted { count }, stamp } = request.end else {
         return None;
     };
-    Some(Acknowledged { count, at, host: stamp.member, increment })
+    Some(Acknowledged { count, at, host: stamp.member, request })
 }
 
-fn by_count<'a>(cart: &[&'a Increment]) -> Vec<Acknowledged<'a>> {
+fn is_read(request: &Request) -> bool {
+    matches!(request.call, CartCall::Read { .. })
+}
+
+/// The reads of a count follow the increment that returned it, in the order of their invocation.
+fn by_count<'a>(cart: &[&'a Request]) -> Vec<Acknowledged<'a>> {
     let mut sorted: Vec<_> = cart.iter().filter_map(|it| acknowledged(it)).collect();
-    sorted.sort_by_key(|it| it.count);
+    sorted.sort_by_key(|it| (it.count, is_read(it.request)));
     sorted
 }
 
-/// The first violation in one cart's increments, which are ordered by invocation.
+/// The first violation in one cart's requests, which are ordered by invocation.
 ///
 /// The counts fix the only possible order, so no search is needed. It must agree with real time, and
 /// each count that nobody received needs an increment of unknown outcome that began early enough.
-fn counter(cart: &[&Increment]) -> Option<Finding> {
-    let invalid = |message: &str, shown: &[&Increment]| {
+fn counter(cart: &[&Request]) -> Option<Finding> {
+    let invalid = |message: &str, shown: &[&Request]| {
         Some(Finding::about(Check::Shards, message.to_owned(), shown))
     };
     let sorted = by_count(cart);
-    if let Some(zero) = sorted.first().filter(|it| it.count == 0) {
-        return invalid("an increment returned no positive count", &[zero.increment]);
+    let written: Vec<_> = sorted.iter().filter(|it| !is_read(it.request)).collect();
+    if let Some(zero) = written.first().filter(|it| it.count == 0) {
+        return invalid("an increment returned no positive count", &[zero.request]);
     }
-    if let Some(pair) = sorted.windows(2).find(|pair| pair[0].count == pair[1].count) {
-        return invalid("a count was returned twice", &[pair[0].increment, pair[1].increment]);
+    if let Some(pair) = written.windows(2).find(|pair| pair[0].count == pair[1].count) {
+        return invalid("a count was returned twice", &[pair[0].request, pair[1].request]);
     }
-    let unknown: Vec<Nanos> =
-        cart.iter().filter(|it| it.end == End::Unknown).map(|it| it.invoked).collect();
+    let unknown: Vec<Nanos> = cart
+        .iter()
+        .filter(|it| it.end == End::Unknown && !is_read(it))
+        .map(|it| it.invoked)
+        .collect();
     // The first to be acknowledged among those with at least the current count.
     let mut first = *sorted.last()?;
-    for (lower, this) in sorted.iter().enumerate().rev() {
+    for this in sorted.iter().rev() {
         if this.at < first.at {
             first = *this;
         }
-        if first.at < this.increment.invoked {
-            return invalid("a counter went back", &[first.increment, this.increment]);
+        if first.at < this.request.invoked {
+            return invalid("a counter went back", &[first.request, this.request]);
         }
-        let possible = lower + 1 + unknown.partition_point(|invoked| *invoked <= first.at);
+        let known = written.partition_point(|it| it.count <= this.count);
+        let possible = known + unknown.partition_point(|invoked| *invoked <= first.at);
         if this.count > possible as u64 {
             let message = format!("a count exceeds the {possible} increments that can precede it");
-            return invalid(&message, &[this.increment]);
+            return invalid(&message, &[this.request]);
         }
     }
     None
@@ -152,9 +162,10 @@ fn enough_voters(lines: &[Line]) -> Option<Finding> {
     })
 }
 
-fn all_served(increments: &[Increment], healed: Nanos, copies: usize) -> Option<Finding> {
-    let last = increments.iter().filter(|it| it.invoked > healed).filter_map(acknowledged);
-    let owners: BTreeMap<_, _> = last.map(|it| (it.increment.call.cart(), it.host)).collect();
+fn all_served(requests: &[Request], healed: Nanos, copies: usize) -> Option<Finding> {
+    let last =
+        requests.iter().filter(|it| it.invoked > healed && !is_read(it)).filter_map(acknowledged);
+    let owners: BTreeMap<_, _> = last.map(|it| (it.request.call.cart(), it.host)).collect();
     let message = if owners.len() < SHARDS as usize {
         format!("after healing only {} of {SHARDS} shards are served", owners.len())
     } else if !is_spread(&owners, copies) {
@@ -178,7 +189,7 @@ fn complete_at_the_end(lines: &[Line], healed: Nanos, copies: usize) -> Option<F
     Some(Finding::invalid(Check::Shards, message))
 }
 
-fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Increment>>) -> Vec<Work> {
+fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Request>>) -> Vec<Work> {
     let refused = |line: &&Line| matches!(&line.what, What::Stranded(it) if it.cluster.is_none());
     // Shards also move while the copies first join, which says nothing about the faults.
     let first_fault = lines.iter().find(|it| matches!(&it.what, What::Fault(it) if !it.bootstrap));

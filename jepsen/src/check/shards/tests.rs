@@ -87,6 +87,41 @@ fn a_counter_that_is_not_linearizable_is_found() {
 }
 
 #[test]
+fn a_read_returns_the_current_count() {
+    let (add, read) = (CartCall::Increment { cart: 0 }, CartCall::Read { cart: 0 });
+    let history = |requests: &[(CartCall, Option<u64>)]| {
+        let mut history = History::started(0, 0, 0);
+        for (process, (call, count)) in (0..).zip(requests) {
+            history.operate(
+                process,
+                What::Cart,
+                *call,
+                count.map_or_else(unknown, |it| counted(it, 1)),
+            );
+        }
+        history
+    };
+    let valid = [
+        (read, Some(0)),
+        (add, Some(1)),
+        (add, None),
+        (read, Some(1)),
+        (read, Some(1)),
+        (read, Some(2)),
+    ];
+    assert_eq!(history(&valid).findings(check), []);
+    let planted = [
+        (vec![(add, Some(1)), (read, Some(0))], "went back"),
+        (vec![(add, None), (read, Some(1)), (read, Some(0))], "went back"),
+        (vec![(read, Some(1)), (add, Some(1))], "went back"),
+        (vec![(read, None), (read, Some(1))], "exceeds the 0 increments"),
+    ];
+    for (requests, message) in planted {
+        history(&requests).expect(check, Verdict::Invalid, message);
+    }
+}
+
+#[test]
 fn a_second_cluster_is_found_unless_the_first_was_never_used() {
     let founded_twice = |mut history: History, leader| {
         status(&mut history, 1, leader, 7);

@@ -2,7 +2,7 @@
 
 from quorate.sync.client import Client
 from quorate.sync.sessions import Leadership, Lock, Session
-from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, WarmUp
+from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
 from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.watches import Changes, States
 
@@ -19,6 +19,7 @@ __all__ = [
     "Shards",
     "Singleton",
     "SingletonContext",
+    "StatefulShards",
     "States",
     "WarmUp",
 ]

@@ -2,16 +2,22 @@
 
 import inspect
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
 from quorate import _native
 
 
-def check_job(job: Callable[..., Any]) -> None:
+def check_job(job: Callable[..., Any], name: str = "a job", takes: str = "a context") -> None:
     """Refuses what cannot be a job of this API."""
     if not callable(job) or inspect.iscoroutinefunction(job) or inspect.isgeneratorfunction(job):
-        raise TypeError("a job must be a plain function that takes a context; an `async def` needs quorate.Client")
+        raise TypeError(f"{name} must be a plain function that takes {takes}; an `async def` needs quorate.Client")
+
+
+def pause(seconds: float) -> None:
+    """Blocks this thread."""
+    time.sleep(seconds)
 
 
 class Task:

@@ -1,0 +1,160 @@
+//! Shards with state in memory, which the library loads and saves through the host's functions.
+//!
+//! Invariant: every state that a request could reach is either saved after its last request, or
+//! reported as lost.
+
+use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, TryFutureExt as _};
+use tokio::runtime::Handle;
+
+use super::{
+    Router, Shard, ShardGuard, ShardSet, Shards,
+    lifecycle::{Callbacks, Lifecycle},
+    shard::AnyState,
+};
+use crate::{Error, JobError};
+
+/// A shard set whose shards each have a state `S`. See [`ShardSet::with_state`].
+#[must_use = "call serve_at"]
+pub struct StatefulShardSet<S> {
+    set: ShardSet,
+    callbacks: Callbacks,
+    state: PhantomData<fn() -> S>,
+}
+
+/// This copy's share of a [`StatefulShardSet`]. Dropping it saves and hands off the shards in the
+/// background, where failures are only logged.
+#[must_use = "dropping it gives the shards up"]
+pub struct StatefulShards<S> {
+    shards: Shards,
+    lifecycle: Arc<Lifecycle>,
+    state: PhantomData<fn() -> S>,
+}
+
+impl ShardSet {
+    /// Gives each shard a state in memory. Both functions run on the runtime that calls `serve_at`,
+    /// concurrently across shards. They are retried after an error or a panic and can be cancelled, so
+    /// they must be idempotent.
+    ///
+    /// `load` runs after the grant, and requests wait for it. Its second argument is the result of
+    /// [`StatefulShardSet::warm_up`], if any. `save` runs after the shard's last request and before
+    /// its release, within the [handoff timeout](ShardSet::handoff_timeout).
+    pub fn with_state<S, Load, Save>(
+        self,
+        load: impl Fn(Shard, Option<S>) -> Load + Send + Sync + 'static,
+        save: impl Fn(Shard, Arc<S>) -> Save + Send + Sync + 'static,
+    ) -> StatefulShardSet<S>
+    where
+        S: Send + Sync + 'static,
+        Load: Future<Output = Result<S, JobError>> + Send + 'static,
+        Save: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let typed = |state: AnyState| state.downcast::<S>().expect("the callbacks produce an S");
+        let callbacks = Callbacks {
+            load: Arc::new(move |(shard, preloaded)| {
+                load(shard, preloaded.map(typed).and_then(Arc::into_inner)).map_ok(erase).boxed()
+            }),
+            save: Arc::new(move |(shard, state)| save(shard, typed(state)).boxed()),
+            preload: None,
+        };
+        StatefulShardSet { set: self, callbacks, state: PhantomData }
+    }
+}
+
+fn erase<S: Send + Sync + 'static>(state: S) -> AnyState {
+    Arc::new(state)
+}
+
+impl<S: Send + Sync + 'static> StatefulShardSet<S> {
+    /// Makes a planned move wait up to `timeout` for `preload`, which gets the shard's number. The
+    /// previous owner still serves the shard meanwhile, so `load` must bring the result up to date.
+    pub fn warm_up<Preload>(
+        mut self,
+        timeout: Duration,
+        preload: impl Fn(u32) -> Preload + Send + Sync + 'static,
+    ) -> Self
+    where
+        Preload: Future<Output = Result<S, JobError>> + Send + 'static,
+    {
+        self.callbacks.preload =
+            Some(Arc::new(move |number| preload(number).map_ok(erase).boxed()));
+        Self { set: self.set.warm_up(timeout), ..self }
+    }
+
+    /// Takes this copy's share of the set, like [`ShardSet::serve_at`].
+    ///
+    /// # Errors
+    /// Fails like [`ShardSet::serve_at`].
+    pub async fn serve_at(self, address: impl ToString) -> Result<StatefulShards<S>, Error> {
+        let Self { set, callbacks, state } = self;
+        let lifecycle = Arc::new(Lifecycle::new(set.name.clone(), callbacks, Handle::current()));
+        let shards = set.start(address.to_string(), Some(lifecycle.clone())).await?;
+        Ok(StatefulShards { shards, lifecycle, state })
+    }
+}
+
+impl<S: 'static> StatefulShards<S> {
+    /// Returns a router that yields [`Route::Local`](crate::Route::Local) for this copy's loaded shards.
+    #[must_use]
+    pub fn router(&self) -> Router {
+        self.shards.router()
+    }
+
+    /// Returns the state of a routed shard. Requests for one shard can run concurrently.
+    ///
+    /// # Panics
+    /// Panics if the guard is from a set that has no state of this type.
+    #[must_use]
+    pub fn state<'a>(&self, shard: &'a ShardGuard) -> &'a S {
+        state_of(shard).expect("the guard must come from this set's router")
+    }
+
+    /// Returns the loaded shards that this copy currently serves, sorted by number.
+    #[must_use]
+    pub fn owned(&self) -> Vec<Shard> {
+        self.shards.owned()
+    }
+
+    /// Waits until shards have ended without being saved, and returns [`Error::StateLost`]. Each loss
+    /// is returned once, here or by [`StatefulShards::stop`]. Cancel-safe.
+    pub async fn lost(&self) -> Error {
+        loop {
+            let has_losses = self.lifecycle.has_losses.notified();
+            if let Some(error) = self.lifecycle.take_losses() {
+                return error;
+            }
+            has_losses.await;
+        }
+    }
+
+    /// Saves and releases all shards, and leaves the set. The router keeps working. After
+    /// `Node::shutdown` or [`Client::close`](crate::Client::close), it only returns their result.
+    ///
+    /// # Errors
+    /// Fails with [`Error::StateLost`] if any shard was not saved, now or earlier, unless
+    /// [`StatefulShards::lost`] has returned that loss.
+    pub async fn stop(&self) -> Result<(), Error> {
+        self.shards.stop();
+        self.shards.events.0.finished.cancelled().await;
+        self.lifecycle.take_losses().map_or(Ok(()), Err)
+    }
+}
+
+/// Returns the state of a routed shard, if it has one of this type.
+#[must_use]
+pub fn state_of<S: 'static>(shard: &ShardGuard) -> Option<&S> {
+    shard.state.as_ref()?.downcast_ref()
+}
+
+impl<S> fmt::Debug for StatefulShardSet<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StatefulShardSet").field(&self.set).finish()
+    }
+}
+
+impl<S> fmt::Debug for StatefulShards<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StatefulShards").field(&self.shards).finish()
+    }
+}
