@@ -17,7 +17,7 @@ static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
 });
 
 /// Each HTTP path after the version, and its gRPC path.
-pub const PATHS: [(&str, &str); 26] = [
+pub const PATHS: [(&str, &str); 27] = [
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
     ("kv/deleterange", "/etcdserverpb.KV/DeleteRange"),
@@ -37,6 +37,7 @@ pub const PATHS: [(&str, &str); 26] = [
     ("maintenance/status", "/etcdserverpb.Maintenance/Status"),
     ("maintenance/defragment", "/etcdserverpb.Maintenance/Defragment"),
     ("auth/authenticate", "/etcdserverpb.Auth/Authenticate"),
+    ("auth/status", "/etcdserverpb.Auth/AuthStatus"),
     ("lock/lock", "/v3lockpb.Lock/Lock"),
     ("lock/unlock", "/v3lockpb.Lock/Unlock"),
     ("election/campaign", "/v3electionpb.Election/Campaign"),

@@ -14,9 +14,9 @@ mod fuzz;
 pub use error::{Error, unsupported};
 pub use generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};
 
-/// The etcd version reported to clients. Patroni parses it as integers, and kube-apiserver uses it
-/// to decide whether to request watch progress.
-pub const VERSION: &str = "3.5.13";
+/// The etcd version reported to clients: the lowest that kubeadm 1.34 accepts. Patroni parses it as
+/// integers, and kube-apiserver requests watch progress from 3.5.13 on.
+pub const VERSION: &str = "3.5.24";
 
 #[expect(
     missing_docs,

@@ -104,6 +104,21 @@ impl Maintenance for Etcd {
 
 #[async_trait]
 impl Auth for Etcd {
+    async fn auth_status(
+        &self,
+        request: Request<pb::AuthStatusRequest>,
+    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
+        let connection = request.extensions().get::<ConnectionContext>();
+        let is_required = connection.is_some_and(|it| !it.peer_identity.auth_policy.is_open);
+        let (_, caller) = self.reader.open(request);
+        let view = self.view(Freshness::Linearizable, &caller, &[]).await?;
+        Ok(Response::new(pb::AuthStatusResponse {
+            header: self.header_of(&view),
+            enabled: is_required || view.state.has_accounts(),
+            auth_revision: view.state.access_changed().get().max(1),
+        }))
+    }
+
     async fn authenticate(
         &self,
         request: Request<pb::AuthenticateRequest>,

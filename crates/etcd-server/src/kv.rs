@@ -1,6 +1,6 @@
 //! `KV`: reads, writes, transactions and compaction. A transaction that only reads bypasses the log.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
 use quorate_core::{
@@ -12,12 +12,15 @@ use quorate_etcd_api::{
     request, response,
 };
 use quorate_grpc::{
-    rpc::response_memory::Share,
+    rpc::{deadline, response_memory::Share},
     service::{caller::Caller, served_body::panicked},
 };
-use quorate_proto::ErrorDetails;
+use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::{outcome::Freshness, overload::cost};
-use tokio::task::spawn_blocking;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{Etcd, Shared, unexpected_reply};
@@ -26,6 +29,8 @@ use super::{Etcd, Shared, unexpected_reply};
 const LIGHT_REVISIONS_MAX: u64 = 16;
 /// A read of more ranges than this is heavy.
 const LIGHT_RANGES_MAX: usize = 8;
+/// The delay before a transaction that was shed is proposed again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Shared {
     /// Runs a transaction. `freshness` applies only if it is read-only.
@@ -85,7 +90,29 @@ impl Shared {
         }
         self.reader.reserve_reply(&returned(&txn), caller).await?;
         // Boxed because the future is large, and reads would pay for moving it.
-        response(Box::pin(self.command(EtcdCommand::Txn(txn), caller)).await?)
+        response(Box::pin(self.write(txn, caller)).await?)
+    }
+
+    /// Commits a transaction. One that also reads, as each contender for a lock does, waits for
+    /// capacity like a read: its scans can fill the write queue while taking little memory.
+    async fn write(
+        &self,
+        txn: Txn,
+        caller: &Caller,
+    ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
+        let has_scan = has_scan(&txn);
+        while has_scan && Instant::now() + 2 * RETRY_INTERVAL < caller.deadline {
+            match self.command(EtcdCommand::Txn(txn.clone()), caller).await {
+                Err(status) if was_shed(&status) => sleep(RETRY_INTERVAL).await,
+                outcome => return outcome,
+            }
+        }
+        self.command(EtcdCommand::Txn(txn), caller).await
+    }
+
+    /// Returns the deadline of a request that may queue behind a burst of reads.
+    fn read_deadline<M>(&self, request: &Request<M>) -> Instant {
+        deadline::or_max(request.metadata().as_ref(), &self.context.config.limits)
     }
 
     /// Runs one operation.
@@ -105,6 +132,18 @@ impl Shared {
         let mut all = self.respond(request::single(request)?, freshness, caller).await?.responses;
         all.pop().and_then(|it| it.response).ok_or_else(unexpected_reply)
     }
+}
+
+fn has_scan(txn: &Txn) -> bool {
+    let is_scan =
+        |op: &Op| matches!(op, Op::Range(keys, _) if !matches!(keys, KeyRange::Single(_)));
+    txn.operations().into_iter().any(is_scan)
+}
+
+fn was_shed(status: &Status) -> bool {
+    ErrorDetails::from_status(status).is_some_and(|it| {
+        it.reason == Some(Reason::Overloaded) && it.outcome == WriteOutcome::NotApplied
+    })
 }
 
 /// Returns the ranges whose records a transaction may return, each with its limit (0: unlimited).
@@ -157,7 +196,9 @@ impl Kv for Etcd {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
+        let deadline = self.read_deadline(&request);
         let (request, caller) = self.reader.open(request);
+        let caller = Caller { deadline, ..caller };
         match self.single(request_op::Request::RequestRange(request), &caller).await? {
             response_op::Response::ResponseRange(response) => Ok(Response::new(response)),
             _ => Err(unexpected_reply()),
@@ -190,12 +231,16 @@ impl Kv for Etcd {
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let (request, caller) = self.writer.open(request);
+        let read_deadline = self.read_deadline(&request);
+        let (request, mut caller) = self.writer.open(request);
         let (bytes, is_serializable) = (request.encoded_len(), request::is_serializable(&request));
         let max = self.context.coordinator.view().state.settings().transaction_operations_max;
         let txn = request::txn(request, usize::try_from(max).unwrap_or(usize::MAX))?;
         if !txn.only_reads() {
             self.check_write_size(bytes, &caller)?;
+        }
+        if txn.only_reads() || has_scan(&txn) {
+            caller.deadline = read_deadline;
         }
         let freshness = if is_serializable { self.serializable() } else { Freshness::Linearizable };
         self.respond(txn, freshness, &caller).await.map(Response::new)

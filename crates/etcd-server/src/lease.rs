@@ -2,9 +2,12 @@
 //! lease may use it. An administrator of the members may also inspect and revoke it, since a TTL
 //! can be centuries.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::BoxStream};
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
 use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Area, Command, KeyRange, Kind, Need, Origin, Right, SessionId, State,
@@ -26,6 +29,10 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::{Etcd, Shared, routes::translate_end, unexpected_reply};
+
+/// Maximum number of a stream's renewals that are served together. Go's client repeats each
+/// unanswered one twice a second, so a stream that falls behind gets more load.
+const RENEWALS_MAX: usize = 128;
 
 impl Shared {
     pub(super) async fn grant(
@@ -63,32 +70,48 @@ impl Shared {
 
     async fn renew(
         &self,
-        id: i64,
+        ids: Vec<i64>,
         identity: Identity,
-    ) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    ) -> Result<Vec<pb::LeaseKeepAliveResponse>, Status> {
         let deadline = Instant::now() + deadline::allowed(None, &self.context.config.limits);
         let caller = Caller { identity, deadline, share: Default::default() };
-        // The local view may lack the lease, or have an earlier one with its id.
-        let mut session = session_of_lease(&self.context.coordinator.view().state, id);
-        let mut is_alive = self.is_renewed(session, &caller).await?;
-        if !is_alive {
-            let (tried, (_, newest)) = (session, self.find(id, &caller).await?);
-            session = newest.filter(|it| Some(*it) != tried);
-            is_alive = self.is_renewed(session, &caller).await?;
+        // The local view comes first, so that no renewal waits while this member applies a large
+        // write. But it may lack a lease, or have an earlier one with its id.
+        let mut ttls = self.renew_at(Freshness::Local, &ids, &caller).await?;
+        let missing: Vec<_> = ids.iter().copied().filter(|id| !ttls.contains_key(id)).collect();
+        if !missing.is_empty() {
+            ttls.extend(self.renew_at(Freshness::Linearizable, &missing, &caller).await?);
         }
-        let view = self.view(self.serializable(), &caller, &[]).await?;
-        let renewed = session.filter(|_| is_alive).and_then(|it| view.state.session(it));
-        let ttl = renewed.map_or(0, |it| seconds(it.ttl_ms).max(1));
-        Ok(pb::LeaseKeepAliveResponse { header: self.header_of(&view), id, ttl })
+        let view = self.context.coordinator.view();
+        let header = Some(self.header(view.state.revision().max(self.written()), view.term));
+        let response = |id| pb::LeaseKeepAliveResponse {
+            header,
+            id,
+            ttl: ttls.get(&id).copied().unwrap_or(0),
+        };
+        Ok(ids.into_iter().map(response).collect())
     }
 
-    async fn is_renewed(
+    /// Renews the leases that a view has. Returns the TTLs of those that are alive, by id.
+    async fn renew_at(
         &self,
-        session: Option<SessionId>,
+        freshness: Freshness,
+        ids: &[i64],
         caller: &Caller,
-    ) -> Result<bool, Status> {
-        let Some(session) = session else { return Ok(false) };
-        Ok(self.sessions.renew(vec![session], &caller.identity).await?.is_empty())
+    ) -> Result<BTreeMap<i64, i64>, Status> {
+        let view = self.view(freshness, caller, &[]).await?;
+        let find = |id: &i64| {
+            let session = session_of_lease(&view.state, *id)?;
+            Some((session, (*id, seconds(view.state.session(session)?.ttl_ms).max(1))))
+        };
+        let mut found: Vec<_> = ids.iter().filter_map(find).collect();
+        drop(view);
+        if !found.is_empty() {
+            let sessions = found.iter().map(|(session, _)| *session).collect();
+            let ended = self.sessions.renew(sessions, &caller.identity).await?;
+            found.retain(|(session, _)| !ended.contains(session));
+        }
+        Ok(found.into_iter().map(|(_, lease)| lease).collect())
     }
 }
 
@@ -144,17 +167,18 @@ impl Lease for Etcd {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let ((requests, Caller { identity, .. }), etcd) = (self.reader.open(request), self.clone());
-        let responses = requests.map(move |request| {
+        let responses = requests.ready_chunks(RENEWALS_MAX).map(move |requests| {
             let (etcd, identity) = (etcd.clone(), identity.clone());
             async move {
-                let renewed = etcd.renew(request?.id, identity.clone()).await;
+                let ids: Result<_, Status> = requests.into_iter().map(|it| Ok(it?.id)).collect();
+                let renewed = etcd.renew(ids?, identity.clone()).await;
                 renewed.inspect_err(|it| {
                     etcd.audit.answered(&identity, "/etcdserverpb.Lease/LeaseKeepAlive", it)
                 })
             }
         });
-        let responses = self.sessions.serve_stream(responses);
-        Ok(Response::new(responses.map(|it| it.map_err(translate_end)).boxed()))
+        let responses = self.sessions.serve_stream(responses).map_err(translate_end);
+        Ok(Response::new(responses.map_ok(|it| stream::iter(it).map(Ok)).try_flatten().boxed()))
     }
 
     async fn lease_time_to_live(

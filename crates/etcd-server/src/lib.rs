@@ -90,7 +90,11 @@ impl Shared {
 
     /// Returns the freshness of a serializable read, which needs no quorum.
     fn serializable(&self) -> Freshness {
-        Freshness::AtLeast(Revision(self.written.load(Ordering::Relaxed)))
+        Freshness::AtLeast(self.written())
+    }
+
+    fn written(&self) -> Revision {
+        Revision(self.written.load(Ordering::Relaxed))
     }
 
     /// Returns a view after checking the caller's permissions for `needs`. Its revision is never 0,

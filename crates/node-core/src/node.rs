@@ -351,6 +351,9 @@ impl Node {
 
     fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            // The block captures only the fields that it names. Without this, the servers would
+            // stop before the handoff.
+            let _stop_on_drop = self._stop_on_drop;
             let member = self.replica.member_id();
             log::info!(%member, "stopping");
             let has_led = self.coordinator.status().leader == Some(member);

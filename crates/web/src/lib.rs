@@ -64,10 +64,11 @@ impl Site {
     pub fn with_etcd_gateway(
         &self,
         routes: Routes,
-        context: &Context,
+        shown: &quorate_grpc::http::Shown,
+        context: Option<&Context>,
         limits: config::EtcdLimits,
     ) -> Routes {
-        data::etcd::with_etcd_gateway(routes, context, &self.rules, limits)
+        data::etcd::with_etcd_gateway(routes, (shown, context), &self.rules, limits)
     }
 
     /// Returns the routes of the web UI and the API.

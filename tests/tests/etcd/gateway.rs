@@ -54,10 +54,20 @@ pub(crate) async fn exchange(
     headers: &str,
     body: &str,
 ) -> Result<(u16, Value)> {
+    let (code, body) = text(address, request, headers, body).await?;
+    Ok((code, serde_json::from_str(&body).context(body)?))
+}
+
+pub(crate) async fn text(
+    address: SocketAddr,
+    request: &str,
+    headers: &str,
+    body: &str,
+) -> Result<(u16, String)> {
     let (code, mut connection) = send(address, request, headers, body).await?;
     let mut body = String::new();
     timeout(HEALTHY_WITHIN, connection.read_to_string(&mut body)).await??;
-    Ok((code, serde_json::from_str(&body).context(body)?))
+    Ok((code, body))
 }
 
 #[tokio::test]
@@ -67,9 +77,11 @@ async fn the_gateway_serves_keys_watches_and_errors_as_json() -> Result<()> {
     let call = async |request, body| exchange(address, request, "", body).await;
     assert_eq!(
         call("GET /version", "").await?,
-        (200, json!({ "etcdserver": "3.5.13", "etcdcluster": "3.5.0" }))
+        (200, json!({ "etcdserver": "3.5.24", "etcdcluster": "3.5.0" }))
     );
     assert_eq!(call("GET /health", "").await?, (200, json!({ "health": "true", "reason": "" })));
+    let (code, auth) = call("POST /v3/auth/status", "").await?;
+    assert_eq!((code, &auth["enabled"], &auth["authRevision"]), (200, &json!(null), &json!("1")));
 
     // "YQ==" is "a", "Yg==" is "b" and "MQ==" is "1".
     let (code, mut watch) =

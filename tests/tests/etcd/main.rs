@@ -6,8 +6,10 @@ mod gateway;
 mod generator;
 mod locks;
 mod request;
+mod restarts;
 mod translation;
 mod watches;
+mod wire;
 
 use std::fs;
 
@@ -21,14 +23,19 @@ use quorate_tests::cluster::{Cluster, HEALTHY_WITHIN, POLL};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming, transport::Channel};
 
-/// Coordinators that serve etcd's API, and a connection to one of them: a follower, if there is one.
-async fn start(members: u64, settings: &str) -> Result<(Cluster, MemberId, Api)> {
+/// Configures coordinators that serve etcd's API.
+fn prepare(members: u64, settings: &str) -> Result<Cluster> {
     let cluster = Cluster::prepare_with(members, settings)?;
     for id in cluster.ids() {
         let text = fs::read_to_string(cluster.config(id))?;
         fs::write(cluster.config(id), text.replace("[listen]\n", "[listen]\netcd = true\n"))?;
     }
-    let cluster = cluster.started().await?;
+    Ok(cluster)
+}
+
+/// Coordinators that serve etcd's API, and a connection to one of them: a follower, if there is one.
+async fn start(members: u64, settings: &str) -> Result<(Cluster, MemberId, Api)> {
+    let cluster = prepare(members, settings)?.started().await?;
     let leader = cluster.wait_healthy().await?;
     let id = cluster.ids().into_iter().find(|id| *id != leader).unwrap_or(leader);
     let api = Api(cluster.coordinator(id).channel());

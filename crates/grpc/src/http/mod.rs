@@ -3,19 +3,21 @@
 //! - `/live` returns 200 as long as the process responds.
 //! - `/ready` and `/health` return 200 only while this coordinator can serve clients,
 //!   otherwise 503. `/health` adds details as JSON.
+//! - `/livez` and `/readyz` are the same probes in etcd's format.
 //!
 //! The server runs before the coordinator has joined its cluster, so that a startup that waits for
 //! other members can be monitored. Must not interpret the metrics.
 
 mod health;
 mod listener;
+mod probes;
 
 use std::sync::{Arc, OnceLock};
 
 use axum::{
     Router,
     extract::{ConnectInfo, Request, State},
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, StatusCode, Uri, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::get,
@@ -23,12 +25,14 @@ use axum::{
 use futures::future::BoxFuture;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, Need, Right};
+use quorate_platform::process;
 use quorate_replica::{log, security::AuthPolicy};
 use quorate_tls_core::Acceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
+pub use self::probes::probe;
 use crate::{
     identity::PeerIdentity,
     metrics::Metrics,
@@ -80,6 +84,13 @@ pub fn serve_with(
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let admit = middleware::from_fn_with_state(shown.clone(), admit);
+    let probes = get(async |State(shown): State<Shown>, uri: Uri| {
+        probe(&shown, &uri).ok_or(StatusCode::NOT_FOUND)
+    });
+    // Not in `routes`, where they could collide with an embedder's own.
+    let more = ["/livez", "/livez/{check}", "/readyz", "/readyz/{check}"]
+        .into_iter()
+        .fold(more, |all, path| all.route(path, probes.clone().with_state(shown.clone())));
     let routes = more.merge(routes(shown).layer(admit));
     Box::pin(listener::serve(listener, tls, routes, limits, shutdown))
 }
@@ -105,15 +116,48 @@ async fn admit(
     }
     match check(&shown, &other.peer_identity, request.headers()) {
         Ok(()) => charged(next.run(request).await, &other).await,
-        Err(refused) => {
-            let code = match refused.code() {
-                Code::PermissionDenied => StatusCode::FORBIDDEN,
-                _ => StatusCode::UNAUTHORIZED,
-            };
-            let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-            (code, challenge, format!("{}\n", refused.message())).into_response()
-        }
+        Err(refused) => deny(&refused),
     }
+}
+
+/// Serves `/metrics` on the client address, to the same callers as on the HTTP address.
+pub async fn metrics_for(
+    shown: &Shown,
+    other: &ConnectionContext,
+    headers: &HeaderMap,
+) -> Response {
+    match other.check().and_then(|()| check(shown, &other.peer_identity, headers)) {
+        Ok(()) => charged(render(shown, &etcd_gauges(shown)), other).await,
+        Err(refused) => deny(&refused),
+    }
+}
+
+/// Returns the gauges that etcd's tools read by name, such as `etcdctl check datascale`.
+fn etcd_gauges(shown: &Shown) -> String {
+    let in_contact = shown.coordinator.get().filter(|it| *it.in_contact().borrow());
+    let leads = in_contact.is_some_and(|it| it.status().leader == Some(it.member_id()));
+    let gauges = [
+        (
+            "etcd_server_has_leader",
+            "1 if a leader is in contact.",
+            Some(in_contact.is_some().into()),
+        ),
+        ("etcd_server_is_leader", "1 if this member leads.", Some(leads.into())),
+        ("process_resident_memory_bytes", "Resident memory, in bytes.", process::resident_bytes()),
+    ];
+    let text = |(name, help, value): (_, _, Option<u64>)| {
+        Some(format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", value?))
+    };
+    gauges.into_iter().filter_map(text).collect()
+}
+
+fn deny(refused: &Status) -> Response {
+    let code = match refused.code() {
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        _ => StatusCode::UNAUTHORIZED,
+    };
+    let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+    (code, challenge, format!("{}\n", refused.message())).into_response()
 }
 
 fn check(shown: &Shown, peer_identity: &PeerIdentity, headers: &HeaderMap) -> Result<(), Status> {
@@ -142,8 +186,12 @@ pub fn routes(shown: Shown) -> Router {
 }
 
 async fn metrics(State(shown): State<Shown>) -> Response {
+    render(&shown, "")
+}
+
+fn render(shown: &Shown, more: &str) -> Response {
     match shown.metrics.render() {
-        Ok(text) => ([(header::CONTENT_TYPE, TEXT)], text).into_response(),
+        Ok(text) => ([(header::CONTENT_TYPE, TEXT)], text + more).into_response(),
         Err(error) => {
             log::error!(%error, "metrics cannot be rendered");
             (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response()

@@ -16,6 +16,11 @@ pub(crate) fn of(headers: &HeaderMap, limits: &Limits) -> Instant {
     Instant::now() + allowed(timeout(headers), limits)
 }
 
+/// Like `of`, but a request without a timeout gets the maximum. For callers that do not retry.
+pub fn or_max(headers: &HeaderMap, limits: &Limits) -> Instant {
+    Instant::now() + allowed(timeout(headers).or(Some(Duration::MAX)), limits)
+}
+
 /// Returns how long a request may take, given the caller's timeout, if any.
 pub fn allowed(timeout: Option<Duration>, limits: &Limits) -> Duration {
     let most = Duration::from_millis(limits.deadline_ms_max);

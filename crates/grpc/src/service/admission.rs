@@ -7,7 +7,7 @@ use quorate_replica::{config::Limits, outcome::Freshness};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use tonic::Status;
 
-use super::{audit::Audit, connection_limit::ConnectionContext};
+use super::{audit::Audit, call_slots, connection_limit::ConnectionContext};
 use crate::{identity::Identity, rpc::deadline};
 
 /// The gRPC health service, which probes call unauthenticated. It reveals only whether this
@@ -45,7 +45,12 @@ impl Admission {
                 pending_connection.mark_authenticated();
             }
         }
-        Ok((other.calls.clone().enter(deadline).await?, identity))
+        let is_stream = path.ends_with("/Watch") || path.ends_with("KeepAlive");
+        let until = match path.starts_with("/etcdserverpb.") && !is_stream && path != AUTHENTICATE {
+            true => deadline::or_max(headers, &self.limits),
+            false => deadline.min(Instant::now() + call_slots::TIMEOUT),
+        };
+        Ok((other.calls.clone().enter(until).await?, identity))
     }
 
     async fn authenticate(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {

@@ -2,7 +2,8 @@
 //!
 //! At HTTP/2's own stream limit, a client silently queues further calls until their deadlines. So a
 //! connection accepts twice as many streams as it has slots. An excess call waits here, and is
-//! rejected with an error that names the limit if no slot frees up soon.
+//! rejected with an error that names the limit if no slot frees up soon. etcd's clients do not
+//! retry that error, so their short calls wait until their deadlines.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,7 @@ use tonic::{Code, Status};
 
 /// How long a call waits for a slot. Unary calls are short and streams never end, so waiting longer
 /// does not help.
-const TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The call slots of one connection. Clones share them.
 #[derive(Debug, Clone)]
@@ -40,12 +41,11 @@ impl CallSlots {
     /// Acquires a slot, which is released when the permit is dropped.
     ///
     /// # Errors
-    /// Fails with `LIMIT_EXCEEDED` if no slot frees up soon.
-    pub(super) async fn enter(&self, deadline: Instant) -> Result<OwnedSemaphorePermit, Status> {
+    /// Fails with `LIMIT_EXCEEDED` if no slot frees up in time.
+    pub(super) async fn enter(&self, until: Instant) -> Result<OwnedSemaphorePermit, Status> {
         if let Ok(place) = self.places.clone().try_acquire_owned() {
             return Ok(place);
         }
-        let until = deadline.min(Instant::now() + TIMEOUT);
         match timeout_at(until, self.places.clone().acquire_owned()).await {
             Ok(Ok(place)) => Ok(place),
             _ => Err(self.full()),

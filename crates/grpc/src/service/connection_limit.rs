@@ -3,7 +3,7 @@
 
 use std::{
     io,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
 };
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
@@ -45,12 +45,13 @@ pub struct Budgets {
 }
 
 /// Keeps the open connections within `limits.connections_max` and the file descriptor limit.
+/// `panics` is set once there is a coordinator.
 pub fn limit(
     incoming: impl Stream<Item = io::Result<TcpStream>> + Send + 'static,
     (acceptor, auth_policy): (Acceptor, AuthPolicy),
     (limits, Budgets { descriptors, responses }): (Limits, Budgets),
     metrics: ConnectionMetrics,
-    panics: Panics,
+    panics: Arc<OnceLock<Panics>>,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let unauthenticated = UnauthenticatedConnections::default();
     let unauthenticated_max =
@@ -115,7 +116,7 @@ pub struct ConnectionContext {
 
 impl ConnectionContext {
     /// Refuses a client that connected without TLS where it is required.
-    pub(super) fn check(&self) -> Result<(), Status> {
+    pub(crate) fn check(&self) -> Result<(), Status> {
         if !self.is_refused {
             return Ok(());
         }
@@ -137,7 +138,7 @@ pub struct Held {
 /// A connection's slot under the connection limit.
 struct Place {
     metrics: ConnectionMetrics,
-    panics: Panics,
+    panics: Arc<OnceLock<Panics>>,
     _descriptor: Descriptor,
 }
 
@@ -145,7 +146,7 @@ impl Place {
     fn take(
         descriptor: Option<Descriptor>,
         metrics: &ConnectionMetrics,
-        panics: &Panics,
+        panics: &Arc<OnceLock<Panics>>,
     ) -> Option<Self> {
         let Some(descriptor) = descriptor else {
             metrics.refused.inc();
@@ -163,8 +164,10 @@ impl Drop for Place {
     fn drop(&mut self) {
         self.metrics.open.dec();
         // The serving task is unwinding, which drops the connection.
-        if std::thread::panicking() {
-            self.panics.caught(PanicPlace::Connection, "a client must reconnect");
+        if std::thread::panicking()
+            && let Some(panics) = self.panics.get()
+        {
+            panics.caught(PanicPlace::Connection, "a client must reconnect");
         }
     }
 }
@@ -196,7 +199,13 @@ mod tests {
             (TcpListenerStream::new(listener), (Acceptor::plain(), AuthPolicy::open()));
         let responses = ResponseMemory::new(1 << 30, &limits, &Metrics::new()).unwrap();
         let limits = (limits, Budgets { descriptors: Descriptors::of_process(false), responses });
-        let mut accepted = Box::pin(limit(incoming, tls, limits, metrics.clone(), panics.clone()));
+        let mut accepted = Box::pin(limit(
+            incoming,
+            tls,
+            limits,
+            metrics.clone(),
+            Arc::new(panics.clone().into()),
+        ));
         let _first = TcpStream::connect(address).await.unwrap();
         let place = accepted.next().await.unwrap().unwrap();
         let second = TcpStream::connect(address).await.unwrap();

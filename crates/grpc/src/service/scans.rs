@@ -1,5 +1,6 @@
-//! Concurrency limit for heavy reads: a few run at a time, and the others wait in a fair queue or
-//! are shed.
+//! Concurrency limit for heavy reads: a few run at a time, and the others wait in a fair queue
+//! until their deadlines. A waiting read holds no view and no response, so the queue is bounded by
+//! its length, and cost decides only the order.
 //!
 //! Invariant: a permit (`Turn`) is always passed on, even if the caller that waited for it was
 //! cancelled.
@@ -7,14 +8,19 @@
 use std::{num::NonZero, sync::Arc};
 
 use parking_lot::Mutex;
-use quorate_replica::overload::{FairQueue, Flow, cost::READ_MAX};
+use quorate_replica::{
+    memory,
+    overload::{FairQueue, Flow},
+};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
 
-/// Maximum total cost of queued reads: 256 of the most expensive ones.
-const QUEUE_COST_MAX: u64 = 256 * READ_MAX;
+/// The machine's memory for each place in the queue. At 16 KiB for a call, a full queue takes 1/16.
+const MEMORY_PER_PLACE: u64 = 256 << 10;
+const PLACES_MIN: u64 = 1 << 10;
+const PLACES_MAX: u64 = 1 << 14;
 
 /// A semaphore with fair queueing for heavy reads. Clones share the permits.
 #[derive(Clone)]
@@ -31,11 +37,13 @@ pub struct Turn(Option<Scans>);
 impl Scans {
     /// Heavy reads get half of the cores, so that consensus and light requests keep the others.
     pub(super) fn for_this_machine() -> Self {
-        Self::new(std::thread::available_parallelism().map_or(1, NonZero::get).div_ceil(2))
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let places = (memory::limit(None).bytes / MEMORY_PER_PLACE).clamp(PLACES_MIN, PLACES_MAX);
+        Self::new(cores.div_ceil(2), usize::try_from(places).unwrap_or(usize::MAX))
     }
 
-    fn new(free: usize) -> Self {
-        let waiting = FairQueue::new(usize::MAX, QUEUE_COST_MAX);
+    fn new(free: usize, places: usize) -> Self {
+        let waiting = FairQueue::new(places, u64::MAX);
         Self(Arc::new(Mutex::new(Turns { free, waiting })))
     }
 
@@ -75,12 +83,13 @@ mod tests {
     use std::time::Duration;
 
     use futures::FutureExt as _;
+    use quorate_replica::overload::cost::READ_MAX;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_quiet_caller_displaces_and_overtakes_a_flood() {
-        let (scans, deadline) = (Scans::new(1), Instant::now() + Duration::from_secs(5));
+        let (scans, deadline) = (Scans::new(1, 256), Instant::now() + Duration::from_secs(5));
         let ask = |flow| scans.turn(Flow(flow), READ_MAX, deadline).boxed();
         let running = ask(1).await.unwrap();
         let mut flood: Vec<_> = (0..300).map(|_| ask(1)).collect();

@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use super::applicant::Applicant;
-use super::{Addresses, SOON, Sockets, blocking, disk_of, serve_peers};
+use super::{Addresses, Sockets, blocking, disk_of, serve_peers};
 use crate::{
     replica::{Environment, Replica, StartError},
-    servers::{Servers, duplicate, metrics_error, security_error},
+    servers::{SOON, Servers, duplicate, metrics_error, security_error},
 };
 
 /// The inputs for starting a node with seeds.
@@ -93,7 +93,8 @@ impl Start<'_> {
         }
         if let Some(client) = &self.sockets.client {
             let waits_for = self.waits_for.subscribe();
-            servers.serve_forming(Arc::new(move || waits_for.borrow().clone()), client, stop)?;
+            let waits_for = Arc::new(move || waits_for.borrow().clone());
+            servers.serve_clients(waits_for, Some(duplicate(client)?), stop)?;
         }
         discovery.await
     }

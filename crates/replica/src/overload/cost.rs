@@ -1,12 +1,15 @@
 //! Estimates what a request costs, before it is admitted.
 //!
 //! The unit is the work of replicating one byte. Ranges are probed in the local state, up to
-//! `PROBED_MAX` records per request; a request that touches more gets the maximum cost. The
+//! a fixed number of records per request; a request that touches more gets the maximum cost. The
 //! estimate only schedules work: the limits that decide outcomes are enforced by apply.
 
 use quorate_core::{
     Command, KeyRange, Kind, Operation, Record, SessionId, State, Test, Transaction,
-    internal::etcd::{EtcdCommand, Op, Txn},
+    internal::{
+        etcd::{EtcdCommand, Op, Txn},
+        expiry::ExpiryCommand,
+    },
 };
 
 /// Maximum cost of applying one write, not counting its bytes.
@@ -33,6 +36,9 @@ const DESCRIBED_BYTE: u64 = 8;
 /// Maximum number of records that one estimate visits. Every request of a flood is estimated, even
 /// one that is then shed, so this must cost less than receiving it.
 const PROBED_MAX: usize = 256;
+/// The same for reads and etcd's transactions. They wait rather than being shed, so an estimate that
+/// is too high costs more than the longer probe.
+const READ_PROBED_MAX: usize = 2_048;
 /// A reply with more records is assumed to have the maximum size.
 const REPLY_PROBED_MAX: usize = 4_096;
 
@@ -64,8 +70,12 @@ impl Weight {
     pub(crate) fn of(state: &State, command: &Command, bytes: usize) -> Self {
         let (bytes, mut probe) = (bytes as u64, Probe { state, left: PROBED_MAX });
         let work = match command {
-            Command::Transaction(transaction) => probe.transaction(transaction),
-            Command::Etcd(EtcdCommand::Txn(txn)) => probe.etcd(txn),
+            Command::Transaction(it) | Command::Expiry(ExpiryCommand::Write(it, _)) => {
+                probe.transaction(it)
+            }
+            Command::Etcd(EtcdCommand::Txn(txn)) => {
+                Probe { state, left: READ_PROBED_MAX }.etcd(txn)
+            }
             Command::CloseSession { id } => probe.session(*id),
             Command::DeleteNetwork { name } => [Kind::Partition, Kind::Connection]
                 .map(|kind| probe.sum(&KeyRange::in_network(kind, name), usize::MAX, |_| CHANGE))
@@ -87,11 +97,11 @@ impl Weight {
 /// `visited`. Returns `None` if the read is light.
 pub fn heavy_read(state: &State, range: &KeyRange, returned: usize, visited: usize) -> Option<u64> {
     let mut number = 0;
-    let cost = Probe { state, left: PROBED_MAX }.sum(range, visited, |record| {
+    let cost = Probe { state, left: READ_PROBED_MAX }.sum(range, visited, |record| {
         number += 1;
         if number <= returned { RETURN + record.size() / SENT_BYTES } else { VISIT }
     });
-    (cost > LIGHT_READ_MAX).then_some(cost.min(READ_MAX))
+    (cost > LIGHT_READ_MAX || number > PROBED_MAX).then_some(cost.min(READ_MAX))
 }
 
 /// Estimates the size of a write's reply. Each range has a record limit, where 0 means unlimited.
@@ -158,8 +168,15 @@ impl Probe<'_> {
             txn.all_compares().map(|it| RETURN + self.sum(it.keys(), usize::MAX, |_| VISIT)).sum();
         let operations = txn.operations().into_iter().map(|op| match op {
             Op::Range(_, selection) if selection.revision.is_some() => WORK_MAX,
-            Op::Range(range, _) => {
-                self.operation(&Operation::Get { range: range.clone(), limit: 0 })
+            Op::Range(range, selection) => {
+                // The whole range is counted, whatever the limit.
+                let (mut number, limit) = (0, selection.limit);
+                let each = |record: &Record| {
+                    number += 1;
+                    let is_returned = !selection.count_only && (limit == 0 || number <= limit);
+                    if is_returned { RETURN + record.size() } else { VISIT }
+                };
+                RETURN + self.sum(range, usize::MAX, each)
             }
             Op::Delete { keys, return_previous } => self.operation(&Operation::Delete {
                 range: keys.clone(),
@@ -296,6 +313,7 @@ mod tests {
         assert_eq!(heavy_read(&state, &prefix("few/"), all, all), None);
         assert_eq!(heavy_read(&state, &prefix("many/"), 10, 11), None);
         assert_eq!(heavy_read(&state, &prefix("many/"), 0, all), Some(READ_MAX));
+        assert_eq!(heavy_read(&state, &prefix("many/"), 0, 300), Some(300 * VISIT));
         assert!(heavy_read(&state, &prefix("large"), 1, 1).is_some());
         assert_eq!(heavy_read(&state, &prefix("large"), 0, all), None);
     }

@@ -1,6 +1,6 @@
 //! etcd's JSON gateway, on the client address. Each request becomes a call of the gRPC services in this process.
 //!
-//! The client address accepts HTTP/1.1 only for these paths.
+//! The client address accepts HTTP/1.1 only for these paths, and for etcd's probes and `/metrics`.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::metrics::HasShedding;
 use quorate_grpc::{
+    http::{Shown, metrics_for, probe},
     rpc::response_memory::Share,
     service::{Context, connection_limit::ConnectionContext, is_serving, request_memory::Pool},
 };
@@ -36,66 +37,88 @@ use super::{
 };
 use crate::Rules;
 
+/// The HTTP paths of the client address.
+struct Paths {
+    shown: Shown,
+    rules: Rules,
+    /// `None` while the coordinator starts.
+    gateway: Option<Gateway>,
+}
+
 struct Gateway {
     services: Router,
-    context: Context,
-    rules: Rules,
     bodies: Bodies,
 }
 
-/// Wraps the gRPC services with the gateway.
+/// Wraps the gRPC services with the gateway. Without a context, only probes and metrics are served.
 pub(crate) fn with_etcd_gateway(
     services: Routes,
-    context: &Context,
+    (shown, context): (&Shown, Option<&Context>),
     rules: &Rules,
     limits: EtcdLimits,
 ) -> Routes {
     // Allow for base64 expansion.
     let bytes_max = limits.message_bytes_max() * 3 / 2;
-    let memory = Pool::new(bytes_max, context.metrics.shedding());
-    let gateway = Arc::new(Gateway {
-        services: services.into_axum_router(),
-        context: context.clone(),
-        // Any client that reaches this address can use gRPC anyway.
-        rules: Rules { is_open: true, ..rules.clone() },
-        bodies: Bodies { memory, bytes_max },
+    let services = services.into_axum_router();
+    let gateway = context.map(|context| Gateway {
+        services: services.clone(),
+        bodies: Bodies { memory: Pool::new(bytes_max, context.metrics.shedding()), bytes_max },
     });
-    let services = gateway.services.clone();
-    Routes::from(services.layer(middleware::from_fn_with_state(gateway, dispatch))).prepare()
+    // Any client that reaches this address can use gRPC anyway.
+    let rules = Rules { is_open: true, ..rules.clone() };
+    let paths = Arc::new(Paths { shown: shown.clone(), rules, gateway });
+    Routes::from(services.layer(middleware::from_fn_with_state(paths, dispatch))).prepare()
 }
 
-async fn dispatch(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
+async fn dispatch(State(paths): State<Arc<Paths>>, request: Request, next: Next) -> Response {
+    if let Some(response) = probe(&paths.shown, request.uri()) {
+        return response.into_response();
+    }
     match request.uri().path() {
         "/version" => {
             ([JSON], json!({ "etcdserver": VERSION, "etcdcluster": "3.5.0" }).to_string())
                 .into_response()
         }
-        "/health" => {
-            let (code, health, reason) = match is_serving(&gateway.context.coordinator) {
-                true => (StatusCode::OK, "true", ""),
-                false => (StatusCode::SERVICE_UNAVAILABLE, "false", "RAFT NO LEADER"),
-            };
-            (code, [JSON], json!({ "health": health, "reason": reason }).to_string())
-                .into_response()
-        }
-        path if json::after_version(path).is_some() => {
-            gateway.serve(request).await.unwrap_or_else(|it| refuse(&it))
+        "/health" => paths.health(request.uri().query().unwrap_or_default()),
+        path if path == "/metrics" || json::after_version(path).is_some() => {
+            // Boxed, so that gRPC calls do not pay for its size.
+            Box::pin(paths.serve_guarded(request)).await.unwrap_or_else(|it| refuse(&it))
         }
         _ if request.version() == Version::HTTP_2 => next.run(request).await,
         _ => refuse(&Status::not_found(
-            "this address serves gRPC, and etcd's /v3, /version and /health",
+            "this address serves gRPC, /metrics, /livez, /readyz, and etcd's /v3, /version and /health",
         )),
     }
 }
 
+impl Paths {
+    fn health(&self, query: &str) -> Response {
+        // Liveness probes ask for this, so that a lost quorum restarts no member.
+        let is_local = query.split('&').any(|it| it == "serializable=true");
+        let is_healthy = self.shown.coordinator.get().is_some_and(|it| is_local || is_serving(it));
+        let (code, health, reason) = match is_healthy {
+            true => (StatusCode::OK, "true", ""),
+            false => (StatusCode::SERVICE_UNAVAILABLE, "false", "RAFT NO LEADER"),
+        };
+        (code, [JSON], json!({ "health": health, "reason": reason }).to_string()).into_response()
+    }
+
+    /// Serves the paths that a foreign web page must not reach.
+    async fn serve_guarded(&self, request: Request) -> Result<Response, Status> {
+        let other = request.extensions().get::<ConnectionContext>().cloned();
+        let other = other.ok_or_else(|| Status::internal("no connection"))?;
+        self.rules.check(&other.peer_identity, request.uri(), request.headers())?;
+        if request.uri().path() == "/metrics" {
+            let (parts, _) = request.into_parts();
+            return Ok(metrics_for(&self.shown, &other, &parts.headers).await);
+        }
+        self.gateway.as_ref().ok_or_else(super::joining)?.serve(request, &other).await
+    }
+}
+
 impl Gateway {
-    async fn serve(&self, request: Request) -> Result<Response, Status> {
+    async fn serve(&self, request: Request, other: &ConnectionContext) -> Result<Response, Status> {
         let (mut parts, body) = request.into_parts();
-        let other = parts
-            .extensions
-            .get::<ConnectionContext>()
-            .ok_or_else(|| Status::internal("no connection"))?;
-        self.rules.check(&other.peer_identity, &parts.uri, &parts.headers)?;
         // A token is not verified yet, so the body counts against its connection.
         let (body, reservation) =
             self.bodies.receive(body, &other.peer_identity.shown(None, None)).await?;

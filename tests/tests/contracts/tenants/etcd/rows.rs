@@ -24,6 +24,7 @@ fn of_cluster() -> Vec<Row> {
         Accounts "Maintenance/Alarm" {}
         Accounts "Maintenance/Status" {}
         Accounts "Maintenance/Defragment" {}
+        Accounts "Auth/AuthStatus" {}
         Public "Auth/Authenticate" { "name": "payroll", "password": "wrong" }
     }
 }

@@ -1,0 +1,139 @@
+//! Routes the calls on the client address by how far this coordinator has started.
+//!
+//! | stage | our calls | etcd's calls |
+//! | --- | --- | --- |
+//! | loading or joining | refused, except `Status`; clients retry elsewhere | wait |
+//! | catching up | served | wait, except `Status` |
+//! | ready | served | served |
+//!
+//! etcd's clients do not retry a refused write. Most of them stay away until the last stage: see
+//! `etcd_connection`. One server spans all stages, so connections survive them.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures::FutureExt as _;
+use http::{Request, Response};
+use quorate_control::coordinator::Coordinator;
+use quorate_replica::{config::Limits, outcome::Freshness};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::{body::Body, service::Routes};
+use tower::{Service, service_fn};
+
+use super::{Context, etcd_connection::EtcdConnection};
+use crate::rpc::deadline;
+
+/// Maximum number of waiting calls. Their callers are not authenticated yet.
+const WAITING_MAX: usize = 4_096;
+/// After this long without a leader, etcd's clients are let in for status and serializable reads.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+/// After this long they are let in regardless.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The stage of a coordinator's start, and its services once they exist.
+pub struct Startup {
+    limits: Limits,
+    serves_etcd: bool,
+    services: OnceLock<Routes>,
+    joined: CancellationToken,
+    ready: CancellationToken,
+    waiting: Semaphore,
+}
+
+impl Startup {
+    /// Begins at the first stage.
+    #[must_use]
+    pub fn new(limits: Limits, serves_etcd: bool) -> Arc<Self> {
+        let ((services, joined, ready), waiting) =
+            (Default::default(), Semaphore::new(WAITING_MAX));
+        Arc::new(Self { limits, serves_etcd, services, joined, ready, waiting })
+    }
+
+    /// Ends the first stage, and spawns the task that ends the second.
+    pub fn install(&self, services: Routes, context: &Context) {
+        self.services.get_or_init(|| services.prepare());
+        self.joined.cancel();
+        if self.serves_etcd {
+            let ready = self.ready.clone();
+            let catching_up = catch_up(context.coordinator.clone()).map(move |()| ready.cancel());
+            context.tasks.spawn(context.shutdown.clone().run_until_cancelled_owned(catching_up));
+        }
+    }
+
+    /// Waits for [`Self::install`].
+    pub async fn joined(&self) {
+        self.joined.cancelled().await;
+    }
+
+    /// Adapts a new connection to etcd's clients, if they are served.
+    pub fn adapt<S>(&self, connection: S) -> EtcdConnection<S> {
+        let ready = self.serves_etcd.then(|| self.ready.clone().cancelled_owned().boxed());
+        EtcdConnection::new(connection, ready)
+    }
+
+    /// Returns the service for all stages. `forming` gets the calls that cannot be served yet, and
+    /// those that still wait at `stop`.
+    pub fn service(
+        self: Arc<Self>,
+        forming: Routes,
+        stop: CancellationToken,
+    ) -> impl Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future: Send> + Clone
+    {
+        // The server clones the service for every call.
+        let shared = Arc::new((self, forming.prepare(), stop));
+        service_fn(move |request: Request<Body>| {
+            let (startup, forming, _) = &*shared;
+            let Some(stage) = startup.awaited_by(request.uri().path()) else {
+                return startup
+                    .services
+                    .get()
+                    .unwrap_or(forming)
+                    .clone()
+                    .call(request)
+                    .left_future();
+            };
+            let shared = shared.clone();
+            let delayed = async move {
+                let (startup, forming, stop) = &*shared;
+                if let Ok(_place) = startup.waiting.try_acquire() {
+                    let deadline = deadline::or_max(request.headers(), &startup.limits);
+                    stop.run_until_cancelled(timeout_at(deadline, stage.cancelled())).await;
+                }
+                let services = startup.services.get().filter(|_| stage.is_cancelled());
+                services.unwrap_or(forming).clone().call(request).await
+            };
+            delayed.boxed().right_future()
+        })
+    }
+
+    /// Returns the stage that a call must wait for, if any.
+    fn awaited_by(&self, path: &str) -> Option<CancellationToken> {
+        // `/v3` begins the paths of the JSON gateway, of locks and of elections.
+        let is_etcd = path.starts_with("/etcdserverpb.") || path.starts_with("/v3");
+        if !self.serves_etcd || !is_etcd || self.ready.is_cancelled() {
+            return None;
+        }
+        let is_status = path.to_ascii_lowercase().ends_with("maintenance/status");
+        Some(if is_status { &self.joined } else { &self.ready }.clone())
+    }
+}
+
+/// Waits until a linearizable read succeeds, or waiting for that is pointless.
+async fn catch_up(coordinator: Coordinator) {
+    let began = Instant::now();
+    while coordinator.read(Freshness::Linearizable, began + CATCH_UP_MAX).await.is_err() {
+        let max = if *coordinator.in_contact().borrow() { CATCH_UP_MAX } else { LEADERLESS_MAX };
+        if began.elapsed() >= max {
+            return;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
