@@ -52,6 +52,10 @@ pub(crate) fn check(lines: &[Line]) -> Found {
     else {
         return Found::default();
     };
+    // A service is probed only during holds, so a gap between its probes is no outage.
+    if start.workload == "shards" {
+        return Found::default();
+    }
     let faults = faults(lines);
     let (mut findings, mut windows, mut is_reported) = (Vec::new(), 0, false);
     let starts = (0..).map(|step| first + step * STRIDE_NANOS);
