@@ -8,6 +8,7 @@
 
 mod report;
 mod source;
+mod window;
 
 use std::{
     fs::File,

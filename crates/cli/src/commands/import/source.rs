@@ -23,6 +23,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
+use super::window::Window;
 use crate::{
     args::EtcdSource,
     failure::{Exit, Failure},
@@ -89,11 +90,12 @@ impl Source {
         head: Head,
         mut visit: impl FnMut(KeyValue) -> Result<()>,
     ) -> Result<()> {
-        let (mut from, mut limit, mut failures, mut keys) = (ZERO, PAGE_KEYS_FIRST, 0, 0);
+        let (mut window, mut limit, mut failures, mut keys) =
+            (Window::all(), PAGE_KEYS_FIRST, 0, 0);
         loop {
             let request = RangeRequest {
-                key: from.clone(),
-                range_end: ZERO,
+                key: window.start(),
+                range_end: window.end().unwrap_or(ZERO),
                 limit: limit.try_into()?,
                 revision: head.revision.try_into()?,
                 ..Default::default()
@@ -107,15 +109,19 @@ impl Source {
                 }
                 Err(status) => return Err(self.explain(&status).into()),
             };
-            let Some(last) = page.kvs.last() else { break };
-            from = [&last.key[..], &ZERO[..]].concat().into();
+            let page_keys: Vec<_> = page.kvs.iter().map(|it| it.key.clone()).collect();
             let bytes = page.kvs.iter().map(|it| it.key.len() + it.value.len()).sum();
-            (failures, limit) = (0, next_limit(page.kvs.len(), bytes));
+            // A small page at the end of a window says nothing about the limit.
+            if page.more || bytes > PAGE_BYTES {
+                limit = next_limit(page.kvs.len(), bytes);
+            }
+            failures = 0;
             keys += page.kvs.len() as u64;
             page.kvs.into_iter().try_for_each(&mut visit)?;
-            if !page.more {
+            let Some(next) = window.after(&page_keys, page.count.try_into()?, page.more) else {
                 break;
-            }
+            };
+            window = next;
         }
         let Head { revision, keys: counted, .. } = head;
         anyhow::ensure!(
