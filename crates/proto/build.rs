@@ -5,10 +5,11 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 10] = [
+const EXTENSIBLE: [&str; 11] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
+    "quorate/v1/expiry.proto",
     "quorate/v1/list.proto",
     "quorate/v1/ownership.proto",
     "quorate/v1/quota.proto",

@@ -86,12 +86,12 @@ impl Context {
     }
 
     /// Like [`Self::explain`], for a service that coordinators of earlier releases lack.
-    pub(crate) fn explain_new(&self, error: &Error, feature: &str) -> anyhow::Error {
+    pub(crate) fn explain_new(&self, error: &Error, feature: &str, level: u8) -> anyhow::Error {
         if error.code() != quorate_client::Code::Unimplemented {
             return self.explain(error);
         }
         let endpoint = error.endpoint().map_or("the endpoint".to_owned(), ToString::to_string);
-        Failure::rejected(format!("{endpoint} has no {feature}: they need feature level 8"))
+        Failure::rejected(format!("{endpoint} has no {feature}: they need feature level {level}"))
             .hint("upgrade all coordinators; `quorate status` shows their versions")
             .into()
     }

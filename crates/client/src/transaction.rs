@@ -1,15 +1,21 @@
 //! Transactions: preconditions, with a success branch and a failure branch.
 
+use std::{sync::Arc, time::Duration};
+
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate_core::{
     Entry, Epoch, Guard, Key, KeyRange, Kind, Operation as Step, PartitionId, Precondition, Record,
-    Revision, SessionId, Test, Transaction, TransactionReply,
+    Revision, SessionId, Test, Transaction, TransactionReply, internal::expiry::Ttls,
 };
 use quorate_proto::{ConvertError, convert::transaction::transaction_reply, v1};
 
 use crate::{
-    call::{Call, Carried, Operation, Write, rpc},
+    call::{Call, Carried, Operation, Response, Write, rpc},
     client::Client,
+    error::Error,
+    expiry::{CommitExpiring, ttl_ms},
+    ownership::FencedWrites,
     records::{IntoKey, IntoRange},
 };
 
@@ -36,7 +42,13 @@ impl Client {
 
     /// Starts a builder from an existing transaction.
     pub fn transaction_of(&self, transaction: Transaction) -> TransactionBuilder {
-        TransactionBuilder { client: self.clone(), transaction, branch: Branch::Success }
+        TransactionBuilder {
+            client: self.clone(),
+            transaction,
+            ttls: Ttls::default(),
+            fenced: None,
+            branch: Branch::Success,
+        }
     }
 }
 
@@ -46,7 +58,10 @@ impl Client {
 pub struct TransactionBuilder {
     client: Client,
     transaction: Transaction,
+    ttls: Ttls,
     branch: Branch,
+    /// Tracks the commit, if it is a write through an owned partition.
+    pub(crate) fenced: Option<Arc<FencedWrites>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -135,6 +150,19 @@ impl TransactionBuilder {
         self.step(Step::Put { key, record, return_previous: false })
     }
 
+    /// Makes the entry of the preceding put [expire](crate::expiry) after `ttl`. If the branch's last
+    /// operation is not the put of an entry, the commit is rejected.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        let (steps, ttls) = match self.branch {
+            Branch::Success => (&self.transaction.success, &mut self.ttls.success),
+            Branch::Failure => (&self.transaction.failure, &mut self.ttls.failure),
+        };
+        ttls.resize(steps.len().saturating_sub(1), 0);
+        // Without a preceding operation, an invalid TTL keeps it from applying to the next one.
+        ttls.push(if steps.is_empty() { u64::MAX } else { ttl_ms(ttl) });
+        self
+    }
+
     /// Deletes entries.
     pub fn delete(self, range: impl IntoRange) -> Self {
         self.delete_with(range, Previous::Omit)
@@ -155,7 +183,8 @@ impl TransactionBuilder {
     /// Commits the transaction. The response reports which branch ran, with a result for each of
     /// its operations.
     pub fn commit(self) -> Call<Commit> {
-        Call::new(&self.client, Commit { transaction: self.transaction })
+        let Self { client, transaction, ttls, fenced, .. } = self;
+        Call::new(&client, Commit { transaction, ttls, fenced })
     }
 
     fn step(mut self, step: Step) -> Self {
@@ -180,6 +209,8 @@ fn put_record(key: &Key, value: Bytes) -> Record {
 #[derive(Debug, Clone)]
 pub struct Commit {
     transaction: Transaction,
+    ttls: Ttls,
+    fenced: Option<Arc<FencedWrites>>,
 }
 
 impl Write for Commit {}
@@ -199,6 +230,20 @@ impl Operation for Commit {
 
     fn read(&self, answer: v1::TransactionResponse) -> Result<TransactionReply, ConvertError> {
         transaction_reply(answer)
+    }
+
+    fn run_call(call: Call<Self>) -> BoxFuture<'static, Result<Response<Self::Output>, Error>> {
+        let fenced = call.operation.fenced.clone().map(|it| (it, call.client.clone()));
+        let running = if call.operation.ttls.is_empty() {
+            call.run()
+        } else {
+            let Self { transaction, ttls, .. } = call.operation.clone();
+            call.step(Call::new(&call.client, CommitExpiring { transaction, ttls })).run()
+        };
+        match fenced {
+            Some((writes, client)) => Box::pin(writes.track(client, running)),
+            None => running,
+        }
     }
 }
 

@@ -92,6 +92,7 @@ impl Builder {
         }
         if key.kind.is_internal() {
             let restored = match key.kind {
+                Kind::Expiry => self.state.restore_deadline(&key, &record),
                 Kind::Deletions => self.state.restore_deletions(&key, &record),
                 Kind::Quota => self.state.restore_quota(&key, &record),
                 Kind::Policy => self.state.restore_policy(&key, &record),
@@ -185,11 +186,12 @@ impl State {
     pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.history = History::starting_at(self.revision);
         let records = mem::take(&mut self.records);
+        let deadlines = mem::take(&mut self.deadlines).into_records();
         let internal = iter::once(self).flat_map(|rest| {
             let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
             rest.records_from(&lowest).collect::<Vec<_>>()
         });
-        records.into_iter().chain(internal)
+        records.into_iter().chain(deadlines).chain(internal)
     }
 
     /// Returns the keys whose records differ between `older` and this state, in key order. If one
@@ -202,6 +204,7 @@ impl State {
             DiffItem::Remove(key, _) => Key::clone(key),
         };
         let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
+        keys.append(&mut self.deadlines.changed_since(&older.deadlines));
         keys.append(&mut self.deletions.changed_since(&older.deletions));
         keys.append(&mut self.requests.changed_since(&older.requests));
         keys.append(&mut self.quotas.records.changed_since(&older.quotas.records));

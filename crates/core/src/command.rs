@@ -16,6 +16,7 @@ use crate::{
     connection::{ConnectionReport, ConnectionStep},
     described::DescribedPartitions,
     etcd::EtcdCommand,
+    expiry::ExpiryCommand,
     id::{Epoch, MemberId, Serial, SessionId, Term},
     key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
     level::Level,
@@ -221,6 +222,8 @@ pub enum Command {
     Etcd(EtcdCommand),
     /// A cordon, a pin, or a step of another ownership policy.
     Policy(PolicyCommand),
+    /// A transaction with entries that expire, or their expiry.
+    Expiry(ExpiryCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

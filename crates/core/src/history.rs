@@ -22,6 +22,9 @@ use crate::{
     watch::EventIndex,
 };
 
+/// An event with this many changes takes too long to remove while readers wait.
+const LARGE_CHANGES_MIN: usize = 8_192;
+
 /// The most recent events, without gaps. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct History {
@@ -36,6 +39,10 @@ pub struct History {
     ended_leases: imbl::OrdMap<SessionId, i64>,
     /// The deletions in these events, each with the record that it deleted.
     deleted: imbl::OrdMap<(Key, Revision), Arc<Versioned<Record>>>,
+    /// The bytes of all events that were ever appended here.
+    appended: u64,
+    /// For each large event, its time and the value of `appended` before it.
+    large: imbl::Vector<(u64, u64)>,
 }
 
 /// An event with what it adds to the history's totals.
@@ -50,8 +57,18 @@ struct RetainedEvent {
 impl History {
     /// Creates an empty history whose first event will have revision `oldest`.
     pub(crate) fn starting_at(oldest: Revision) -> Self {
-        let (events, clock_regressions, ended_leases, deleted) = Default::default();
-        Self { events, oldest, bytes: 0, sum: 0, clock_regressions, ended_leases, deleted }
+        let (events, clock_regressions, ended_leases, deleted, large) = Default::default();
+        Self {
+            events,
+            oldest,
+            bytes: 0,
+            sum: 0,
+            clock_regressions,
+            ended_leases,
+            deleted,
+            appended: 0,
+            large,
+        }
     }
 
     /// The oldest revision from which a stream can start: every change at or after it is here.
@@ -125,6 +142,11 @@ impl History {
         self.ended_leases.get(&session).copied()
     }
 
+    /// Returns the time of the oldest large event, and the bytes of the events from it on.
+    pub(crate) fn oldest_large(&self) -> Option<(u64, u64)> {
+        self.large.front().map(|(time_ms, before)| (*time_ms, self.appended - before))
+    }
+
     /// The sum of the events' hashes.
     pub(crate) fn sum(&self) -> u64 {
         self.sum
@@ -149,6 +171,10 @@ impl History {
             self.clock_regressions.push_back((event.revision, event.time_ms));
         }
         self.ended_leases.extend(ended_leases(&event));
+        if event.changes.len() >= LARGE_CHANGES_MIN {
+            self.large.push_back((event.time_ms, self.appended));
+        }
+        self.appended += bytes;
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(hash);
         self.deleted.extend(deletions(&event));
@@ -166,6 +192,9 @@ impl History {
         if !self.deleted.is_empty() {
             ended_leases(&dropped.event).for_each(|(id, _)| _ = self.ended_leases.remove(&id));
             deletions(&dropped.event).for_each(|(id, _)| _ = self.deleted.remove(&id));
+        }
+        if dropped.event.changes.len() >= LARGE_CHANGES_MIN {
+            self.large.pop_front();
         }
         self.bytes -= dropped.bytes;
         self.sum = self.sum.wrapping_sub(dropped.hash);

@@ -41,10 +41,29 @@ pub fn setting_table(state: &crate::State) -> &SettingTable {
     &state.settings
 }
 
+/// Returns whether a small command at `time_ms` may push a large event out of the history, which
+/// takes long.
+#[must_use]
+pub fn may_trim_much(state: &crate::State, time_ms: u64) -> bool {
+    const MARGIN_BYTES: u64 = 2 << 20;
+    state.history.oldest_large().is_some_and(|(event_ms, bytes)| {
+        event_ms.saturating_add(state.settings.history_age_ms_max) < time_ms
+            || bytes + MARGIN_BYTES > state.history_bytes_max()
+    })
+}
+
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::watch::{
         Candidates, Deletions, Topic, WorkerFilter, for_each_subject, missed_nothing, worker_keys,
+    };
+}
+
+/// Entries with a time to live.
+pub mod expiry {
+    pub use crate::expiry::{
+        Deadline, EXPIRED_KEYS_MAX, ExpiryCommand, Ttls, expires_at_ms, next_expiry_ms,
+        transaction_of, validate_ttl,
     };
 }
 

@@ -51,6 +51,7 @@ mod described;
 pub mod duration;
 mod etcd;
 pub mod event;
+mod expiry;
 mod extensible;
 pub mod filter;
 #[doc(hidden)]

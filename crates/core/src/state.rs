@@ -14,6 +14,7 @@ use crate::{
     command::Origin,
     connection::{Connection, ConnectionStatus},
     event::{Change, Event},
+    expiry::Deadlines,
     hash,
     history::{self, History},
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
@@ -75,6 +76,8 @@ pub struct State {
     pub(crate) policies: InternalRecords,
     /// The summary of the deletions that have left the history.
     pub(crate) deletions: InternalRecords,
+    /// The deadlines of the entries that have a time to live.
+    pub(crate) deadlines: Deadlines,
     /// Each worker with the partitions that it warms up for. Derived from the records.
     pub(crate) targets: imbl::OrdSet<(Name, Key)>,
 }
@@ -103,6 +106,7 @@ impl State {
             quotas: Quotas::default(),
             policies: InternalRecords::default(),
             deletions: InternalRecords::default(),
+            deadlines: Deadlines::default(),
             targets: imbl::OrdSet::new(),
         }
     }
@@ -143,6 +147,7 @@ impl State {
                     self.quotas.records.sum(),
                     self.policies.sum(),
                     self.deletions.sum(),
+                    self.deadlines.sum(),
                 ]
                 .into_iter()
                 .fold(self.sum, u64::wrapping_add),
@@ -166,7 +171,7 @@ impl State {
     /// Returns the number of records, including internal kinds.
     pub(crate) fn count(&self) -> u64 {
         let internal = self.requests.count() + self.quotas.records.count() + self.policies.count();
-        (self.records.len() + internal + self.deletions.count()) as u64
+        (self.records.len() + internal + self.deletions.count() + self.deadlines.count()) as u64
     }
 
     /// Whether there are no records.
@@ -303,7 +308,8 @@ impl State {
         start: &Key,
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let rest = self.quotas.records.records_from(start).chain(self.policies.records_from(start));
-        self.deletions.records_from(start).chain(self.requests.records_from(start)).chain(rest)
+        let first = self.deadlines.records_from(start).chain(self.deletions.records_from(start));
+        first.chain(self.requests.records_from(start)).chain(rest)
     }
 
     /// Returns the retained history of changes.
@@ -326,6 +332,7 @@ impl State {
     /// Sets back a clock that was ahead of wall-clock time. Never advances it.
     pub(crate) fn set_clock_back(&mut self, time_ms: u64) {
         self.time_ms = self.time_ms.min(time_ms);
+        self.correct_deadlines(time_ms);
     }
 
     /// Commits changes as the next revision, and returns its event.
@@ -342,6 +349,18 @@ impl State {
         self.revision = revision;
         let event = Arc::new(Event { revision, time_ms: self.time_ms, changes, origin });
         self.history.push(Arc::clone(&event), event_hash);
+        event
+    }
+
+    /// Commits changes that are too large for a checkpoint's block or a watcher's message. The history
+    /// restarts after them, so a watcher that they concern finds its position compacted.
+    pub(crate) fn commit_compacted(&mut self, changes: Vec<Change>, origin: Origin) -> Arc<Event> {
+        changes.iter().for_each(|change| self.replace(change.clone()));
+        let revision = self.revision.next();
+        self.revision = revision;
+        let event = Arc::new(Event { revision, time_ms: self.time_ms, changes, origin });
+        let older = std::mem::replace(&mut self.history, History::starting_at(revision.next()));
+        older.from(older.oldest()).chain([&event]).for_each(|it| self.summarize(it));
         event
     }
 
@@ -378,6 +397,7 @@ impl State {
     pub(crate) fn write(&mut self, change: &Change) {
         let (before, after) = (change.previous.as_deref(), change.current.as_deref());
         self.index(&change.key, before.map(|old| &old.value), after.map(|new| &new.value));
+        self.clear_deadline(&change.key);
         if let (Some(id), None) = (change.key.as_session(), &change.current) {
             self.requests.forget(id);
         }

@@ -21,7 +21,11 @@ use openraft::{
 use quorate_core::{
     Batch, Command, KeyRange, Kind, LogIndex, Operation, Outcome, Stamp, State, Term,
     apply_request,
-    internal::etcd::{EtcdCommand, Op},
+    internal::{
+        etcd::{EtcdCommand, Op},
+        expiry::{EXPIRED_KEYS_MAX, ExpiryCommand, transaction_of},
+        may_trim_much,
+    },
 };
 
 use crate::{
@@ -85,7 +89,7 @@ impl StateMachine {
             _ => true,
         };
         let batch = if is_small { self.decode(&entry)? } else { None };
-        if is_small && batch.as_ref().is_none_or(is_brief) {
+        if is_small && batch.as_ref().is_none_or(|it| self.is_brief(it)) {
             return Ok(self.apply_decoded(entry, batch));
         }
         let machine = Self {
@@ -119,7 +123,7 @@ impl StateMachine {
             self.checkpoints.space().note_state(&view.state);
             outcomes.unwrap_or_default()
         };
-        let outcomes = match batch.as_ref().is_some_and(is_brief) {
+        let outcomes = match batch.as_ref().is_some_and(|it| self.is_brief(it)) {
             true => self.published.change_in_place(apply),
             false => self.published.change_copy(apply),
         };
@@ -142,12 +146,13 @@ impl StateMachine {
         self.metrics.commands.fetch_add(batch.requests.len() as u64, Ordering::Relaxed);
         batch.requests.iter().map(|request| apply_request(state, at, request).outcome).collect()
     }
-}
 
-/// Returns whether a batch is cheap enough to apply in place, while readers wait.
-fn is_brief(batch: &Batch) -> bool {
-    let keys = batch.requests.iter().map(|request| single_keys(&request.command));
-    keys.sum::<Option<usize>>().is_some_and(|keys| keys <= BRIEF_KEYS_MAX)
+    /// Returns whether a batch is cheap enough to apply in place, while readers wait.
+    fn is_brief(&self, batch: &Batch) -> bool {
+        let keys = batch.requests.iter().map(|request| single_keys(&request.command));
+        keys.sum::<Option<usize>>().is_some_and(|keys| keys <= BRIEF_KEYS_MAX)
+            && !may_trim_much(&self.published.load().state, batch.time_ms)
+    }
 }
 
 /// Returns the maximum number of keys that a command touches, or `None` if that depends on the
@@ -164,7 +169,10 @@ fn single_keys(command: &Command) -> Option<usize> {
         let tests = txn.all_compares().map(|it| is_single(it.keys()));
         return tests.chain(operations).map(|is_single| is_single.then_some(1)).sum();
     }
-    let Command::Transaction(transaction) = command else { return None };
+    if let Command::Expiry(ExpiryCommand::Expire) = command {
+        return Some(EXPIRED_KEYS_MAX);
+    }
+    let transaction = transaction_of(command)?;
     let tests = transaction.preconditions.iter().map(|condition| is_single(&condition.target));
     let operations = transaction.success.iter().chain(&transaction.failure).map(|it| match it {
         Operation::Put { key, .. } => key.kind == Kind::Entry,

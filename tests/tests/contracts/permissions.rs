@@ -155,7 +155,15 @@ fn of_data(all: &mut Requests) {
         let holder = Some(v1::allocation_holder::Holder::Partition(p()));
         Some(v1::AllocationHolder { holder })
     };
+    let mut expiring = v1::ExpiringPutRequest::default();
+    (expiring.key, expiring.ttl_ms) = (put().key, 3_600_000);
+    all.insert("Expiry/Put", expiring.encode_to_vec());
     requests! { all:
+        // On the wire, these begin with the same fields as ExpiryService's requests.
+        "Expiry/Get": PutRequest { key: put().key };
+        "Expiry/Transaction": TransactionRequest { success: vec![v1::Operation {
+            operation: Some(v1::operation::Operation::Put(v1::PutOperation { key: put().key, ..Default::default() }))
+        }] };
         "Resource/DeletePool": DeletePoolRequest { name: n() };
         "Resource/ListAllocations": ListAllocationsRequest {};
         "Resource/ListPools": ListPoolsRequest {};
@@ -206,6 +214,7 @@ fn of_etcd(who: &str, password: &str) -> Vec<(&'static str, &'static str, Value)
     let put = json!({ "failure": [{ "request_put": { "key": key } }] });
     let pair = json!({ "name": "reader", "password": password });
     vec![
+        ("Auth/AuthStatus", any, json!({})),
         ("Auth/Authenticate", "an account's name, and one of its tokens as the password", pair),
         ("Cluster/MemberList", any, json!({})),
         ("Election/Campaign", queue, json!({ "name": election })),

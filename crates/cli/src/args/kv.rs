@@ -1,6 +1,6 @@
 //! Arguments of `kv`.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use quorate_client::Consistency;
@@ -14,6 +14,8 @@ pub(crate) enum KvCommand {
     Put(KvPut),
     /// Read a key
     Get(KvGet),
+    /// Show when a key expires
+    Expiry(KvExpiry),
     /// List the keys that begin with a prefix
     List(KvList),
     /// Delete a key, or all keys that begin with a prefix
@@ -42,11 +44,15 @@ pub(crate) struct KvPut {
     /// Print the previous value, too
     #[arg(long)]
     pub(crate) previous: bool,
+    /// Delete the key after this time. Without it, the key loses any TTL that it had
+    #[arg(long, value_name = "DURATION", value_parser = values::ttl)]
+    pub(crate) ttl: Option<Duration>,
 }
 
 const PUT_EXAMPLES: &str = "\
 Examples:
   quorate kv put greeting hello
+  quorate kv put token abc --ttl 30s
   date | quorate kv put now -
   quorate kv put logo --file logo.png";
 
@@ -79,6 +85,22 @@ Examples:
   quorate kv get greeting --consistency local
   quorate kv get greeting --consistency at-least=42
   quorate kv get logo --raw > logo.png";
+
+/// Reads when a key expires.
+#[derive(Debug, Args)]
+#[command(after_help = EXPIRY_EXAMPLES)]
+pub(crate) struct KvExpiry {
+    /// The key
+    #[arg(value_name = "KEY")]
+    pub(crate) key: String,
+}
+
+const EXPIRY_EXAMPLES: &str = "\
+Exit code 3 if the key does not exist or has no TTL.
+
+Examples:
+  quorate kv expiry token
+  quorate kv expiry token --output json";
 
 /// Lists keys.
 #[derive(Debug, Args)]
@@ -148,6 +170,9 @@ pub(crate) struct KvTxn {
     /// Read the lines from a file
     #[arg(long, value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
+    /// Delete the keys that the transaction puts after this time
+    #[arg(long, value_name = "DURATION", value_parser = values::ttl)]
+    pub(crate) ttl: Option<Duration>,
 }
 
 const TXN_EXAMPLES: &str = r#"If every `if` line is true, the `then` lines run, otherwise the `else` lines. All changes get

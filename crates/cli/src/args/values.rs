@@ -31,6 +31,14 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Parses the time to live of a key, which may be longer than other durations.
+pub(super) fn ttl(text: &str) -> Result<Duration, String> {
+    match duration::millis(text, 1_000).ok_or(duration::RULE)? {
+        0 => Err("must be more than 0".to_owned()),
+        millis => Ok(Duration::from_millis(millis)),
+    }
+}
+
 /// Parses a duration, or `0` for no wait.
 pub(super) fn wait(text: &str) -> Result<Duration, String> {
     match duration::millis(text, 1_000) {

@@ -4,13 +4,14 @@ use std::{
     fs,
     io::{self, Read},
     path::Path,
+    time::UNIX_EPOCH,
 };
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use quorate_client::{IntoRange as _, Reason, entries};
 use quorate_core::{Key, KeyRange, Record, Versioned};
-use quorate_json::bytes_field;
+use quorate_json::{bytes_field, time::rfc3339};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 
 use super::{
@@ -25,11 +26,15 @@ use crate::{
     progress,
 };
 
+/// The name of the feature, for the error from a cluster that lacks it.
+pub(super) const TTLS: &str = "keys with a TTL";
+
 /// Runs a `kv` subcommand.
 pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
     match command {
         KvCommand::Put(args) => put(context, args).await,
         KvCommand::Get(args) => get(context, args).await,
+        KvCommand::Expiry(args) => expiry(context, args.key).await,
         KvCommand::List(args) => list(context, args).await,
         KvCommand::Delete(args) => delete(context, args).await,
         KvCommand::Txn(args) => txn::run(context, args).await,
@@ -66,7 +71,10 @@ async fn put(context: &Context, args: KvPut) -> Result<()> {
     if args.previous {
         call = call.returning_previous();
     }
-    let written = call.await.map_err(|error| context.explain(&error))?;
+    let written = match args.ttl {
+        Some(ttl) => call.ttl(ttl).await.map_err(|error| context.explain_new(&error, TTLS, 9))?,
+        None => call.await.map_err(|error| context.explain(&error))?,
+    };
     let revision = written.revision().get();
     let previous = written.value.as_ref().and_then(|record| match &record.value {
         Record::Entry(entry) => Some(entry.value.clone()),
@@ -94,6 +102,21 @@ async fn get(context: &Context, args: KvGet) -> Result<()> {
         return context.output.one("", &row);
     }
     context.output.value(&value)
+}
+
+#[derive(Serialize)]
+struct ExpiryRow {
+    key: String,
+    expires_at_ms: u64,
+}
+
+async fn expiry(context: &Context, key: String) -> Result<()> {
+    let found = context.client()?.expires_at(key.as_str()).await;
+    let Some(at) = found.map_err(|error| context.explain_new(&error, TTLS, 9))?.value else {
+        return Err(Failure::not_found(format!("there is no key {key:?} with a TTL")).into());
+    };
+    let expires_at_ms = at.duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    context.output.one(&rfc3339(expires_at_ms), &ExpiryRow { key, expires_at_ms })
 }
 
 async fn list(context: &Context, args: KvList) -> Result<()> {

@@ -25,7 +25,7 @@ async fn list(context: &Context) -> Result<Vec<QuotaRow>> {
         .client()?
         .list_quotas()
         .await
-        .map_err(|error| context.explain_new(&error, "quotas"))?;
+        .map_err(|error| context.explain_new(&error, "quotas", 8))?;
     Ok(quotas.value.into_iter().map(QuotaRow::from).collect())
 }
 
@@ -40,7 +40,7 @@ async fn reset(context: &Context, prefix: &str) -> Result<()> {
 /// Changes a quota, and shows the result.
 async fn set(context: &Context, prefix: &str, bytes_max: Option<NonZeroU64>) -> Result<()> {
     let call = context.client()?.set_quota(prefix, bytes_max);
-    call.await.map_err(|error| context.explain_new(&error, "quotas"))?;
+    call.await.map_err(|error| context.explain_new(&error, "quotas", 8))?;
     match list(context).await?.into_iter().find(|row| row.prefix == prefix) {
         Some(row) => {
             if let Some(shortfall) = row.shortfall() {

@@ -4,13 +4,16 @@ use std::{
     fmt::Display,
     fs,
     io::{self, Read},
+    mem,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result};
-use quorate_core::{OperationReply, TransactionReply, text_file};
+use quorate_client::{Client, TransactionBuilder};
+use quorate_core::{Operation, OperationReply, Record, Transaction, TransactionReply, text_file};
 use serde::Serialize;
 
-use super::Context;
+use super::{Context, kv::TTLS};
 use crate::{
     args::KvTxn,
     failure::Failure,
@@ -46,8 +49,14 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;
     let has_else = !transaction.failure.is_empty();
-    let call = context.client()?.transaction_of(transaction).commit();
-    let done = call.await.map_err(|error| context.explain(&error))?;
+    let builder = match args.ttl {
+        Some(ttl) => expiring(&context.client()?, transaction, ttl),
+        None => context.client()?.transaction_of(transaction),
+    };
+    let done = builder.commit().await.map_err(|error| match args.ttl {
+        Some(_) => context.explain_new(&error, TTLS, 9),
+        None => context.explain(&error),
+    })?;
     let row = row(done.revision().get(), done.value);
     if row.succeeded || has_else {
         return context.output.lines(lines(&row).trim_end(), &row);
@@ -59,6 +68,21 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
         "an `if` line is false and there is no `else`: nothing was changed [PRECONDITION_FAILED]",
     )
     .into())
+}
+
+/// Gives a TTL to every put of a parsed transaction.
+fn expiring(client: &Client, mut parsed: Transaction, ttl: Duration) -> TransactionBuilder {
+    let add = |builder: TransactionBuilder, operation| match operation {
+        Operation::Get { range, .. } => builder.get(range),
+        Operation::Delete { range, .. } => builder.delete(range),
+        Operation::Put { key, record: Record::Entry(it), .. } => {
+            builder.put(key, it.value).ttl(ttl)
+        }
+        Operation::Put { .. } => unreachable!("the text form puts only entries"),
+    };
+    let (success, failure) = (mem::take(&mut parsed.success), mem::take(&mut parsed.failure));
+    let builder = success.into_iter().fold(client.transaction_of(parsed), add);
+    failure.into_iter().fold(builder.or_else(), add)
 }
 
 /// Reads the transaction's text from the arguments, standard input or a file.

@@ -113,6 +113,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
+        | TypedRecord::Expiry(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => String::new(),
         TypedRecord::Setting(_, value) => value.to_owned(),

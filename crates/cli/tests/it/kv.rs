@@ -17,6 +17,18 @@ fn keys_and_values() {
     limits(&cluster);
 }
 
+#[test]
+fn keys_with_a_ttl() {
+    let cluster = Cluster::start();
+    cluster.run(&["kv", "put", "a", "1", "--ttl", "0"]).fails(2, &["more than 0"]);
+    cluster.run(&["kv", "put", "a", "1", "--ttl", "48h"]).text(0);
+    cluster.run(&["kv", "txn", "--ttl", "1h", "if absent a", "else get a", "else put b 1"]).text(0);
+    let at = |key| cluster.json(&["kv", "expiry", key])[0]["expires_at_ms"].as_u64().unwrap();
+    assert_eq!((at("a") - at("b")).div_ceil(3_600_000), 47);
+    cluster.run(&["kv", "put", "a", "2"]).text(0);
+    cluster.run(&["kv", "expiry", "a"]).fails(3, &["with a TTL"]);
+}
+
 fn put_and_get(cluster: &Cluster) {
     assert_eq!(cluster.run(&["kv", "put", "a/1", "one"]).text(0), "written at revision 2\n");
     assert_eq!(cluster.run(&["kv", "get", "a/1"]).text(0), "one\n");

@@ -10,6 +10,7 @@ use crate::{
     apply::eviction::Eviction,
     command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
     etcd::EtcdCommand,
+    expiry::ExpiryCommand,
     filter::Filter,
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
@@ -113,7 +114,9 @@ impl Command {
         use Right::{Admin, Write};
         let one = |right, key| (vec![Need::of(right, key)], vec![]);
         match self {
-            Self::Transaction(transaction) => (transaction.needs(), transaction.sessions()),
+            Self::Transaction(transaction) | Self::Expiry(ExpiryCommand::Write(transaction, _)) => {
+                (transaction.needs(), transaction.sessions())
+            }
             Self::ApplyNetwork(command)
             | Self::ReshapeNetwork(ReshapeNetwork { network: command, described: _ }) => {
                 (command.needs(), vec![])
@@ -166,6 +169,7 @@ impl Command {
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
+            | Self::Expiry(ExpiryCommand::Expire)
             | Self::AssignPartitions { .. }
             | Self::AddMember { .. }
             | Self::RetireMember { .. }

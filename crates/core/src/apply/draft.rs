@@ -8,6 +8,7 @@ use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
 use crate::{
     definition::{OwnershipOptions, ownership::ownership_options},
     event::Change,
+    expiry::Deadline,
     id::{Epoch, Revision, SessionId},
     key::{Key, KeyRange},
     level::WITH_POLICIES,
@@ -31,6 +32,8 @@ pub(super) struct Draft<'a> {
     index: BTreeMap<Key, usize>,
     /// The policy records that the command has changed.
     pub(super) policies: PolicyChanges,
+    /// The deadlines of the entries that the command has written with a time to live.
+    pub(super) deadlines: BTreeMap<Key, Deadline>,
     /// The ownership options of the networks that the command has looked at.
     options: BTreeMap<Name, OwnershipOptions>,
 }
@@ -44,6 +47,7 @@ impl<'a> Draft<'a> {
             changes: Vec::new(),
             index: BTreeMap::new(),
             policies: BTreeMap::new(),
+            deadlines: BTreeMap::new(),
             options: BTreeMap::new(),
         }
     }
@@ -161,6 +165,11 @@ impl<'a> Draft<'a> {
             self.delete(key);
         }
         found
+    }
+
+    /// Returns the number of keys in a range that the command has written or deleted.
+    pub(super) fn changed_in(&self, range: &KeyRange) -> usize {
+        self.index.range(range.first()..).take_while(|(key, _)| range.contains(key)).count()
     }
 
     /// Returns the changes so far, including keys that this command created and deleted again.

@@ -9,15 +9,20 @@ use crate::{
         Budget, Compare, EtcdCommand, EtcdReply, Fault, KeyValue, LEASE_MARK, Op, Operand, Txn,
         grant_label, key_value, lease_id, select, session_of_lease,
     },
+    event::Change,
     id::Revision,
     key::{Key, KeyRange, Kind},
+    level::WITH_LARGE_DELETES,
     record::{Entry, Record, Session},
     rejection::Rejection,
+    size,
     state::State,
 };
 
 /// The minimum and maximum lease TTL of etcd with its default timing, in seconds.
 const TTL_SECONDS: (i64, i64) = (2, 9_000_000_000);
+/// The largest event that checkpoints and peers are made for: the upper bound of `command_bytes_max`.
+const EVENT_BYTES_MAX: u64 = 128 << 20;
 
 pub(super) fn run(
     draft: &mut Draft<'_>,
@@ -42,6 +47,17 @@ pub(super) fn run(
 pub fn read(state: &State, txn: &Txn) -> Result<EtcdReply, Rejection> {
     Run { draft: &mut Draft::new(state), origin: &Origin::default(), budget: Budget::of_read() }
         .txn(txn)
+}
+
+/// Returns whether the history can keep these changes. Deleted values count only against the limit
+/// of storage, since most watchers do not receive them.
+pub(super) fn fits_history(state: &State, changes: &[Change]) -> bool {
+    let deleted = changes.iter().filter(|it| it.current.is_none()).flat_map(|it| &it.previous);
+    let deleted: u64 = deleted.map(|it| it.value.size()).sum();
+    let bytes: u64 = changes.iter().map(size::change).sum();
+    changes.len() as u64 <= state.settings().command_changes_max
+        && bytes - deleted <= state.settings().command_bytes_max
+        && bytes <= EVENT_BYTES_MAX
 }
 
 fn grant(
@@ -102,6 +118,10 @@ impl Run<'_, '_> {
 
     fn execute(&mut self, op: &Op) -> Result<EtcdReply, Rejection> {
         let state = self.draft.state();
+        let is_unlimited = state.level() >= WITH_LARGE_DELETES;
+        if is_unlimited && let Op::Range(keys, _) | Op::Delete { keys, .. } = op {
+            self.budget.revisit(self.draft.changed_in(keys))?;
+        }
         match op {
             Op::Range(keys, selection) => {
                 let (now, present) = ((state, self.revision()), self.draft.range(entries(keys)?));
@@ -119,7 +139,7 @@ impl Run<'_, '_> {
             Op::Delete { keys, return_previous } => {
                 let mut previous = Vec::new();
                 for found in self.draft.range(entries(keys)?) {
-                    self.budget.read(1)?;
+                    self.budget.read(usize::from(!is_unlimited))?;
                     if *return_previous {
                         previous.push(self.budget.reply(state, found)?);
                     }

@@ -21,6 +21,7 @@ mod draft;
 pub(crate) mod etcd;
 pub(crate) mod eviction;
 mod exactly_once;
+mod expiry;
 mod member;
 mod network;
 mod ownership;
@@ -35,18 +36,20 @@ mod transaction;
 mod validate;
 mod worker;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use crate::{
     command::{Call, Command, Origin, Request},
     etcd::EtcdCommand,
     event::{Change, Event},
+    expiry::{Deadline, ExpiryCommand},
     id::Term,
+    key::Key,
     kind::Kind,
+    level::WITH_LARGE_DELETES,
     policy::PolicyCommand,
     rejection::Rejection,
     reply::{Outcome, Reply},
-    setting::Settings,
     size,
     state::State,
 };
@@ -79,6 +82,13 @@ pub struct Applied {
     pub outcome: Outcome,
     /// The changes that were made. `None` if no record changed.
     pub event: Option<Arc<Event>>,
+}
+
+/// What a command changes if it is committed.
+struct Effects {
+    changes: Vec<Change>,
+    policies: PolicyChanges,
+    deadlines: BTreeMap<Key, Deadline>,
 }
 
 /// Applies a command without deduplication. See [`apply_request`].
@@ -143,7 +153,7 @@ fn run(
             None => Ok(()),
         })
         .and_then(|()| evaluate(state, at, command, origin));
-    let (reply, changes, policies) = match evaluated {
+    let (reply, Effects { changes, policies, deadlines }) = match evaluated {
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
     };
@@ -162,7 +172,13 @@ fn run(
         Command::RetireMember { id } => state.forget_member(*id),
         _ => {}
     }
-    let event = (!changes.is_empty()).then(|| state.commit(changes, origin.clone()));
+    let event = (!changes.is_empty()).then(|| {
+        match has_unlimited_deletes(state, command) && !etcd::fits_history(state, &changes) {
+            true => state.commit_compacted(changes, origin.clone()),
+            false => state.commit(changes, origin.clone()),
+        }
+    });
+    deadlines.into_iter().for_each(|(key, it)| state.set_deadline(&key, it, revision));
     policies.into_iter().for_each(|(id, record)| state.set_policy(&id, record));
     Applied { outcome, event }
 }
@@ -189,7 +205,7 @@ pub(crate) fn changes_of(
     command: &Command,
     origin: &Origin,
 ) -> Result<Vec<Change>, Rejection> {
-    evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, changes, _)| changes)
+    evaluate(state, Stamp::at(state.time_ms), command, origin).map(|(_, it)| it.changes)
 }
 
 /// Computes a command's reply and changes without committing them.
@@ -198,7 +214,7 @@ fn evaluate(
     at: Stamp,
     command: &Command,
     origin: &Origin,
-) -> Result<(Reply, Vec<Change>, PolicyChanges), Rejection> {
+) -> Result<(Reply, Effects), Rejection> {
     let mut draft = Draft::new(state);
     let reply = match command {
         Command::Transaction(transaction) => {
@@ -215,6 +231,7 @@ fn evaluate(
         }
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,
+        Command::Expiry(command) => expiry::run(&mut draft, at, command)?,
         Command::Evict(eviction) => eviction::evict(&mut draft, eviction)?,
         Command::Policy(command) => policy::run(&mut draft, command)?,
         Command::Etcd(command) => Reply::Etcd(etcd::run(&mut draft, command, origin)?),
@@ -252,10 +269,10 @@ fn evaluate(
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
     connection::update_statuses(&mut draft);
-    let policies = std::mem::take(&mut draft.policies);
-    let changes = draft.into_changes();
-    check_changes(state, command, origin, &changes)?;
-    Ok((reply, changes, policies))
+    let (policies, deadlines) = (mem::take(&mut draft.policies), mem::take(&mut draft.deadlines));
+    let effects = Effects { changes: draft.into_changes(), policies, deadlines };
+    check_changes(state, command, origin, &effects)?;
+    Ok((reply, effects))
 }
 
 /// Checks the permissions, limits and quotas that depend on a command's changes.
@@ -263,26 +280,33 @@ fn check_changes(
     state: &State,
     command: &Command,
     origin: &Origin,
-    changes: &[Change],
+    Effects { changes, deadlines, .. }: &Effects,
 ) -> Result<(), Rejection> {
-    if matches!(command, Command::Transaction(_) | Command::Etcd(_)) {
+    if matches!(command, Command::Transaction(_) | Command::Etcd(_) | Command::Expiry(_)) {
         definition::authorize(state, origin, changes)?;
     }
     if is_bounded(command) {
-        within_limits(command, changes, state.settings())?;
+        within_limits(state, command, changes)?;
         session::within_limits(state, changes)?;
     }
-    state.within_quotas(command, changes)
+    state.within_quotas(command, changes, deadlines)
+}
+
+/// Returns whether a command may delete any number of entries, as etcd's clients expect.
+fn has_unlimited_deletes(state: &State, command: &Command) -> bool {
+    matches!(command, Command::Etcd(_)) && state.level() >= WITH_LARGE_DELETES
 }
 
 /// Returns whether the per-command change limits apply. Commands that only release what a session
 /// holds are exempt: that was limited when it was bound, and releasing must work under any later
-/// limits. So is setting the clock back, without which no deadline would expire.
+/// limits. So is setting the clock back, without which no deadline would expire. The expiry of
+/// entries has its own bounds.
 fn is_bounded(command: &Command) -> bool {
     !matches!(
         command,
         Command::CloseSession { .. }
             | Command::ExpireSession { .. }
+            | Command::Expiry(ExpiryCommand::Expire)
             | Command::Evict(_)
             | Command::Policy(PolicyCommand::Enforce(_))
             | Command::LeaveWorker { .. }
@@ -295,13 +319,11 @@ fn is_bounded(command: &Command) -> bool {
 /// Bounds the changes of one command, because a revision is never split across messages. Throughput
 /// records and described partitions are deleted with their partitions and do not count; otherwise a
 /// network could grow too large to delete. Nor does the options entry of a deleted network.
-fn within_limits(
-    command: &Command,
-    changes: &[Change],
-    settings: &Settings,
-) -> Result<(), Rejection> {
+fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
+    let settings = state.settings();
     let is_uncounted = |change: &&Change| match change.key.kind {
         Kind::Throughput | Kind::Described => true,
+        Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,
     };

@@ -15,10 +15,13 @@ use crate::{
 
 type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
 
+/// Deletions are unlimited, but each later operation on their range walks over them again.
+const REVISITS: (&str, u64) = ("changed keys that one transaction visits again", 50_000_000);
+
 /// Counts what a request reads and returns against its limits, each of which has a name.
 pub(crate) struct Budget {
-    limits: [(&'static str, u64); 2],
-    used: [u64; 2],
+    limits: [(&'static str, u64); 3],
+    used: [u64; 3],
     /// Whether a past read is charged for every later change. That bounds the work of apply, by a
     /// rule that members of all releases share.
     counts_changes: bool,
@@ -30,8 +33,8 @@ impl Budget {
         let settings = state.settings();
         let reads = ("transaction_reads_max", settings.transaction_reads_max);
         Self {
-            limits: [reads, ("reply_bytes_max", settings.reply_bytes_max)],
-            used: [0; 2],
+            limits: [reads, ("reply_bytes_max", settings.reply_bytes_max), REVISITS],
+            used: [0; 3],
             counts_changes: true,
         }
     }
@@ -39,13 +42,20 @@ impl Budget {
     /// Returns the budget of a read that bypasses the log. It is large because clients expect whole
     /// ranges.
     pub(crate) fn of_read() -> Self {
-        let limits =
-            [("keys read by one request", 100_000_000), ("bytes of one response", 1 << 30)];
-        Self { limits, used: [0; 2], counts_changes: false }
+        let limits = [
+            ("keys read by one request", 100_000_000),
+            ("bytes of one response", 1 << 30),
+            REVISITS,
+        ];
+        Self { limits, used: [0; 3], counts_changes: false }
     }
 
     pub(crate) fn read(&mut self, records: usize) -> Result<(), Rejection> {
         self.spend(0, records as u64)
+    }
+
+    pub(crate) fn revisit(&mut self, keys: usize) -> Result<(), Rejection> {
+        self.spend(2, keys as u64)
     }
 
     /// Converts an entry for the reply, and counts its size.

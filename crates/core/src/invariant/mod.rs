@@ -13,6 +13,7 @@
 //! - networks: specs, partitions, connections and owners are consistent (see `network.rs`);
 //! - connections: statuses follow from the owners of their ends (see `connection.rs`);
 //! - policy records: each belongs to a partition that exists;
+//! - deadlines: each belongs to an entry that exists;
 //! - pools: grants are within capacity (see `allocation.rs`).
 
 mod allocation;
@@ -113,6 +114,9 @@ fn check_totals(state: &State, report: &mut Report) {
     let sum = hashes.fold(0, u64::wrapping_add);
     report.require(sum == state.sum, &"state", format_args!("the records' sum is recomputed"));
     report.require(state.is_usage_counted(), &"state", format_args!("the usage is recomputed"));
+    for key in state.deadlines.due(u64::MAX).cloned().map(Key::entry) {
+        report.require(state.get(&key).is_some(), &key, format_args!("a deadline has its entry"));
+    }
     let same = state.history.recomputed_totals() == state.history.totals();
     report.require(same, &"history", format_args!("bytes and hash are recomputed"));
 }

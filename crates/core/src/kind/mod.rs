@@ -28,11 +28,12 @@ use crate::{
     alert::{Alert, AlertId},
     connection::{Connection, ConnectionStatus},
     described::DescribedPartitions,
+    expiry::Deadline,
     id::{MemberId, SessionId},
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
     level::{
-        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_POLICIES, WITH_QUOTAS,
-        WITH_THROUGHPUT,
+        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_POLICIES,
+        WITH_QUOTAS, WITH_THROUGHPUT,
     },
     name::Name,
     notice::{self, MakeNotice},
@@ -354,6 +355,20 @@ define_kinds! {
         area: Area::Settings,
         id: Bytes,
         value: Deletions,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
+
+    /// Internal: when the entry with the same key expires.
+    Expiry(Deadline) = 250 {
+        name: "expiry",
+        since: WITH_EXPIRY,
+        area: Area::Settings,
+        id: Bytes,
+        value: Deadline,
         network: None,
         worker: None,
         session: None,

@@ -76,7 +76,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          members report graceful stops, and pass on their votes; removed members can be kept out; the leader drains a \
          network before it applies a change that affects messages in flight; workers may use a reserve to free space; \
          ownership policies; workers declare the networks that they serve; a watch that missed nothing resumes \
-         after its revision has left the history",
+         after its revision has left the history; keys with a time to live; etcd's API deletes ranges of any size",
     ),
 ];
 
@@ -123,6 +123,10 @@ pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
 pub(crate) const WITH_POLICIES: Level = Level(9);
 /// From this level, the state summarizes the deletions that leave the history.
 pub(crate) const WITH_DELETIONS: Level = Level(9);
+/// From this level, entries can have a time to live.
+pub(crate) const WITH_EXPIRY: Level = Level(9);
+/// From this level, deletions through etcd's API do not count against the limits of a command.
+pub(crate) const WITH_LARGE_DELETES: Level = Level(9);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -4,12 +4,14 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_POLICIES, WITH_PRESENCE, WITH_QUOTAS, WITH_THROUGHPUT,
+    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_POLICIES, WITH_PRESENCE, WITH_QUOTAS,
+    WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
     command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
     connection::{ConnectionAction, ConnectionObservation},
+    expiry::ExpiryCommand,
     extensible::Since as _,
     key::{Key, Kind, LoadId},
     plan::Basis,
@@ -80,6 +82,8 @@ impl Command {
             Self::Evict(_) => WITH_EVICTIONS,
             Self::Etcd(_) => WITH_ETCD,
             Self::Policy(_) => WITH_POLICIES,
+            Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
+            Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
         }
     }
 }

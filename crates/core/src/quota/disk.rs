@@ -18,6 +18,7 @@ use crate::{
     apply::changes_of,
     command::{Command, Operation, Origin},
     etcd::{EtcdCommand, Op},
+    expiry::ExpiryCommand,
     id::MemberId,
     rejection::{Reason, Rejection},
     state::State,
@@ -146,9 +147,11 @@ fn budgets(reports: &OrdMap<MemberId, u64>) -> impl Iterator<Item = DiskBudget> 
 /// The bytes of the values that a transaction carries. 0 for other commands.
 fn written_bytes(command: &Command) -> u64 {
     match command {
-        Command::Transaction(it) => (it.success.iter().chain(&it.failure))
-            .map(|it| if let Operation::Put { record, .. } = it { record.size() } else { 0 })
-            .sum(),
+        Command::Transaction(it) | Command::Expiry(ExpiryCommand::Write(it, _)) => {
+            (it.success.iter().chain(&it.failure))
+                .map(|it| if let Operation::Put { record, .. } = it { record.size() } else { 0 })
+                .sum()
+        }
         Command::Etcd(EtcdCommand::Txn(txn)) => (txn.operations().into_iter())
             .map(|it| if let Op::Put { value: Some(it), .. } = it { it.len() as u64 } else { 0 })
             .sum(),

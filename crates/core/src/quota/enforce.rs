@@ -20,6 +20,7 @@ use super::usage::{Class, Usage, below_network, is_spilled};
 use crate::{
     command::{Command, Guard},
     event::Change,
+    expiry::{Deadline, ExpiryCommand, expires_at_ms, transaction_of},
     key::{Key, Kind},
     level::WITH_BOUNDED_SPILLS,
     rejection::{Reason, Rejection},
@@ -53,6 +54,7 @@ impl State {
         &self,
         command: &Command,
         changes: &[Change],
+        deadlines: &BTreeMap<Key, Deadline>,
     ) -> Result<(), Rejection> {
         if self.quotas.records.count() == 0 || !is_subject_to_quotas(command) {
             return Ok(());
@@ -66,7 +68,9 @@ impl State {
             && changes.iter().all(|it| !below_network(&it.key).is_empty());
         for Change { key, previous, current, .. } in changes {
             let [before, after] = [previous, current].map(|it| it.as_deref().map(|it| &it.value));
-            let growth = Usage::growth(key, before, after);
+            let (had, has) = (expires_at_ms(self, key).is_some(), deadlines.contains_key(key));
+            let growth = Usage::growth(key, before, after)
+                + Usage::of_deadlines(i64::from(has) - i64::from(had));
             is_spill &= growth.bytes(Class::Spilled) == 0 || is_spilled(key);
             of_store += growth;
             for (prefix, quota) in self.quotas.covering(key) {
@@ -153,7 +157,7 @@ impl State {
 
     /// Returns whether a command is a transaction guarded by the session of a registered worker.
     fn is_from_worker(&self, command: &Command) -> bool {
-        let Command::Transaction(transaction) = command else { return false };
+        let Some(transaction) = transaction_of(command) else { return false };
         transaction.guards.iter().any(|guard| {
             let Guard::Session(session) = guard else { return false };
             let first = Key { kind: Kind::Worker, bytes: Bytes::new() };
@@ -164,7 +168,7 @@ impl State {
 }
 
 fn is_fenced(command: &Command) -> bool {
-    let Command::Transaction(transaction) = command else { return false };
+    let Some(transaction) = transaction_of(command) else { return false };
     transaction.guards.iter().any(|guard| matches!(guard, Guard::Partition { .. }))
 }
 
@@ -195,10 +199,12 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
         | Command::Etcd(_)
+        | Command::Expiry(ExpiryCommand::Write(..))
         | Command::SetAccess(_) => true,
         Command::DeleteNetwork { .. }
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }
+        | Command::Expiry(ExpiryCommand::Expire)
         | Command::Evict(_)
         | Command::Policy(_)
         | Command::DrainWorker { .. }

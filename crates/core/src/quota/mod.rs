@@ -307,12 +307,17 @@ impl State {
     /// Returns whether the incrementally maintained usage matches the records.
     pub(crate) fn is_usage_counted(&self) -> bool {
         let mut prefixes = self.quotas.prefixes.iter();
-        Usage::of_records(self.records()) == self.quotas.usage
+        Usage::of_records(self.records()) + self.count_deadlines(&Bytes::new()) == self.quotas.usage
             && prefixes.all(|(prefix, quota)| self.count_prefix(prefix) == quota.usage)
     }
 
     fn count_prefix(&self, prefix: &Bytes) -> Usage {
         Usage::of_records(self.range(&KeyRange::Prefix(Kind::Entry, prefix.clone())))
+            + self.count_deadlines(prefix)
+    }
+
+    fn count_deadlines(&self, prefix: &Bytes) -> Usage {
+        Usage::of_deadlines(self.deadlines.keys_with_prefix(prefix).map(|_| 1).sum())
     }
 
     fn store_usage(&self) -> Usage {
@@ -323,7 +328,15 @@ impl State {
 impl Quotas {
     /// Updates the usage for a record that is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
-        let growth = Usage::growth(key, before, after);
+        self.add(key, Usage::growth(key, before, after));
+    }
+
+    /// Updates the usage for an entry that gains (1) or loses (-1) its deadline.
+    pub(crate) fn note_deadlines(&mut self, key: &Key, count: i64) {
+        self.add(key, Usage::of_deadlines(count));
+    }
+
+    fn add(&mut self, key: &Key, growth: Usage) {
         self.usage += growth;
         let covering: Vec<Bytes> = self.covering(key).map(|(prefix, _)| prefix.clone()).collect();
         for prefix in covering {

@@ -19,6 +19,8 @@ use crate::{
 const RECORD_OVERHEAD: u64 = 256;
 /// A record's slot in the index of its session.
 const BINDING_OVERHEAD: u64 = 128;
+/// An entry's slots in the two indexes of deadlines.
+const DEADLINE_OVERHEAD: i64 = 192;
 /// A session's index, window and deadline.
 const SESSION_OVERHEAD: u64 = 2_048;
 /// Structured records consist of many small allocations, which [`Record::size`] underestimates.
@@ -66,6 +68,11 @@ pub(super) struct Usage([i64; Class::ALL.len()]);
 impl Usage {
     pub(super) fn of_replies(bytes: u64) -> Self {
         Self::of(Class::Replies, bytes)
+    }
+
+    /// Returns the usage of this many deadlines. A negative count frees bytes.
+    pub(super) fn of_deadlines(count: i64) -> Self {
+        Self::of(Class::Data, (count * DEADLINE_OVERHEAD).cast_unsigned())
     }
 
     pub(super) fn of_records<'a>(

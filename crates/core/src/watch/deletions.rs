@@ -30,6 +30,9 @@ pub(super) const INTERVALS_MAX: usize = 1_024;
 const KEY_BYTES_MAX: usize = 128;
 /// How many intervals on each side of a new one may be merged for it.
 const NEIGHBORS: usize = 8;
+/// An event with more deletions than this adds only [`RUNS_MAX`] intervals.
+const SINGLE_KEYS_MAX: usize = 256;
+const RUNS_MAX: usize = 64;
 /// A proof gives up on more records than this, since it does not yield its thread.
 const RECORDS_MAX: usize = 100_000;
 /// The key of the record that has the first summarized revision. No kind has the number 0.
@@ -87,6 +90,27 @@ fn point(key: &Key) -> Key {
     Key { kind: Kind::Deletions, bytes: [&[key.kind as u8], cut].concat().into() }
 }
 
+/// Groups the deleted keys of one event, and returns the first and last key of each group. Many keys
+/// are split where neighbors differ most, since adding them one by one would stall apply.
+fn runs(mut keys: Vec<&Key>) -> Vec<(&Key, &Key)> {
+    if keys.len() <= SINGLE_KEYS_MAX {
+        return keys.into_iter().map(|key| (key, key)).collect();
+    }
+    keys.sort_unstable();
+    let likeness = |a: &Key, b: &Key| (a.kind == b.kind).then(|| shared(&a.bytes, &b.bytes));
+    let mut gaps: Vec<_> =
+        (1..keys.len()).map(|at| (likeness(keys[at - 1], keys[at]), at)).collect();
+    let widest = gaps.select_nth_unstable(RUNS_MAX - 1).0.iter().map(|(_, at)| *at);
+    let mut bounds: Vec<_> = widest.chain([0, keys.len()]).collect();
+    bounds.sort_unstable();
+    bounds.windows(2).map(|it| (keys[it[0]], keys[it[1] - 1])).collect()
+}
+
+/// Returns the length of the common prefix.
+fn shared(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
 type Interval<'a> = (&'a Key, &'a Deletions);
 
 /// Returns the intervals that start at or before a point, and those after it, each nearest first.
@@ -108,15 +132,28 @@ impl State {
         if self.deletions.count() == 0 {
             self.set_interval(HORIZON.clone(), Deletions { last: Bytes::new(), revision });
         }
-        for change in event.changes.iter().filter(|it| it.current.is_none()) {
-            let point = point(&change.key);
-            let covering = around(self, &point).0.next().filter(|(_, it)| it.last >= point.bytes);
-            let (start, last) = covering.map_or((&point, &point.bytes), |(at, it)| (at, &it.last));
-            let (start, last) = (start.clone(), last.clone());
-            self.set_interval(start, Deletions { last, revision });
-            if self.deletions.count() > INTERVALS_MAX {
-                self.merge_near(&point);
-            }
+        let deleted = event.changes.iter().filter(|it| it.current.is_none()).map(|it| &it.key);
+        for (first, last) in runs(deleted.collect()) {
+            self.add_interval(&point(first), point(last).bytes, revision);
+        }
+    }
+
+    /// Adds an interval with the newest revision. It absorbs those that it overlaps.
+    fn add_interval(&mut self, first: &Key, last: Bytes, revision: Revision) {
+        let overlapping: Vec<_> = {
+            let (before, after) = around(self, first);
+            let covering = before.take(1).filter(|(_, it)| it.last >= first.bytes);
+            let all = covering.chain(after.take_while(|(start, _)| start.bytes <= last));
+            all.map(|(start, it)| (start.clone(), it.last.clone())).collect()
+        };
+        let start = overlapping.first().map_or(first, |it| first.min(&it.0)).clone();
+        let last = overlapping.last().map_or(&last, |it| (&last).max(&it.1)).clone();
+        for (absorbed, _) in overlapping.into_iter().filter(|it| it.0 != start) {
+            self.deletions.write(absorbed, None);
+        }
+        self.set_interval(start, Deletions { last, revision });
+        if self.deletions.count() > INTERVALS_MAX {
+            self.merge_near(first);
         }
     }
 
@@ -138,7 +175,6 @@ impl State {
         let mut near: Vec<_> = before.take(NEIGHBORS).collect();
         near.reverse();
         near.extend(after.take(NEIGHBORS));
-        let shared = |a: &[u8], b: &[u8]| a.iter().zip(b).take_while(|(a, b)| a == b).count();
         let closest = near.windows(2).max_by_key(|it| shared(&it[0].1.last, &it[1].0.bytes));
         let Some(&[(start, left), (absorbed, right)]) = closest else { return };
         let (last, revision) = (right.last.clone(), left.revision.max(right.revision));

@@ -107,9 +107,15 @@ fn past_records_and_topics_equal_a_scan() {
 fn no_proof_hides_a_change() {
     for keys in [300, 20_000] {
         let (mut state, mut events, mut proofs) = (state(Level::NEWEST, 20_000), Vec::new(), 0);
-        let mut draws = Draws { last: keys, keys };
-        for _ in 0..400 {
+        let (mut draws, mut peak) = (Draws { last: keys, keys }, 0);
+        for round in 0..400 {
+            // Small deletions first fill the summary. Large ones then absorb its intervals.
+            if round < 200 && round % 10 == 0 {
+                events.extend(run(&mut state, (0..50).map(|_| put(&draws.key())).collect()));
+                events.extend(run(&mut state, vec![delete(prefix(""))]));
+            }
             events.extend(draws.write(&mut state));
+            peak = peak.max(state.deletions.count());
             let oldest = state.history().oldest();
             for _ in 0..20 {
                 let from = Revision(oldest.0.saturating_sub(1 + draws.below(12)));
@@ -123,7 +129,7 @@ fn no_proof_hides_a_change() {
             }
         }
         assert!(proofs > 1_000, "{proofs}");
-        assert_eq!(state.deletions.count() == INTERVALS_MAX, keys == 20_000);
+        assert_eq!(peak == INTERVALS_MAX, keys == 20_000);
     }
 }
 

@@ -10,6 +10,7 @@ mod connections;
 mod definition;
 mod etcd;
 mod eviction;
+mod expiry;
 mod policy;
 mod pools;
 mod quota;
@@ -446,6 +447,7 @@ fn stored_bytes_stay_the_same() {
     eviction::add(&mut golden);
     etcd::add(&mut golden);
     policy::add(&mut golden);
+    expiry::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 81] = [
+const METHODS: [&str; 84] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -82,6 +82,9 @@ const METHODS: [&str; 81] = [
     "/quorate.v1.DefinitionService/Plan",
     "/quorate.v1.EvictionService/Session",
     "/quorate.v1.EvictionService/Worker",
+    "/quorate.v1.ExpiryService/Put",
+    "/quorate.v1.ExpiryService/Transaction",
+    "/quorate.v1.ExpiryService/Get",
     "/quorate.v1.OwnershipService/Cordon",
     "/quorate.v1.OwnershipService/Pin",
     "/quorate.v1.OwnershipService/Resume",

@@ -29,7 +29,7 @@ use super::{
 use crate::rpc::framed;
 
 /// Field path of a put within the transaction that it is converted to.
-const PUT: &str = "success[0].put";
+pub(super) const PUT: &str = "success[0].put";
 /// Field path of a delete within the transaction that it is converted to.
 const DELETE: &str = "success[0].delete";
 
@@ -121,7 +121,7 @@ impl Store {
     }
 
     /// Reserves memory for the records that a transaction returns.
-    async fn reserve_reply(
+    pub(super) async fn reserve_reply(
         &self,
         transaction: &Transaction,
         caller: &Caller,

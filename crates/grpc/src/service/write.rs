@@ -5,7 +5,8 @@ use std::{sync::Arc, time::Duration};
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{
     Call, Command, Level, Need, Origin, Outcome, Rejection, Reply, Request, Right, State,
-    Transaction, TransactionReply, digest, internal::disk_refusal,
+    Transaction, TransactionReply, digest,
+    internal::{disk_refusal, expiry::Ttls},
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -102,9 +103,20 @@ impl Writer {
     /// Commits a transaction. A rejection becomes a status whose field names are relative to `path`
     /// (empty: the transaction itself). A transaction that is invalid regardless of the records is
     /// not written to the log.
-    pub(super) async fn transaction(
+    pub(super) fn transaction(
         &self,
         transaction: Transaction,
+        path: &str,
+        sender: &Sender,
+    ) -> impl Future<Output = Result<(Header, TransactionReply), Status>> {
+        self.expiring(transaction, Ttls::default(), path, sender)
+    }
+
+    /// Like [`Writer::transaction`], with validated TTLs for its puts.
+    pub(super) async fn expiring(
+        &self,
+        transaction: Transaction,
+        ttls: Ttls,
         path: &str,
         sender: &Sender,
     ) -> Result<(Header, TransactionReply), Status> {
@@ -118,7 +130,7 @@ impl Writer {
                 transaction.validate(view.state.settings()).map_err(to_status)?;
             }
         }
-        let committed = self.propose(Command::Transaction(transaction), sender).await?;
+        let committed = self.propose(ttls.command(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
         match committed.outcome.result.map_err(to_status)? {
             Reply::Transaction(reply) => Ok((header, reply)),

@@ -55,6 +55,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
+        | TypedRecord::Expiry(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => Value::Null,
         TypedRecord::Setting(_, value) => value.into(),

@@ -128,6 +128,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
+        | TypedRecord::Expiry(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),
         TypedRecord::Worker(_, worker) => Value::Worker(worker_message(worker)),

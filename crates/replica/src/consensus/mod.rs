@@ -85,7 +85,7 @@
 //! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
 //! | `pace`, `append_guard`, `install`, `network` | replication |
 //! | `heartbeat`, `heartbeat_ack`, `compaction` | heartbeats and the size of the log |
-//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `reads` | writes and reads |
+//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `clock_keeper`, `removal`, `notices` | members, and the leader's clock |
 //! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
 //! | `peer`, `readmission` | the peer service, and when it may start |
@@ -102,6 +102,7 @@ mod forwarded;
 pub(crate) mod heartbeat;
 pub(crate) mod heartbeat_ack;
 mod install;
+pub(crate) mod key_expiry;
 mod lanes;
 pub mod membership;
 pub(crate) mod network;

@@ -19,6 +19,7 @@ use crate::{
         forward::Links,
         heartbeat,
         heartbeat_ack::HeartbeatAck,
+        key_expiry::KeyExpiry,
         membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts},
         peer::Serving,
         proposer::{self, Proposer},
@@ -71,6 +72,9 @@ impl Replica {
         tasks.spawn(LevelKeeper::new(members.clone(), self.seeded.is_some()).run(stop.clone()));
         let keeper = ClockKeeper::new(members.clone(), self.clock.clone());
         tasks.spawn_critical("clock", keeper.run(stop.clone()));
+        let (clock, writer) = (self.clock.clone(), proposer.clone());
+        let expiry = KeyExpiry { published: published.clone(), proposer: writer, clock };
+        tasks.spawn_critical("expiry of keys", expiry.run(stop.clone()));
         self.keep_addresses(&members);
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);

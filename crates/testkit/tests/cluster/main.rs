@@ -4,6 +4,7 @@
 mod clocks;
 #[cfg(feature = "mutations")]
 mod ended;
+mod expiry;
 mod faults;
 mod health;
 mod overload;

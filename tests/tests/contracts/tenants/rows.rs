@@ -135,6 +135,10 @@ fn of_store(world: &World) -> Vec<Row> {
         Owner "store/transaction" { "guards": [{ "session": session }] }
         Owner "store/transaction" { "guards": [{ "partition": { "partition": "payroll/0", "epoch": epoch } }] }
         Accounts "store/transaction" {}
+        Owner "expiry/get" { "key": "payroll/key" }
+        Owner "expiry/put" { "key": "payroll/brief", "ttl_ms": 3_600_000 }
+        Operators "expiry/put" { "key": "shop/key", "session": session, "ttl_ms": 3_600_000 }
+        Owner "expiry/transaction" { "success": [{ "put": { "key": "payroll/brief" } }], "success_ttl_ms": [3_600_000] }
         Operators "store/put" { "key": "shop/key", "session": session }
         Owner "store/put" { "key": "payroll/key", "value": "v", "return_previous": true }
         Owner "store/delete" { "selector": "networks/payroll/state/k", "return_previous": true }
