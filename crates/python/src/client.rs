@@ -1,6 +1,9 @@
 //! The native client: key-value calls, and the entry point to all other features.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    path::PathBuf,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate::internal::{from_raw, with_probe};
@@ -22,8 +25,9 @@ use crate::{
     session::Session,
     shards::{Router, ShardOptions, Shards},
     singleton::Singleton,
+    stateful::StatefulShards,
     text::{Text, name},
-    transaction::Transaction,
+    transaction::{Transaction, time_to_live},
     watch::{self, Watch},
 };
 
@@ -105,18 +109,33 @@ impl Client {
         })
     }
 
+    #[pyo3(signature = (key, value, session, ttl = None))]
     fn put(
         &self,
         py: Python<'_>,
         key: Text,
         value: Text,
         session: Option<Py<Session>>,
+        ttl: Option<f64>,
     ) -> PyResult<Py<PyAny>> {
         let mut call = self.client.checked()?.put(key.0, value.0);
         if let Some(session) = session {
             call = call.bound_to(session.get().session.checked()?);
         }
+        let call = match ttl.map(time_to_live).transpose()? {
+            Some(ttl) => call.ttl(ttl).into_future(),
+            None => call.into_future(),
+        };
         self.face.run(py, async move { Ok(call.await?.revision().get()) })
+    }
+
+    /// Returns when an entry expires, in seconds since 1970.
+    fn expires_at(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.expires_at(key.0);
+        self.face.run(py, async move {
+            let at = call.await?.value.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+            Ok(at.map(|at| at.as_secs_f64()))
+        })
     }
 
     /// Deletes an entry, or all entries with the prefix `key`. Returns the number deleted.
@@ -205,6 +224,19 @@ impl Client {
         let (set, face) = (self.hosted(py, options.ttl)?.shards(name, count), self.face);
         let set = options.apply(set)?;
         face.run(py, async move { Ok(Shards::new(set.serve_at(address).await?, face)) })
+    }
+
+    fn serve_stateful_shards(
+        &self,
+        py: Python<'_>,
+        name: &str,
+        count: u32,
+        address: String,
+        options: ShardOptions,
+    ) -> PyResult<Py<PyAny>> {
+        let set = self.hosted(py, options.ttl)?.shards(name, count);
+        let warm_up = options.warm_up.map(seconds).transpose()?;
+        self.face.run(py, StatefulShards::serve(options.apply(set)?, address, warm_up, self.face))
     }
 
     fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {

@@ -25,6 +25,7 @@ mod runtime;
 mod session;
 mod shards;
 mod singleton;
+mod stateful;
 mod text;
 mod transaction;
 mod watch;
@@ -47,6 +48,7 @@ mod _native {
         session::Session,
         shards::{Router, Shard, Shards, WarmUp},
         singleton::{Run, Singleton},
+        stateful::{StateCall, StatefulShards},
         transaction::{Condition, Step, TransactionResult},
         watch::Watch,
         worker::{Message, Worker},

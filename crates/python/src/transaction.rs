@@ -1,6 +1,8 @@
 //! Transactions: conditions, steps and results.
 
-use pyo3::prelude::*;
+use std::time::Duration;
+
+use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate_client::{Response, TransactionBuilder, entries};
 use quorate_core::{Key, KeyRange, OperationReply, Revision, Test, TransactionReply};
 
@@ -81,7 +83,7 @@ pub(crate) struct Step(StepKind);
 
 enum StepKind {
     Get(Text),
-    Put(Text, Text, Option<Py<Session>>),
+    Put(Text, Text, Option<Py<Session>>, Option<Duration>),
     Delete(KeyRange),
 }
 
@@ -89,9 +91,16 @@ impl Step {
     fn add_to(&self, builder: TransactionBuilder) -> PyResult<TransactionBuilder> {
         Ok(match &self.0 {
             StepKind::Get(key) => builder.get(key.0.clone()),
-            StepKind::Put(key, value, None) => builder.put(key.0.clone(), value.0.clone()),
-            StepKind::Put(key, value, Some(session)) => {
-                builder.put_bound(key.0.clone(), value.0.clone(), session.get().session.checked()?)
+            StepKind::Put(key, value, session, ttl) => {
+                let (key, value) = (key.0.clone(), value.0.clone());
+                let builder = match session {
+                    Some(it) => builder.put_bound(key, value, it.get().session.checked()?),
+                    None => builder.put(key, value),
+                };
+                match ttl {
+                    Some(ttl) => builder.ttl(*ttl),
+                    None => builder,
+                }
             }
             StepKind::Delete(range) => builder.delete(range.clone()),
         })
@@ -106,11 +115,16 @@ impl Step {
         Self(StepKind::Get(key))
     }
 
-    /// Writes an entry, which may be bound to a session.
+    /// Writes an entry, which may be bound to a session, or expire after `ttl` seconds.
     #[staticmethod]
-    #[pyo3(signature = (key, value, session = None))]
-    fn put(key: Text, value: Text, session: Option<Py<Session>>) -> Self {
-        Self(StepKind::Put(key, value, session))
+    #[pyo3(signature = (key, value, session = None, *, ttl = None))]
+    fn put(
+        key: Text,
+        value: Text,
+        session: Option<Py<Session>>,
+        ttl: Option<f64>,
+    ) -> PyResult<Self> {
+        Ok(Self(StepKind::Put(key, value, session, ttl.map(time_to_live).transpose()?)))
     }
 
     /// Deletes an entry.
@@ -124,6 +138,14 @@ impl Step {
     fn delete_prefix(prefix: Text) -> Self {
         Self(StepKind::Delete(entries(prefix.0)))
     }
+}
+
+/// Rejects 0, by which other stores mean that a key never expires.
+pub(crate) fn time_to_live(seconds: f64) -> PyResult<Duration> {
+    let ttl = Duration::try_from_secs_f64(seconds).ok().filter(|it| !it.is_zero());
+    ttl.ok_or_else(|| {
+        PyValueError::new_err(format!("ttl must be a positive number of seconds, not {seconds}"))
+    })
 }
 
 /// The result of a transaction.

@@ -32,6 +32,33 @@ def test_text_and_bytes_come_back(client):
         client.put("a", 1)
 
 
+def test_entries_expire(client):
+    client.put("ttl/kept", "1", ttl=3_600)
+    assert abs(client.expires_at("ttl/kept") - time.time() - 3_600) < PATIENCE_S
+    client.put("ttl/kept", "2")
+    assert client.expires_at("ttl/kept") is None
+    client.put("ttl/put", "1", ttl=0.05)
+    client.update("ttl/update", lambda _: "1", ttl=0.05)
+    client.transaction([], [Step.put("ttl/step", "1", ttl=0.05), Step.put("ttl/plain", "1")])
+    until = time.monotonic() + PATIENCE_S
+    while [it.key for it in client.entries("ttl/")] != ["ttl/kept", "ttl/plain"]:
+        assert time.monotonic() < until
+        time.sleep(0.02)
+    for ttl in (0, -1, float("nan"), float("inf")):
+        with pytest.raises(ValueError, match="positive number of seconds"):
+            client.put("ttl/kept", "3", ttl=ttl)
+
+
+def test_an_update_retries_after_conflicts(client):
+    def change(value):
+        if len(value or b"") < 3:
+            client.put("contended", (value or b"") + b"x")
+        return (value or b"") + b"!"
+
+    client.update("contended", change)
+    assert client.get("contended").text == "xxx!"
+
+
 def test_entries_come_in_pages(client):
     for number in range(25):
         client.put(f"n/{number:02}", str(number))

@@ -3,6 +3,7 @@
 
 import os
 import pathlib
+import random
 from collections.abc import Iterator, Callable, Iterable
 from types import TracebackType
 from typing import Any, Self
@@ -10,6 +11,7 @@ from typing import Any, Self
 from quorate import _logs, _native
 from quorate._native import AppliedNetwork, Condition, Hold, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
+from quorate.sync._tasks import pause
 from quorate.network import Network
 from quorate.sync.sessions import Leadership, Lock, Session
 from quorate.sync.sharding import Router, Shards
@@ -17,6 +19,9 @@ from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.watches import Changes, States
 
 Text = str | bytes
+
+# Bounds of the backoff after a conflict, in seconds.
+_BACKOFF_MIN, _BACKOFF_MAX = 0.002, 0.25
 
 
 class Client:
@@ -73,10 +78,16 @@ class Client:
         found: Record | None = self.native.get(key, local)
         return found
 
-    def put(self, key: Text, value: Text, *, session: Session | None = None) -> int:
-        """Writes an entry, and gives the revision. One that is bound to a session is deleted when that ends."""
-        revision: int = self.native.put(key, value, session.native if session else None)
+    def put(self, key: Text, value: Text, *, session: Session | None = None, ttl: float | None = None) -> int:
+        """Writes an entry, and gives the revision. It is deleted when `session` ends, or after `ttl` seconds. A put without
+        `ttl` removes the entry's time to live."""
+        revision: int = self.native.put(key, value, session.native if session else None, ttl)
         return revision
+
+    def expires_at(self, key: Text) -> float | None:
+        """When an entry expires, in seconds since 1970 on the cluster's clock. None if it is absent or has no time to live."""
+        at: float | None = self.native.expires_at(key)
+        return at
 
     def delete(self, key: Text) -> bool:
         """Deletes an entry, and gives whether there was one."""
@@ -122,23 +133,27 @@ class Client:
         done: TransactionResult = self.native.transaction((list(when), list(then), list(otherwise)))
         return done
 
-    def update(self, key: Text, change: Callable[[bytes | None], Text | None]) -> int:
-        """Changes an entry by what it is, and gives the revision. `change` is called again if somebody else was faster; None
-        deletes the entry.
+    def update(self, key: Text, change: Callable[[bytes | None], Text | None], *, ttl: float | None = None) -> int:
+        """Changes an entry by compare-and-swap, and gives the revision. After a conflict it backs off and calls `change`
+        again. None deletes the entry. `ttl` is as in `put`.
 
         >>> for _ in range(3):
         ...     revision = client.update("visits", lambda value: str(int(value or 0) + 1))
         >>> (client.get("visits")).text
         '3'
         """
+        backoff = _BACKOFF_MIN
         while True:
             found = self.get(key)
             value = change(found.value if found else None)
             condition = Condition.modified(key, found.modified) if found else Condition.absent(key)
-            step = Step.delete(key) if value is None else Step.put(key, value)
+            step = Step.delete(key) if value is None else Step.put(key, value, ttl=ttl)
             done = self.transaction([condition], [step])
             if done.succeeded:
                 return done.revision
+            # Not the global generator, which programs may seed alike.
+            pause(random.SystemRandom().uniform(0, backoff))
+            backoff = min(2 * backoff, _BACKOFF_MAX)
 
     def watch(self, prefix: Text = "", *, since: int | str | None = None, previous: bool = False) -> Changes:
         """Every change of entries whose keys begin so: from a revision on, or after the `token` of a change.
