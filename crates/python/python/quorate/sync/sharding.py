@@ -249,7 +249,11 @@ class Shards:
         return [Shard(it) for it in self._get()[0].owned()]
 
     def with_state(
-        self, load: Callable[[Shard, Any], Any], save: Callable[[Shard, Any], Any], *, preload: Callable[[int], Any] | None = None
+        self,
+        load: Callable[[Shard, Any], Any],
+        save: Callable[[Shard, Any], Any],
+        *,
+        preload: Callable[[int], Any] | None = None,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
