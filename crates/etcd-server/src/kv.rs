@@ -12,7 +12,7 @@ use quorate_etcd_api::{
     request, response,
 };
 use quorate_grpc::{
-    rpc::{deadline, response_memory::Share},
+    rpc::response_memory::Share,
     service::{caller::Caller, served_body::panicked},
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
@@ -59,6 +59,7 @@ impl Shared {
             return Ok((self.header(view.state.revision(), view.term), reply));
         };
         drop(view);
+        let caller = &self.with_longest_deadline(caller);
         let (view, turn) = Box::pin(self.reader.acquire_permit(cost, caller, &needs)).await?;
         let header = self.header(view.state.revision(), view.term);
         let (txn, share) = (txn.clone(), caller.share.clone());
@@ -100,8 +101,11 @@ impl Shared {
         txn: Txn,
         caller: &Caller,
     ) -> Result<(pb::ResponseHeader, EtcdReply), Status> {
-        let has_scan = has_scan(&txn);
-        while has_scan && Instant::now() + 2 * RETRY_INTERVAL < caller.deadline {
+        if !has_scan(&txn) {
+            return self.command(EtcdCommand::Txn(txn), caller).await;
+        }
+        let caller = &self.with_longest_deadline(caller);
+        while Instant::now() + 2 * RETRY_INTERVAL < caller.deadline {
             match self.command(EtcdCommand::Txn(txn.clone()), caller).await {
                 Err(status) if was_shed(&status) => sleep(RETRY_INTERVAL).await,
                 outcome => return outcome,
@@ -110,9 +114,10 @@ impl Shared {
         self.command(EtcdCommand::Txn(txn), caller).await
     }
 
-    /// Returns the deadline of a request that may queue behind a burst of reads.
-    fn read_deadline<M>(&self, request: &Request<M>) -> Instant {
-        deadline::or_max(request.metadata().as_ref(), &self.context.config.limits)
+    /// Lets a scan queue beyond the default deadline. The caller's own timeout still cancels it.
+    fn with_longest_deadline(&self, caller: &Caller) -> Caller {
+        let max = Duration::from_millis(self.context.config.limits.deadline_ms_max);
+        Caller { deadline: Instant::now() + max, ..caller.clone() }
     }
 
     /// Runs one operation.
@@ -196,9 +201,7 @@ impl Kv for Etcd {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        let deadline = self.read_deadline(&request);
         let (request, caller) = self.reader.open(request);
-        let caller = Caller { deadline, ..caller };
         match self.single(request_op::Request::RequestRange(request), &caller).await? {
             response_op::Response::ResponseRange(response) => Ok(Response::new(response)),
             _ => Err(unexpected_reply()),
@@ -231,16 +234,12 @@ impl Kv for Etcd {
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        let read_deadline = self.read_deadline(&request);
-        let (request, mut caller) = self.writer.open(request);
+        let (request, caller) = self.writer.open(request);
         let (bytes, is_serializable) = (request.encoded_len(), request::is_serializable(&request));
         let max = self.context.coordinator.view().state.settings().transaction_operations_max;
         let txn = request::txn(request, usize::try_from(max).unwrap_or(usize::MAX))?;
         if !txn.only_reads() {
             self.check_write_size(bytes, &caller)?;
-        }
-        if txn.only_reads() || has_scan(&txn) {
-            caller.deadline = read_deadline;
         }
         let freshness = if is_serializable { self.serializable() } else { Freshness::Linearizable };
         self.respond(txn, freshness, &caller).await.map(Response::new)

@@ -94,6 +94,12 @@ struct Addresses {
 type Prepared = (ServerConfig, Security, Environment);
 
 impl Addresses {
+    fn log(self, coordinator: &Coordinator) {
+        let Self { client, peer, metrics } = self;
+        let (member, cluster) = (coordinator.member_id(), coordinator.cluster_id());
+        log::info!(%member, %cluster, %client, %peer, %metrics, "serving");
+    }
+
     /// A socket that is absent has the address 0.0.0.0:0.
     fn of(sockets: &Sockets) -> std::io::Result<Self> {
         let of = |socket: &Option<TcpListener>| {
@@ -277,14 +283,7 @@ impl Node {
         tokio::spawn(
             stop_clients.clone().run_until_cancelled_owned(security.clone().reload_periodically()),
         );
-        log::info!(
-            member = %config.node.id,
-            cluster = %coordinator.cluster_id(),
-            client = %addresses.client,
-            peer = %addresses.peer,
-            metrics = %addresses.metrics,
-            "serving"
-        );
+        addresses.log(&coordinator);
         tokio::spawn(stop_when_failed(replica.fatal(), stop_clients.clone()));
         Ok(Self {
             replica,

@@ -332,6 +332,13 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
                 let header =
                     content_type.map(|it| (http::header::CONTENT_TYPE, it.parse().unwrap()));
                 request.headers_mut().extend(header);
+                if is_forming
+                    && path.starts_with("/etcd")
+                    && content_type.is_some_and(|it| it.contains("grpc"))
+                {
+                    // The call waits for the cluster until its deadline.
+                    request.headers_mut().insert("grpc-timeout", "100m".parse().unwrap());
+                }
                 member.runtime.block_on(poll_fn(|context| channel.poll_ready(context))).unwrap();
                 member.runtime.block_on(channel.call(request)).unwrap().status().as_u16()
             };

@@ -17,7 +17,7 @@ pub(crate) fn of(headers: &HeaderMap, limits: &Limits) -> Instant {
 }
 
 /// Like `of`, but a request without a timeout gets the maximum. For callers that do not retry.
-pub fn or_max(headers: &HeaderMap, limits: &Limits) -> Instant {
+pub(crate) fn or_max(headers: &HeaderMap, limits: &Limits) -> Instant {
     Instant::now() + allowed(timeout(headers).or(Some(Duration::MAX)), limits)
 }
 

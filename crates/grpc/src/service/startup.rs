@@ -18,7 +18,7 @@ use std::{
 use futures::FutureExt as _;
 use http::{Request, Response};
 use quorate_control::coordinator::Coordinator;
-use quorate_replica::{config::Limits, outcome::Freshness};
+use quorate_replica::{config::Limits, outcome::Freshness, transport::content_type};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout_at},
@@ -91,7 +91,7 @@ impl Startup {
         let shared = Arc::new((self, forming.prepare(), stop));
         service_fn(move |request: Request<Body>| {
             let (startup, forming, _) = &*shared;
-            let Some(stage) = startup.awaited_by(request.uri().path()) else {
+            let Some(stage) = startup.awaited_by(&request) else {
                 return startup
                     .services
                     .get()
@@ -115,10 +115,15 @@ impl Startup {
     }
 
     /// Returns the stage that a call must wait for, if any.
-    fn awaited_by(&self, path: &str) -> Option<CancellationToken> {
+    fn awaited_by(&self, request: &Request<Body>) -> Option<CancellationToken> {
+        let path = request.uri().path();
         // `/v3` begins the paths of the JSON gateway, of locks and of elections.
         let is_etcd = path.starts_with("/etcdserverpb.") || path.starts_with("/v3");
         if !self.serves_etcd || !is_etcd || self.ready.is_cancelled() {
+            return None;
+        }
+        // Only gRPC paths have a dot.
+        if path.contains('.') && content_type::refusal(request.headers()).is_some() {
             return None;
         }
         let is_status = path.to_ascii_lowercase().ends_with("maintenance/status");
