@@ -10,6 +10,7 @@
 mod coordinators;
 mod events;
 mod layout;
+mod owners;
 mod processes;
 pub(crate) mod sample;
 mod secured;
@@ -19,13 +20,15 @@ mod workers;
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_client::Client;
+use quorate_client::{Client, Start, WatchOptions};
+use quorate_core::{Filter, Kind, Name};
 use tokio::time::{self, Instant, MissedTickBehavior};
 
 use self::{
     coordinators::Coordinators,
     events::leader,
     layout::{Features, Layout},
+    owners::Owners,
     welcome::Welcome,
     workers::{Counts, Workers, apply_sample},
 };
@@ -117,6 +120,7 @@ async fn follow(
     let welcome = Welcome::new(layout, coordinators.pids(), leads, workers.pids());
     context.output.lines(&welcome.text(), &welcome)?;
 
+    let mut owners = std::pin::pin!(report_owners(context, &client));
     let mut counts = time::interval(COUNT_INTERVAL);
     counts.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut counted = None;
@@ -142,7 +146,31 @@ async fn follow(
                     counted = Some(now);
                 }
             }
+            result = &mut owners, if worker_count > 0 => return result,
             failure = coordinators.failed() => return Err(failure.into()),
+        }
+    }
+}
+
+/// Prints who loses and gains the sample's partitions. Returns only if the output fails.
+async fn report_owners(context: &Context, client: &Client) -> Result<()> {
+    let network = Some(Name::new(sample::NETWORK)?);
+    let filter = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
+    let options =
+        WatchOptions { start: Start::Snapshot, filter, resync: true, ..WatchOptions::default() };
+    let (mut watch, mut owners) = (client.watch(options), Owners::default());
+    loop {
+        match watch.next().await {
+            Ok(event) => {
+                for event in owners.apply(event) {
+                    context.output.one(&event.line(), &event)?;
+                }
+            }
+            // The watch outlasts outages, so this is permanent. The cluster is still of use.
+            Err(error) => {
+                tracing::warn!(%error, "changes of ownership are no longer shown");
+                return std::future::pending().await;
+            }
         }
     }
 }

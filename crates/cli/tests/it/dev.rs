@@ -82,6 +82,22 @@ fn back(cluster: &Cluster, config: &Path) {
 }
 
 #[test]
+fn the_demo_shows_who_lost_a_partition_and_who_has_it_now() {
+    let mut cluster = Cluster::start_with(&["--base-port", "0", "--workers", "2"]);
+    let next = |event: &str| {
+        cluster.running.json_where(|line| line["event"] == event && line["partition"] == "visits/0")
+    };
+    let first = next("partition_granted");
+    let workers = cluster.ready["workers"].as_array().unwrap();
+    signal(pid(workers.iter().find(|it| it["name"] == first["worker"]).unwrap()), Signal::KILL);
+
+    let lost = next("partition_lost");
+    assert_eq!((&lost["worker"], &lost["epoch"]), (&first["worker"], &first["epoch"]));
+    assert_ne!(next("partition_granted")["epoch"], first["epoch"]);
+    assert!(cluster.running.stop().success());
+}
+
+#[test]
 fn children_do_not_outlive_a_killed_parent() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     let pids: Vec<u32> = members(&cluster).map(|member| pid(&member)).collect();
