@@ -183,6 +183,12 @@ class Client:
 class FromProtoFiles(Client, unittest.TestCase):
     make = Stubs
 
+    def test_the_first_client_of_the_manual(self):
+        program = (PROTO.parent / "docs/start/grpc.md").read_text().split("```python\n")[1].split("```")[0]
+        printed = []
+        exec(program.replace("127.0.0.1:7101", ENDPOINTS[0]), {"print": printed.append})
+        self.assertEqual(printed, [b"paid"])
+
 
 class ByReflection(Client, unittest.TestCase):
     make = Reflection

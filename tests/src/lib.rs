@@ -39,3 +39,8 @@ pub struct Embedding;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/shards.md")]
 pub struct Shards;
+
+/// The program of docs/start/embed.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/start/embed.md")]
+pub struct FirstProgram;

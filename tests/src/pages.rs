@@ -56,16 +56,18 @@ pub fn links(page: &str) -> Vec<&str> {
     starts.filter_map(|rest| rest.split_once(')')).map(|(target, _)| target).collect()
 }
 
-/// What links of a page can name behind a `#`: its headings, in the form that they have there.
+/// What links of a page can name behind a `#`: its headings, in the form that they have there, and each `<a id>`.
 #[must_use]
 pub fn anchors(page: &str) -> Vec<String> {
     let headings = prose(page).filter(|line| line.starts_with('#'));
+    let ids = prose(page).filter_map(|line| line.split_once("<a id=\"")?.1.split('"').next());
     headings
         .map(|line| {
             let text = line.trim_start_matches('#').trim().to_lowercase();
             let kept = text.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
             kept.map(|c| if c == ' ' { '-' } else { c }).collect()
         })
+        .chain(ids.map(str::to_owned))
         .collect()
 }
 

@@ -1,9 +1,13 @@
-//! The project's pages: short where they must be, found from README.md, and without dead links.
+//! The project's pages: short where they must be, listed in the index, current, and without dead links.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result};
-use quorate_tests::pages::{all, anchors, links, root};
+use quorate_tests::{
+    cluster::binary,
+    command::finish,
+    pages::{all, anchors, links, root},
+};
 
 /// Pages that are read from top to bottom, and how many bytes they may have.
 const BYTES_MAX: [(&str, u64); 2] = [("README.md", 8_000), ("ARCHITECTURE.md", 12_000)];
@@ -22,8 +26,9 @@ fn links_lead_somewhere() -> Result<()> {
     let mut dead = Vec::new();
     for page in all()? {
         let text = fs::read_to_string(root().join(&page))?;
+        let own = anchors(&text);
         for link in links(&text).into_iter().filter(|link| !link.contains("://")) {
-            if !leads_somewhere(&page, &text, link)? {
+            if !leads_somewhere(&page, &own, link)? {
                 dead.push(format!("{}: {link}", page.display()));
             }
         }
@@ -33,11 +38,11 @@ fn links_lead_somewhere() -> Result<()> {
 }
 
 /// A link to a heading of the same page, or to a file or folder, with or without one of its headings.
-fn leads_somewhere(page: &Path, text: &str, link: &str) -> Result<bool> {
+fn leads_somewhere(page: &Path, own: &[String], link: &str) -> Result<bool> {
     let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
     let file = root().join(page).parent().context("a page is in a folder")?.join(path);
     let there = match path {
-        "" => anchors(text),
+        "" => own.to_vec(),
         _ if !file.exists() => return Ok(false),
         _ if anchor.is_empty() => return Ok(true),
         _ => anchors(&fs::read_to_string(file)?),
@@ -45,13 +50,50 @@ fn leads_somewhere(page: &Path, text: &str, link: &str) -> Result<bool> {
     Ok(there.iter().any(|it| it == anchor))
 }
 
+/// Markdown renumbers an ordered list, so the guarantees must not be one.
 #[test]
-fn the_readme_names_every_page() -> Result<()> {
-    let readme = fs::read_to_string(root().join("README.md"))?;
-    let named = links(&readme);
-    for page in all()?.iter().filter(|page| page.starts_with("docs")) {
+fn each_guarantee_has_its_own_anchor() -> Result<()> {
+    let page = fs::read_to_string(root().join("docs/concepts/guarantees.md"))?;
+    for number in 1..=page.matches("<a id=").count() {
+        assert!(page.contains(&format!("- <a id=\"g{number}\"></a>**{number}.** ")), "{number}");
+    }
+    let mut starts = page.lines().filter_map(|line| line.split_once(". "));
+    assert_eq!(starts.find(|(start, _)| start.parse::<u32>().is_ok()), None);
+    Ok(())
+}
+
+#[test]
+fn the_reference_is_current() -> Result<()> {
+    if quorate_skip::missing_programs(&["python3"]) {
+        return Ok(());
+    }
+    let mut generate = Command::new(root().join("tests/reference/generate"));
+    let ran = finish(generate.args(["--check", "--binary"]).arg(binary()?))?;
+    assert_eq!(ran.code, 0, "{}", ran.stderr);
+    Ok(())
+}
+
+/// That run needs a minimum of progress, so it cannot share the machine with these tests.
+#[test]
+fn ci_runs_the_partition_test_of_the_manual() -> Result<()> {
+    let page = fs::read_to_string(root().join("docs/start/faults.md"))?;
+    assert!(
+        page.contains("--workload register --nemesis partition --time 30 --nodes 3 --seed 1\n")
+    );
+    let ci = fs::read_to_string(root().join(".ci/run"))?;
+    let step = ci.lines().find(|line| line.ends_with("fault_test register partition 30"));
+    assert!(step.is_some_and(|line| line.starts_with("commit=1 ")));
+    Ok(())
+}
+
+#[test]
+fn the_index_names_every_page() -> Result<()> {
+    let index = fs::read_to_string(root().join("docs/README.md"))?;
+    let named = links(&index);
+    for page in all()?.iter().filter_map(|page| page.strip_prefix("docs").ok()) {
         let page = page.to_str().context("a name of a page is text")?;
-        assert!(named.contains(&page), "README.md has no link to {page}");
+        assert!(page == "README.md" || named.contains(&page), "docs/README.md lacks {page}");
+        let page = page.trim_end_matches("README.md");
         assert_eq!(page, page.to_lowercase(), "names of pages are in lower case");
     }
     Ok(())

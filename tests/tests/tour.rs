@@ -1,11 +1,26 @@
-//! The tour in docs/start/tour.md, the first steps in README.md and the calls in docs/guides/http.md, typed word for word.
+//! The pages of docs/start, README.md and the calls in docs/guides/http.md, typed word for word.
+//!
+//! The program of docs/start/embed.md is a doc test, and `.ci/run` runs docs/start/faults.md.
 
 use anyhow::Result;
 use quorate_tests::story;
 
 #[test]
-fn the_tour_shows_what_it_tells() -> Result<()> {
-    story::follow("docs/start/tour.md", "A tour in five minutes")
+fn three_nodes_run_as_typed() -> Result<()> {
+    story::follow("docs/start/three-nodes.md", "Three nodes")
+}
+
+#[test]
+fn partitions_are_owned_as_typed() -> Result<()> {
+    story::follow("docs/start/partitions.md", "Own partitions")
+}
+
+#[test]
+fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
+    if quorate_skip::missing_programs(&["grpcurl", "jq"]) {
+        return Ok(());
+    }
+    story::follow("docs/start/grpc.md", "With grpcurl")
 }
 
 #[test]
@@ -15,5 +30,5 @@ fn calls_without_grpc_show_what_they_tell() -> Result<()> {
 
 #[test]
 fn the_first_steps_show_what_they_tell() -> Result<()> {
-    story::follow("README.md", "Run it")
+    story::follow("README.md", "The demo")
 }

@@ -1,4 +1,5 @@
-//! The embeddable coordinator of Quorate: consensus, reads, change streams and services.
+//! The coordinator of Quorate, an embedded, consensus-backed cluster store: consensus, reads, change
+//! streams and services.
 //!
 //! Start a [`Node`] with a [`config::Config`]; read and write in this process through its
 //! [`Coordinator`], or over gRPC through its sockets. [`Replica`] is the same without sockets, for

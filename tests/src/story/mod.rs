@@ -61,7 +61,8 @@ const LOOPBACK: &str = "127.0.0.1";
 /// How many addresses stories of this process have taken.
 static ADDRESSES: AtomicU8 = AtomicU8::new(0);
 /// Commands that change nothing. They are typed again until they show what is told: a person is slower.
-const LOOKS: [&str; 12] = [
+const LOOKS: [&str; 13] = [
+    "grpcurl -plaintext 127.0.0.1",
     "quorate status",
     "quorate kv get",
     "quorate history",
@@ -216,9 +217,26 @@ impl Story {
                 self.compare(&told.collect::<Vec<_>>(), &shown.collect::<Vec<_>>())?;
             }
             self.servers.insert(step.terminal.clone(), terminal);
-            return Ok(());
+            return self.await_setup();
         }
         bail!("member {LEADS} never leads first")
+    }
+
+    /// Waits until a new cluster has its feature level and initial settings: a person types slower.
+    fn await_setup(&self) -> Result<()> {
+        let until = Instant::now() + PATIENCE;
+        let is_set_up = |line: &String| {
+            let row: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+            row["revision"].as_u64() > Some(0) && row["level"] == row["level_known"]
+        };
+        loop {
+            let rows = self.type_in("quorate --output json status")?.rest(until)?;
+            if rows.iter().any(is_set_up) {
+                return Ok(());
+            }
+            ensure!(Instant::now() < until, "the cluster is not set up: {rows:#?}");
+            std::thread::sleep(POLL);
+        }
     }
 
     /// Which addresses and which folder the cluster has.

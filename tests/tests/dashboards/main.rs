@@ -111,7 +111,16 @@ async fn calls_are_counted_by_every_method_that_there_is() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documents_name_metrics_that_there_are() {
     let scrape = scrape().await;
-    let names: BTreeSet<&str> = scrape.names().collect();
+    // The generated reference also has the metrics of embedders, which this scrape lacks.
+    let reference = fs::read_to_string(root().join("docs/reference/metrics.md")).expect("a file");
+    let is_listed = |name: &str| {
+        let mut families =
+            ["", "_bucket", "_sum", "_count"].iter().filter_map(|it| name.strip_suffix(it));
+        families.any(|family| reference.contains(&format!("| `{family}` |")))
+    };
+    for name in scrape.names() {
+        assert!(is_listed(name), "docs/reference/metrics.md lacks {name}");
+    }
     // The other one has names of Python.
     let pages = pages::all().expect("readable folders").into_iter();
     for page in pages.filter(|page| !page.ends_with("python.md")) {
@@ -122,10 +131,8 @@ async fn the_documents_name_metrics_that_there_are() {
                 continue;
             };
             let is_word = name.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-            let of_histogram = format!("{name}_count");
             let is_crate = root().join("crates").join(&name[8..]).is_dir();
-            let there = names.contains(name) || names.contains(&*of_histogram);
-            assert!(!is_word || is_crate || there, "{}: `{code}`", page.display());
+            assert!(!is_word || is_crate || is_listed(name), "{}: `{code}`", page.display());
         }
     }
 }
