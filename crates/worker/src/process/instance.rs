@@ -225,7 +225,15 @@ impl Instance {
                 self.flush().await;
                 self.options.pause.wait().await;
             }
-            match self.attempt(&work.message).await {
+            let InstanceOptions { state, flow, process, .. } = &self.options;
+            let (counted, value) =
+                state.as_ref().map(|it| it.read(&work.message)).unwrap_or_default();
+            if matches!(counted, Some(Counted::OnFormerPath)) {
+                // Not a dead letter, whose retry would count again.
+                let why = "the network changed before this message was acknowledged; saved state has already counted it, wholly or in part";
+                return flow.with(|flow| flow.handled(*process, work.ticket, Err(why.into())));
+            }
+            match self.attempt(&work.message, counted, value).await {
                 Ok(result) => break result,
                 Err(failure) if attempts.is_final(&failure, self.options.attempts_max) => {
                     return self.add_failure(work, failure.why);
@@ -250,9 +258,10 @@ impl Instance {
     async fn attempt(
         &mut self,
         message: &Message,
+        counted: Option<Counted>,
+        value: Option<Bytes>,
     ) -> Result<(Arc<Outcome>, Option<Save>), Failure> {
         let state = self.options.state.as_ref();
-        let (counted, value) = state.map(|state| state.read(message)).unwrap_or_default();
         let (outcome, changes) = match counted {
             Some(Counted::With(outcome)) => return Ok((outcome, None)),
             Some(Counted::Hidden) => Default::default(),

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use quorate_client::internal::{Waited, await_pause, deployment_status, submit_once};
+use quorate_worker::{Caller, CallerOptions};
+use tokio::task::block_in_place;
 
 use crate::{
     name,
@@ -101,6 +103,46 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
     }
     rig.deployed().await;
     assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (50, 50));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_caller_that_misses_a_kill_and_a_change_is_not_counted_twice() {
+    let mut rig = Rig::start().await;
+    rig.set_down(true);
+    rig.apply("", &["pass1", "count", "sink"]).await;
+    // The caller's tasks run only inside `block_on`.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let send = async {
+        let client = rig.cluster.client_with(rig.cluster.pki.certificate("admin"));
+        let (network, process) = (name("net"), name("pass1"));
+        let caller =
+            Caller::new(&client, &network, &process, CallerOptions::default()).await.unwrap();
+        let mut sent = Vec::new();
+        for number in 0..50 {
+            sent.push(caller.send("k", number.to_string()).await.unwrap());
+        }
+        rig.reaches("state/", 50).await;
+        (caller, sent)
+    };
+    let (caller, sent) = block_in_place(|| runtime.block_on(send));
+    rig.cluster.kill("w1").await;
+    rig.set_down(false);
+    rig.worker("w2");
+    rig.apply("", &["pass1", "pass2", "count", "sink"]).await;
+    // Neither another caller nor a restart hides the change.
+    rig.caller("pass1").await.send("k", "other").await.unwrap().finished().await.unwrap();
+    rig.cluster.stop("w2").await;
+    rig.worker("w3");
+    let resume = async {
+        for one in sent {
+            let error = one.finished().await.unwrap_err().to_string();
+            assert!(error.contains("has already counted it"), "{error}");
+        }
+        caller.send("k", "new").await.unwrap().finished().await.unwrap();
+    };
+    block_in_place(move || runtime.block_on(resume));
+    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (52, 0));
     rig.cluster.end().await;
 }
 

@@ -87,7 +87,7 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     }
     if failed > 0 {
         let hint = if unsent == 0 {
-            format!("`quorate network failed {}` shows them", args.network)
+            format!("`quorate network failed {}` shows those that can be retried", args.network)
         } else {
             format!(
                 "{} could not be sent; `quorate network failed {}` shows any others",

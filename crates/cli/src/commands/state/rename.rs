@@ -7,7 +7,10 @@ use quorate_client::{
     Client, Error, IntoRange as _,
     definition::{EdgeShare, NetworkDefinition},
 };
-use quorate_core::{Name, internal::logical_id};
+use quorate_core::{
+    Name,
+    internal::{deployment::paths_key, logical_id},
+};
 use quorate_worker::internal::{DeadLetter, Journal};
 use serde::Serialize;
 
@@ -130,7 +133,9 @@ async fn suspended(
     lock.bulk.done.store(0, Ordering::Relaxed);
     let work = move_keys(client, &lock.bulk, args, &plan.moved);
     progress::while_running("keys moved", &lock.bulk.done, plan.moved.keys(), work).await?;
-    let revision = lock.finish(lock.bulk.transaction()).await?.get();
+    let last = lock.bulk.transaction();
+    let last = if args.force { last } else { last.delete(paths_key(network)) };
+    let revision = lock.finish(last).await?.get();
     Ok((plan, Some(revision)))
 }
 

@@ -7,6 +7,9 @@
 //! Messages that change nothing are recorded too: if handled again, they would see the state of
 //! later ones.
 //!
+//! A drain cannot wait for a caller that is cut off, whose messages then come back with the ids of a
+//! new path. Records therefore also identify a caller's submissions: see [`Counted::OnFormerPath`].
+//!
 //! `tests/cluster/state_model.rs` shows why each of these rules is needed.
 
 mod backlog;
@@ -15,7 +18,7 @@ mod handle;
 mod record;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
@@ -24,7 +27,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_client::Error;
 use quorate_core::{
-    internal::deployment::two_numbers,
+    Revision,
+    internal::deployment::{paths_key, two_numbers},
     mutation::{Mutation, planted},
 };
 use tokio::time::{Instant, sleep};
@@ -69,6 +73,10 @@ pub(crate) struct SavedState(Mutex<Saved>);
 struct Saved {
     values: HashMap<Bytes, Bytes>,
     counted: HashMap<Fingerprint, Counted>,
+    /// The callers' submissions that were counted before the last drained change, by source and number.
+    on_former_paths: HashSet<(u64, u64)>,
+    /// Whether the key of the current paths is known to exist.
+    has_paths_key: bool,
     /// The records in the store, by name.
     records: Ledger<Stored>,
     /// The source and number that were settled last; most messages repeat them.
@@ -102,6 +110,9 @@ pub(super) enum Counted {
     Saw(Option<Bytes>),
     /// The handler must not see the message: see [`Timers::is_hidden`].
     Hidden,
+    /// The id is new, but the caller's submission was counted here before the network changed. Nothing
+    /// shows whether all its descendants were, so the caller is told.
+    OnFormerPath,
 }
 
 /// A change that is made in memory and is still to be committed.
@@ -135,9 +146,11 @@ impl SavedState {
             if own.chain(&marks.entries).any(|it| it.modified > values.revision) {
                 continue;
             }
+            let paths = paths_key(&store.name.network);
+            let paths = store.read(&paths, || store.client.get(&paths)).await.value;
             let mut saved = Saved::default();
             saved.load_marks(store, marks);
-            if let Err(why) = saved.load_commits(store, commits) {
+            if let Err(why) = saved.load_commits(store, commits, paths.map(|it| it.created)) {
                 store.problems.note(ProblemKind::Corrupt, why);
                 sleep(Duration::from_secs(1)).await;
                 continue;
@@ -158,6 +171,10 @@ impl SavedState {
         }
         let counted = saved.counted.get(&message.id.into());
         let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
+        let Origin { source, number, .. } = message.origin;
+        if counted.is_none() && saved.on_former_paths.contains(&(source, number)) {
+            return (Some(Counted::OnFormerPath), None);
+        }
         if let Some(Counted::Saw(value)) = &counted {
             return (counted.clone(), value.clone());
         }
@@ -260,6 +277,10 @@ impl SavedState {
             let value = if area == Area::Marks { record.mark(now_ms()) } else { record.packed() };
             (area.key(store, *name).into(), Some(value))
         }));
+        let has_callers = records.iter().any(|(_, it)| !it.submissions.is_empty());
+        if has_callers && !self.0.lock().has_paths_key {
+            changes.push((paths_key(&store.name.network).into(), Some(Bytes::new())));
+        }
         let forgotten = {
             let mut saved = self.0.lock();
             records.iter().for_each(|(name, record)| saved.track(*name, area, record));
@@ -276,7 +297,9 @@ impl SavedState {
             let mut saved = self.0.lock();
             records.iter().for_each(|(name, _)| drop(saved.records.remove(*name)));
             saved.records.restore_forgotten(forgotten);
-        })
+        })?;
+        self.0.lock().has_paths_key |= has_callers;
+        Ok(())
     }
 
     /// Deletes the records of finished messages. Normally a later message shows that they are settled, but none may come
@@ -356,7 +379,12 @@ impl Saved {
         }
     }
 
-    fn load_commits(&mut self, store: &ProcessStore, commits: Listing) -> Result<(), String> {
+    fn load_commits(
+        &mut self,
+        store: &ProcessStore,
+        commits: Listing,
+        paths_since: Option<Revision>,
+    ) -> Result<(), String> {
         for entry in commits.entries {
             let found = MessageId::parse(&entry.suffix).zip(Record::from_packed(&entry.value));
             let (name, record) = found.ok_or_else(|| {
@@ -365,6 +393,10 @@ impl Saved {
                     "the deduplication record {key} is corrupt or of a newer release; delete it to continue, and its messages may count twice"
                 )
             })?;
+            if paths_since.is_none_or(|since| entry.modified < since) {
+                let submissions = record.submissions.iter();
+                self.on_former_paths.extend(submissions.map(|it| (record.origin.source, *it)));
+            }
             self.load(name, Area::Commits, record);
         }
         Ok(())
@@ -435,7 +467,9 @@ impl Area {
             match &save.counted {
                 Counted::With(outcome) => record.add(message, outcome.clone()),
                 Counted::Saw(value) => record.add_seen(message, value.clone()),
-                Counted::OutputsUnknown | Counted::Hidden => unreachable!("these are never saved"),
+                Counted::OutputsUnknown | Counted::Hidden | Counted::OnFormerPath => {
+                    unreachable!("these are never saved")
+                }
             }
         }
         let random = || MessageId(u128::from(writer) << 96 | rand::random::<u128>() >> 32);

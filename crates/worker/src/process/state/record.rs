@@ -6,7 +6,7 @@
 //! A record lists its messages individually. A high-water mark would not suffice: diamonds and
 //! cycles reorder the messages of one origin.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,9 @@ pub(super) struct Record {
     /// Members whose outputs are not stored, with the value that each saw. They are encoded after
     /// [`Packed`], where release 0.2 ignores them.
     pub(super) seen: Vec<(Fingerprint, Option<Bytes>)>,
+    /// For a caller, the numbers of the submissions that the members descend from. Unlike ids, they
+    /// survive a change of the network. Encoded after `seen`.
+    pub(super) submissions: BTreeSet<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,16 +88,22 @@ impl Record {
             origin: Origin { source, number: 0, settled: 0 },
             members: Vec::new(),
             seen: Vec::new(),
+            submissions: BTreeSet::new(),
         }
     }
 
+    fn add_origin(&mut self, Origin { source, number, .. }: Origin) {
+        self.origin.number = self.origin.number.max(number);
+        self.submissions.extend(Origin::is_of_caller(source).then_some(number));
+    }
+
     pub(super) fn add(&mut self, message: &Message, outcome: Arc<Outcome>) {
-        self.origin.number = self.origin.number.max(message.origin.number);
+        self.add_origin(message.origin);
         self.members.push((message.id.into(), outcome));
     }
 
     pub(super) fn add_seen(&mut self, message: &Message, value: Option<Bytes>) {
-        self.origin.number = self.origin.number.max(message.origin.number);
+        self.add_origin(message.origin);
         self.seen.push((message.id.into(), value));
     }
 
@@ -110,13 +119,14 @@ impl Record {
                 .map(|(at, it)| (at, it.into()))
                 .collect(),
         };
-        encode(&(packed, &self.seen))
+        encode(&(packed, &self.seen, &self.submissions))
     }
 
     /// Decodes a packed record. Returns `None` if it is corrupt, or of a later format.
     pub(super) fn from_packed(bytes: &[u8]) -> Option<Self> {
-        let decoded = decode(bytes).or_else(|| Some((decode(bytes)?, Vec::new())));
-        let (packed, seen) = decoded.filter(|(it, _): &(Packed, _)| it.format == FORMAT)?;
+        let decoded = decode(bytes).or_else(|| Some((decode(bytes)?, Default::default())));
+        let (packed, (seen, submissions)) =
+            decoded.filter(|(it, _): &(Packed, _)| it.format == FORMAT)?;
         let (fingerprints, []) = packed.fingerprints.as_chunks() else { return None };
         let nothing = Arc::<Outcome>::default();
         let mut members: Vec<_> =
@@ -125,7 +135,7 @@ impl Record {
             members.get_mut(at)?.1 = outcome.into();
         }
         let origin = Origin { source: packed.source, number: packed.number, settled: 0 };
-        Some(Self { origin, members, seen })
+        Some(Self { origin, members, seen, submissions })
     }
 
     /// Encodes a record with one member as a mark.
@@ -138,7 +148,7 @@ impl Record {
     pub(super) fn from_mark(id: MessageId, bytes: &[u8]) -> Option<Self> {
         let Mark { source, number, outcome, .. } = decode(bytes)?;
         let origin = Origin { source, number, settled: 0 };
-        Some(Self { origin, members: vec![(id.into(), outcome.into())], seen: Vec::new() })
+        Some(Self { origin, members: vec![(id.into(), outcome.into())], ..Self::new(source) })
     }
 }
 
