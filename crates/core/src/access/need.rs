@@ -151,15 +151,7 @@ impl Command {
             Self::PutPool { name, pool: _ } | Self::DeletePool { name } => {
                 one(Admin, Key::pool(name))
             }
-            Self::RequestAllocation(command) => {
-                let pool = Need::of(Write, Key::pool(&command.pool));
-                match &command.holder {
-                    Holder::Session(id) => (vec![pool], vec![*id]),
-                    Holder::Partition(id) => {
-                        (vec![pool, Need::of(Write, Key::partition(id))], vec![])
-                    }
-                }
-            }
+            Self::RequestAllocation(command) => command.holder.needs(Key::pool(&command.pool)),
             Self::ReleaseAllocation { id, epoch: _ } => one(Write, Key::allocation(id)),
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
             Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
@@ -181,6 +173,17 @@ impl Command {
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
+        }
+    }
+}
+
+impl Holder {
+    /// What a request from `pool` for this holder needs.
+    fn needs(&self, pool: Key) -> Needs {
+        let pool = Need::of(Right::Write, pool);
+        match self {
+            Self::Session(id) => (vec![pool], vec![*id]),
+            Self::Partition(id) => (vec![pool, Need::of(Right::Write, Key::partition(id))], vec![]),
         }
     }
 }

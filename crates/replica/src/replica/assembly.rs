@@ -48,7 +48,6 @@ impl Replica {
         published: &Arc<Published>,
     ) -> (Parts, Serving) {
         let (tasks, stop, me) = (&self.tasks, &self.stop, self.config.node.id);
-        let transport = self.environment.transport.clone();
         let heard = self.heard.clone();
         let timing = contact::Timing {
             limit: self.config.raft.contact_max(),
@@ -99,7 +98,7 @@ impl Replica {
             proposer,
             reads,
             contact,
-            transport,
+            transport: self.environment.transport.clone(),
             members,
             sessions,
             tasks: tasks.clone(),
