@@ -242,7 +242,9 @@ async fn a_lease_counts_down_on_a_follower_and_outlives_the_leader_with_its_watc
     let lease = api.grant(0, TTL).await?;
     api.put("leased", "1", lease).await?;
     cluster.kill(cluster.wait_leader().await?)?;
+    // A member ends keep-alive streams until it has contact with the new leader; clients reopen them.
     cluster.wait_healthy().await?;
+    eventually("a renewal succeeds", async || Ok(api.renew(lease).await.is_ok())).await?;
     // The new leader starts each TTL again, so only renewals carry the lease past this time.
     let until = Instant::now() + Duration::from_secs(TTL.cast_unsigned() + 1);
     while Instant::now() < until {
