@@ -33,8 +33,10 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses the time to live of a key, which may be longer than other durations.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    match duration::millis(text, 1_000).ok_or(duration::RULE)? {
+    let rule = "must be whole milliseconds, as one number with the unit ms, s, m, h or d";
+    match duration::millis(text, 1_000).ok_or(rule)? {
         0 => Err("must be more than 0".to_owned()),
+        millis if millis > 36_525 * 86_400_000 => Err("must be at most 100 years".to_owned()),
         millis => Ok(Duration::from_millis(millis)),
     }
 }

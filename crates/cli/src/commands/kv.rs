@@ -113,7 +113,9 @@ struct ExpiryRow {
 async fn expiry(context: &Context, key: String) -> Result<()> {
     let found = context.client()?.expires_at(key.as_str()).await;
     let Some(at) = found.map_err(|error| context.explain_new(&error, TTLS, 9))?.value else {
-        return Err(Failure::not_found(format!("there is no key {key:?} with a TTL")).into());
+        let failure = Failure::not_found(format!("there is no key {key:?} with a TTL"));
+        let hint = "it may be permanent, or bound to a session or lease: try `quorate kv get`";
+        return Err(failure.hint(hint).into());
     };
     let expires_at_ms = at.duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     context.output.one(&rfc3339(expires_at_ms), &ExpiryRow { key, expires_at_ms })

@@ -21,6 +21,7 @@ fn keys_and_values() {
 fn keys_with_a_ttl() {
     let cluster = Cluster::start();
     cluster.run(&["kv", "put", "a", "1", "--ttl", "0"]).fails(2, &["more than 0"]);
+    cluster.run(&["kv", "put", "a", "1", "--ttl", "900000h"]).fails(2, &["at most 100 years"]);
     cluster.run(&["kv", "put", "a", "1", "--ttl", "48h"]).text(0);
     cluster.run(&["kv", "txn", "--ttl", "1h", "if absent a", "else get a", "else put b 1"]).text(0);
     let at = |key| cluster.json(&["kv", "expiry", key])[0]["expires_at_ms"].as_u64().unwrap();
