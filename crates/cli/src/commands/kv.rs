@@ -114,7 +114,7 @@ async fn expiry(context: &Context, key: String) -> Result<()> {
     let found = context.client()?.expires_at(key.as_str()).await;
     let Some(at) = found.map_err(|error| context.explain_new(&error, TTLS, 9))?.value else {
         let failure = Failure::not_found(format!("there is no key {key:?} with a TTL"));
-        let hint = "it may be permanent, or bound to a session or lease: try `quorate kv get`";
+        let hint = "it may be permanent, or bound to a session or lease: try `quorate kv get KEY`";
         return Err(failure.hint(hint).into());
     };
     let expires_at_ms = at.duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
