@@ -28,10 +28,11 @@ use crate::{
     security::Security,
 };
 
-/// HTTP/2 flow-control windows per stream and per connection. They bound the memory that a slow
-/// consumer holds.
+/// The HTTP/2 flow-control window of a stream. It bounds what a slow consumer leaves unread.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// The window of a connection is HTTP/2's maximum, so that unread streams cannot stall other calls
+/// and keep-alives. h2 also derives from it how many small unread frames close the connection.
+const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
 /// How long a response counts as evidence that an endpoint is alive.
 const RESPONSIVE_FOR: Duration = Duration::from_secs(1);

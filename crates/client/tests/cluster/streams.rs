@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_client::{Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, entries};
+use quorate_client::{
+    Client, ClientConfig, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, entries,
+};
 use quorate_core::{Filter, Kind, MemberId, Name, Record, Revision};
 
 use crate::start_cluster;
@@ -171,5 +173,26 @@ async fn lost_history_is_an_error_or_a_new_snapshot() {
     let future = only_entries(Start::From(Revision(last.get() + 1000)));
     let error = client.watch(future).next().await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::FutureRevision));
+    cluster.shutdown().await;
+}
+
+/// The watches share a connection with the client's other calls, and hold more than 16 MiB together.
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_watches_delay_no_other_call() {
+    let cluster = start_cluster().await;
+    let endpoint = cluster.client().unwrap().config().endpoints[0].clone();
+    let client = Client::new(ClientConfig::new([endpoint])).unwrap();
+    let mut watches: Vec<_> = (0..24).map(|_| client.watch(only_entries(Start::Now))).collect();
+    for watch in &mut watches {
+        next(watch).await;
+    }
+    let mut written = Vec::new();
+    for _ in 0..30 {
+        written.push(client.put("key", vec![7; 50_000]).await.unwrap().revision());
+        assert!(client.get("key").await.unwrap().value.is_some());
+    }
+    for watch in watches {
+        assert_eq!(follow(watch, written[29]).await, written);
+    }
     cluster.shutdown().await;
 }
