@@ -12,8 +12,8 @@ use tokio::{sync::oneshot, time::timeout};
 use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue, transport::Endpoint};
 
 use super::{
-    CHECK_TIMEOUT, GREETING_TIMEOUT, Identity, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink,
-    SECURED, TICKET, WINDOW_BYTES,
+    CHECK_TIMEOUT, CONNECTION_WINDOW_BYTES, GREETING_TIMEOUT, Identity, KEEP_ALIVE_INTERVAL,
+    KEEP_ALIVE_TIMEOUT, OpenLink, SECURED, STREAM_WINDOW_BYTES, TICKET,
 };
 use crate::{denial::is_denial, flow::PeerId, shared_flow::SharedFlow};
 
@@ -101,8 +101,8 @@ pub(crate) async fn connect(
     let host = address.strip_prefix(SECURED).unwrap_or(address);
     let endpoint = Endpoint::from_shared(format!("http://{host}"))
         .map_err(|_| CallError::Address(address.to_owned()))?
-        .initial_stream_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
     let channel = endpoint.connect_with_connector(connector).await;

@@ -36,8 +36,14 @@ const TICKET: &str = "quorate-ticket-bin";
 const FRAME_BYTES_MAX: u64 = 64 << 10;
 /// A frame's allowance beyond one message of the maximum size, mostly for the numbers of edges.
 const FRAME_OVERHEAD_BYTES: usize = 16 << 20;
-/// The HTTP/2 flow-control window: enough for fast networks with some latency.
-const WINDOW_BYTES: u32 = 4 << 20;
+/// The HTTP/2 flow-control window of a link: enough for fast networks with some latency.
+const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// The window of a connection, which sets h2's limit against floods of small frames: each unread one
+/// counts as up to 256 bytes, and half this window closes the connection. That allows a link's
+/// whole window in frames of 32 bytes.
+const CONNECTION_WINDOW_BYTES: u32 = 16 * STREAM_WINDOW_BYTES;
+/// Maximum number of links on a connection, which bounds its unread data. Senders open one.
+const STREAMS_MAX: u32 = 4;
 /// Timeout for the peer's greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of pending handshakes. Beyond it, the oldest is closed.

@@ -17,8 +17,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming, async_trait, transport::Server};
 
 use super::{
-    GREETING_TIMEOUT, HANDSHAKES_MAX, Identity, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink,
-    TICKET, WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, GREETING_TIMEOUT, HANDSHAKES_MAX, Identity, KEEP_ALIVE_INTERVAL,
+    KEEP_ALIVE_TIMEOUT, OpenLink, STREAM_WINDOW_BYTES, STREAMS_MAX, TICKET,
     authorize::{Authorizer, Permit},
     connection::{Connection, Remote},
 };
@@ -57,8 +57,9 @@ impl LinkServer {
         let accepted = accepted.try_filter(|(it, ())| std::future::ready(!it.is_refused));
         let incoming = accepted.map_ok(|(accepted, ())| Connection::new(accepted.stream));
         let served = Server::builder()
-            .initial_stream_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_concurrent_streams(STREAMS_MAX)
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
             .add_service(service)
