@@ -23,6 +23,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 READY_WITHIN_S = 60
 ROW_TIMEOUT_S = 900
+SAMPLE_S = 5
 # Each port is tried once, so that clusters that run at the same time share none, not even one reserved for later.
 PORTS = iter(range(14_000 + os.getpid() % 10_000, 32_000))
 
@@ -187,6 +188,14 @@ class Cluster:
         if result["errors"] != 0:
             raise RuntimeError(f"{' '.join(command)}: {result['errors']} wrong answers")
         return result
+
+    def sample(self, arguments: list[str], total: int, single: bool = False) -> dict[str, float]:
+        """Runs a load of at least `total` requests, and repeats it with more until it lasts SAMPLE_S."""
+        while True:
+            result = self.load(arguments, total, single)
+            if total >= result["ops_per_second"] * SAMPLE_S:
+                return result
+            total = int(result["ops_per_second"] * SAMPLE_S * 1.3)
 
     def slowest_ms(self, arguments: list[str], total: int) -> tuple[float, float]:
         """Runs a load: the 99th percentile of its requests, and the longest."""

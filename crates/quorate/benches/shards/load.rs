@@ -14,7 +14,7 @@ use tokio::{runtime::Handle, task::spawn_blocking};
 
 const ROUNDS: usize = 3;
 const KEYS: usize = 1_000;
-const RUN_FOR: Duration = Duration::from_secs(2);
+pub(crate) const RUN_FOR: Duration = Duration::from_secs(5);
 /// The pause between the writes that accompany reads. It leaves the cores to the readers.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
 

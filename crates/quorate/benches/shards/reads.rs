@@ -1,4 +1,4 @@
-//! Routing, writes, and reads in process compared with reads over loopback, on three nodes in this process.
+//! Routing, writes and reads, on three nodes in this process.
 
 use std::{
     net::TcpListener,
@@ -15,7 +15,6 @@ use quorate::{
 use crate::{Figures, SHARDS, load, owner::Owner};
 
 const ROUTES: u32 = 2_000_000;
-const READ_FOR: Duration = Duration::from_secs(1);
 
 pub(crate) async fn measure() -> Result<Figures> {
     let data = tempfile::tempdir()?;
@@ -24,7 +23,7 @@ pub(crate) async fn measure() -> Result<Figures> {
     let seeds = sockets.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
     let nodes = try_join_all(sockets.into_iter().enumerate().map(|(copy, socket)| {
         let builder = Node::builder("shop", data.path().join(copy.to_string())).listen_on(socket);
-        builder.listen_clients("127.0.0.1:0").seeds(&seeds).start()
+        builder.seeds(&seeds).start()
     }))
     .await?;
     let serve = |node: &Node| node.client().shards("carts", SHARDS).serve_at(node.peer_address());
@@ -41,18 +40,9 @@ pub(crate) async fn measure() -> Result<Figures> {
     figures.push(("an owner's read, µs".to_owned(), 1e6 / load::read_rate(&owner, 1).await?));
     figures.extend(load::measure(&leader.client(), &follower.client()).await?);
 
-    let address = follower.client_address().context("it listens for clients")?;
-    let (embedded, loopback) = (follower.client(), Client::connect([address.to_string()])?);
-    embedded.put("key", vec![7; 256]).await?;
-    for (kind, is_local) in [("linearizable", false), ("local", true)] {
-        for tasks in [1, 64] {
-            let rates =
-                [rate(&embedded, tasks, is_local).await?, rate(&loopback, tasks, is_local).await?];
-            let name = |what| format!("{kind} reads, {tasks} at a time, {what}");
-            figures.push((name("in process, 1000/s"), rates[0] / 1e3));
-            figures.push((name("over loopback, 1000/s"), rates[1] / 1e3));
-        }
-    }
+    follower.client().put("key", vec![7; 256]).await?;
+    let rate = linearizable_rate(&follower.client()).await?;
+    figures.push(("linearizable read on a follower, µs".to_owned(), 1e6 / rate));
     for node in nodes {
         node.shutdown().await;
     }
@@ -99,21 +89,13 @@ async fn route_ns(shards: &Shards) -> Result<f64> {
     Ok(began.elapsed().as_secs_f64() * 1e9 / f64::from(ROUTES))
 }
 
-/// Reads per second.
-async fn rate(client: &Client, tasks: usize, is_local: bool) -> Result<f64> {
-    let began = Instant::now();
-    let read = |client: Client| async move {
-        let mut reads = 0;
-        while began.elapsed() < READ_FOR {
-            let call = client.get("key");
-            let found = if is_local { call.local().await? } else { call.await? }.value;
-            let is_right = found.is_some_and(|it| has_value(&it.value, &[7; 256]));
-            ensure!(is_right, "a read returned the wrong value");
-            reads += 1;
-        }
-        Ok(reads)
-    };
-    let counts = try_join_all((0..tasks).map(|_| tokio::spawn(read(client.clone())))).await?;
-    let reads: u32 = counts.into_iter().sum::<Result<u32>>()?;
+/// Reads per second, one at a time.
+async fn linearizable_rate(client: &Client) -> Result<f64> {
+    let (began, mut reads) = (Instant::now(), 0);
+    while began.elapsed() < load::RUN_FOR {
+        let found = client.get("key").await?.value;
+        ensure!(found.is_some_and(|it| has_value(&it.value, &[7; 256])), "the value is wrong");
+        reads += 1;
+    }
     Ok(f64::from(reads) / began.elapsed().as_secs_f64())
 }
