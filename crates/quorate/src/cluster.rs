@@ -13,7 +13,7 @@ pub use quorate_client::{
     WorkerProfile,
     definition::{AppliedDefinition, PlannedDefinition},
     evictions::EvictedSession,
-    flow_options,
+    flow_options::{FlowOptions, NotApplied},
     policies::Hold,
     quotas::Quota,
     scale::ScaleOutcome,
@@ -29,5 +29,16 @@ pub use quorate_core::{
     Role as AccessRole, Session as SessionRecord, Severity, StateHash, Tenant, Throughput, Token,
     Worker, WorkerState,
     access::{InvalidAccountName, InvalidPermission},
-    definition, plan,
+    definition,
 };
+
+pub mod plan {
+    //! What a planner has decided or would decide, and why.
+
+    pub use quorate_core::plan::{
+        Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
+        MoveReason, NetworkPlan, Obstacle, Occupancy, PartitionChange, PartitionLayout, Plan,
+        ProcessMove, ProcessReason, ProcessScaling, RejectedPartition, Reshaping, Standing,
+        Verdict, WorkerStanding,
+    };
+}

@@ -9,7 +9,9 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::join_all};
-use quorate::{Client, Error, Node, Route, Router, ShardEvent, ShardGuard, StatefulShards};
+use quorate::{
+    Client, Error, Node, Route, Router, ShardEvent, ShardGuard, ShardSet, StatefulShards,
+};
 use tokio::{sync::Barrier, time::sleep};
 
 use crate::rig::{PATIENCE, Rig, TTL, event, remote, serve, single, soon, until};
@@ -193,10 +195,22 @@ async fn an_owner_reads_without_a_quorum_unless_a_write_is_unsettled() {
 
 #[tokio::test]
 async fn a_restarted_node_ends_its_dead_session_and_never_a_live_one() {
+    restart_after_a_crash(|set| set).await;
+}
+
+#[tokio::test]
+async fn a_restart_grace_does_not_delay_that_takeover() {
+    restart_after_a_crash(|set| set.restart_grace(10 * PATIENCE)).await;
+}
+
+async fn restart_after_a_crash(options: fn(ShardSet) -> ShardSet) {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
-    let lasting = |node: &Node| node.client().with_session_ttl(10 * PATIENCE);
-    let old = serve(&lasting(&nodes[0]), 1, 0).await;
+    let lasting = async |node: &Node| {
+        let set = options(node.client().with_session_ttl(10 * PATIENCE).shards("carts", 1));
+        set.serve_at("copy0:80").await.unwrap()
+    };
+    let old = lasting(&nodes[0]).await;
     let shard = local(&old.router(), "k").await.clone();
     let twins = nodes.iter().map(|it| it.client().with_session_ttl(Duration::from_secs(1)));
     let twins = join_all(twins.map(|it| it.shards("carts", 1).serve_at("copy0:80"))).await;
@@ -210,7 +224,7 @@ async fn a_restarted_node_ends_its_dead_session_and_never_a_live_one() {
     assert!(!shard.is_owned());
     if quorate_platform::boot_time().is_some() {
         let nodes = rig.start().await;
-        let new = soon("the takeover", serve(&lasting(&nodes[0]), 1, 0)).await;
+        let new = soon("the takeover", lasting(&nodes[0])).await;
         assert!(local(&new.router(), "k").await.epoch() > shard.epoch());
     }
 }
