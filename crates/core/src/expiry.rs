@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The longest TTL: 100 years.
-const TTL_MS_MAX: u64 = 36_525 * 86_400_000;
+pub const TTL_MS_MAX: u64 = 36_525 * 86_400_000;
 /// Maximum number of entries that one [`ExpiryCommand::Expire`] deletes.
 pub const EXPIRED_KEYS_MAX: usize = 512;
 

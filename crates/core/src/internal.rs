@@ -62,7 +62,7 @@ pub mod watch {
 /// Entries with a time to live.
 pub mod expiry {
     pub use crate::expiry::{
-        Deadline, EXPIRED_KEYS_MAX, ExpiryCommand, Ttls, expires_at_ms, next_expiry_ms,
+        Deadline, EXPIRED_KEYS_MAX, ExpiryCommand, TTL_MS_MAX, Ttls, expires_at_ms, next_expiry_ms,
         transaction_of, validate_ttl,
     };
 }

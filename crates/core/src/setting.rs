@@ -68,7 +68,7 @@ settings! {
     balance_above_ppm = 50_000, 1_000..=10_000_000;
     /// Partitions are moved when a worker's load is this far below its fair share, in parts per million.
     balance_below_ppm = 100_000, 1_000..=1_000_000;
-    /// Time a partition stays with its owner after it was granted or its processes changed, in milliseconds, unless it must move. Cannot exceed the time that the history covers.
+    /// Time a partition stays with its owner after it was granted or its processes changed, in milliseconds, unless it must move.
     balance_cooldown_ms = 300_000, 0..=30 * 24 * 3_600_000;
     /// Whether the leader moves partitions to balance load and reduce traffic: 1 yes, 0 no.
     balance_enabled = 1, 0..=1;
@@ -172,7 +172,7 @@ settings! {
     scale_interval_ms = 15_000, 100..=24 * 3_600_000;
     /// Target load of a process, in parts per million of the capacity of its instances.
     scale_target_ppm = 700_000, 1..=1_000_000;
-    /// A process is scaled when its load is this far above the target, or below half of the target, in parts per million of that value.
+    /// A process is scaled when its load is this far above the target, in parts per million of it. One without reported rates scales down this far below half of the target.
     scale_tolerance_ppm = 100_000, 0..=999_999;
     /// Maximum number of instances that a process gains within scale_up_period_ms. Doubling is always allowed.
     scale_up_instances_max = 4, 1..=4_096;
@@ -192,7 +192,7 @@ settings! {
     session_window_max = 4_096, 1..=65_536;
     /// Maximum number of sessions.
     sessions_max = 100_000, 1..=10_000_000;
-    /// Time after a change of a network in which its partitions are neither split nor merged, in milliseconds. Cannot exceed the time that the history covers.
+    /// Time after a change of a network in which its partitions are neither split nor merged, in milliseconds.
     split_cooldown_ms = 600_000, 0..=30 * 24 * 3_600_000;
     /// Whether the leader splits large partitions and merges small ones: 1 yes, 0 no. New clusters begin with 1.
     split_enabled = 0, 0..=1;

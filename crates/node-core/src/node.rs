@@ -97,6 +97,9 @@ impl Addresses {
     fn log(self, coordinator: &Coordinator) {
         let Self { client, peer, metrics } = self;
         let (member, cluster) = (coordinator.member_id(), coordinator.cluster_id());
+        let [client, metrics] = [client, metrics].map(|address| {
+            if address.port() == 0 { "none".to_owned() } else { address.to_string() }
+        });
         log::info!(%member, %cluster, %client, %peer, %metrics, "serving");
     }
 

@@ -18,7 +18,7 @@
 //!
 //! sled alone is not enough: each sync costs it several writes, and its recovery erases whatever
 //! follows a torn or corrupt segment. So its recovery never runs on the only copy of acknowledged
-//! data. Data from release 0.1.0 keeps a weaker layout until feature level 8 (`docs/internals/storage.md`).
+//! data. Data from release 0.1.0 keeps a weaker layout until feature level 8 (`docs/operations/upgrade.md`).
 //!
 //! # The write path
 //!

@@ -116,8 +116,8 @@ Examples:
   quorate connection show 'pipeline/0->pipeline/1' --output json";
 
 const RETRY_EXAMPLES: &str = "\
-A failed connection is not retried until one of its partitions changes its owner, or until you
-run this command. A connection that is connecting or up is left alone.
+A connection stays failed until an owner reports it up, one of its partitions changes its owner,
+or you run this command. A connection that is connecting or up is left alone.
 
 Examples:
   quorate connection retry 'pipeline/0->pipeline/1'";

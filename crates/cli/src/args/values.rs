@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_client::Consistency;
 use quorate_core::{
     ClusterId, ConnectionId, Epoch, Kind, Name, PartitionId, Resources, RestoreEpoch, Revision,
-    SessionId, amount, duration,
+    SessionId, amount, duration, internal::expiry::TTL_MS_MAX,
 };
 
 /// Parses `linearizable`, `local` or `at-least=REV`.
@@ -36,7 +36,7 @@ pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let rule = "must be whole milliseconds, as one number with the unit ms, s, m, h or d";
     match duration::millis(text, 1_000).ok_or(rule)? {
         0 => Err("must be more than 0".to_owned()),
-        millis if millis > 36_525 * 86_400_000 => Err("must be at most 100 years".to_owned()),
+        millis if millis > TTL_MS_MAX => Err("must be at most 100 years".to_owned()),
         millis => Ok(Duration::from_millis(millis)),
     }
 }
