@@ -6,6 +6,7 @@ pub use crate::{
     apply::{
         definition::{changes_options, define_network},
         eviction::{Eviction, is_evicted},
+        validate::LABEL_BYTES_MAX,
     },
     definition::validate::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
@@ -76,7 +77,9 @@ pub mod policy {
             due, is_cordoned, is_enabled, is_warming_up, of_partition, of_partitions,
             of_partitions_where,
         },
-        served::{NETWORK_VALUE, names_networks, network_label, serves},
+        served::{
+            NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,
+        },
     };
 
     /// The obstacle to a partition whose network requires spread, in the zone of `other`.

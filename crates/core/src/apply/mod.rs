@@ -33,7 +33,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod validate;
+pub(crate) mod validate;
 mod worker;
 
 use std::{collections::BTreeMap, mem, sync::Arc};

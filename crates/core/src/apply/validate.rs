@@ -146,7 +146,7 @@ fn put(settings: &Settings, path: Path, key: &Key, record: &Record) -> Result<()
 /// Maximum length of an address, in bytes.
 pub(super) const ADDRESS_BYTES_MAX: usize = 256;
 /// Maximum length of a client's label, in bytes.
-const LABEL_BYTES_MAX: usize = 128;
+pub const LABEL_BYTES_MAX: usize = 128;
 /// Maximum length of a change's reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_024;
 

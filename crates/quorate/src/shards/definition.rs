@@ -11,7 +11,7 @@ pub(super) use quorate_core::internal::shard_of;
 use quorate_core::{
     Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources, Worker,
     component::{COMPONENT_VALUE, component_label},
-    internal::validate_options,
+    internal::{policy::shard_set_label, validate_options},
 };
 
 use crate::{Client, Error};
@@ -67,7 +67,7 @@ impl Definition {
     /// Returns the label that the shards require and their workers have. Its value is the count, so
     /// a copy with another count is never granted a shard.
     fn label(&self) -> (String, String) {
-        (format!("shards:{}", self.name), self.count.to_string())
+        (shard_set_label(&self.name), self.count.to_string())
     }
 
     /// Returns whether a partition belongs to this set, and not to a later one with the same name.

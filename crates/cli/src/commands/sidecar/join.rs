@@ -2,6 +2,7 @@
 
 use quorate::{Error, ShardSet, internal};
 use quorate_client::{Client, ErrorKind, WorkerProfile};
+use quorate_core::internal::policy::shard_set_label;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{
@@ -18,8 +19,7 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
         None => match client.get_network(network).await {
             Ok(found) => {
                 let first = found.value.network.value.spec.processes.first();
-                if let Some(count) =
-                    first.and_then(|it| it.requires.get(&format!("shards:{network}")))
+                if let Some(count) = first.and_then(|it| it.requires.get(&shard_set_label(network)))
                 {
                     let message = format!("{network} is a shard set: add --shards {count}");
                     return Err(Error::Invalid(message));

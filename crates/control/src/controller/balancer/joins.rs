@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Change, Event, Kind, Name, Partition, PartitionId, PartitionState, Record, RecordValue,
-    Revision, Settings, State, Versioned, Worker, WorkerState, component::COMPONENT_LABEL,
+    Revision, Settings, State, Versioned, Worker, WorkerState, internal::policy::service_labels,
 };
 use quorate_plan::internal::Joiners;
 
@@ -124,7 +124,7 @@ impl Joins {
         let suspect = |join: &Join| join.points >= UNSTABLE_POINTS;
         let baselines = self.joins.values().any(suspect).then(|| self.baselines(state));
         let delay_ms = |name: &Name, join: &Join| {
-            let baseline = baselines.as_ref()?.get(&components(state.worker(name)?))?;
+            let baseline = baselines.as_ref()?.get(&service_labels(state.worker(name)?))?;
             let doublings = join.points.checked_sub(baseline + UNSTABLE_POINTS)?;
             Some(BACKOFF_MS_MIN.saturating_mul(2_u64.saturating_pow(doublings)).min(BACKOFF_MS_MAX))
         };
@@ -132,13 +132,13 @@ impl Joins {
         self.joins.iter().map(|(name, join)| (name, join, delay_ms(name, join))).collect()
     }
 
-    /// Returns the fewest points among active workers with the same components. Restarts that they
+    /// Returns the fewest points among the active workers of each service. Restarts that they
     /// all share, as in repeated deployments or a coordinator outage, count against none of them.
     fn baselines<'a>(&self, state: &'a State) -> BTreeMap<Vec<&'a str>, u32> {
         let mut baselines = BTreeMap::new();
         for (name, worker) in state.all::<Worker>().filter(|(_, worker)| is_active(worker)) {
             let points = self.joins.get(&name).map_or(0, |join| join.points);
-            let lowest = baselines.entry(components(worker)).or_insert(points);
+            let lowest = baselines.entry(service_labels(worker)).or_insert(points);
             *lowest = points.min(*lowest);
         }
         baselines
@@ -232,8 +232,4 @@ fn value<T: RecordValue>(record: Option<&Versioned<Record>>) -> Option<&T> {
 
 fn is_active(worker: &Worker) -> bool {
     worker.state == WorkerState::Active
-}
-
-fn components(worker: &Worker) -> Vec<&str> {
-    worker.labels.keys().map(String::as_str).filter(|it| it.starts_with(COMPONENT_LABEL)).collect()
 }

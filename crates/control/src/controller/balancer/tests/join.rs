@@ -88,6 +88,33 @@ fn rolling_restarts_end_even_at_any_pace_and_any_number_of_times() {
 }
 
 #[test]
+fn another_service_with_the_same_components_makes_no_deploy_a_crash_loop() {
+    for (label, value) in [("shards:", "64"), ("quorate.serves:", "yes")] {
+        let labels = |service: &str| vec![(format!("{label}{service}"), value.to_owned())];
+        let mut network = shards("carts", 64, &cpu());
+        if label == "shards:" {
+            network.spec.processes.iter_mut().for_each(|it| it.requires.extend(labels("carts")));
+        }
+        let mut cluster = Simulation::new([network]);
+        cluster.labels = labels("other");
+        cluster.start("carts-a");
+        cluster.labels = labels("carts");
+        let workers = ["carts-x1", "carts-x2", "carts-x3"];
+        workers.iter().for_each(|worker| cluster.start(worker));
+        cluster.run(40_000);
+        for round in 0..6 {
+            for worker in workers {
+                cluster.stop(worker);
+                cluster.run(200);
+                cluster.start(worker);
+                cluster.run(1_300);
+            }
+            assert_eq!(cluster.counts("carts-x"), [22, 21, 21], "{label} round {round}");
+        }
+    }
+}
+
+#[test]
 fn a_slow_owner_causes_no_extra_moves_and_delays_no_other_join() {
     let mut cluster = carts(&cpu());
     cluster.release_ms = 20_000;

@@ -37,6 +37,7 @@ pub(super) struct Simulation {
     pub(super) release_ms: u64,
     /// What workers declare when they register.
     pub(super) capacity: Resources,
+    pub(super) labels: Vec<(String, String)>,
     asked_ms: BTreeMap<PartitionId, u64>,
     moves: usize,
 }
@@ -60,6 +61,7 @@ impl Simulation {
             changes_leader: false,
             release_ms: 0,
             capacity: Resources::default(),
+            labels: Vec::new(),
             asked_ms: BTreeMap::new(),
             moves: 0,
         };
@@ -89,7 +91,7 @@ impl Simulation {
             session,
             address: "127.0.0.1:1".into(),
             capacity: self.capacity.clone(),
-            labels: labels.collect(),
+            labels: labels.chain(self.labels.clone()).collect(),
         }));
     }
 
