@@ -92,7 +92,9 @@ mod writes;
 use std::{fmt, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_core::{Epoch, Name, PartitionId, internal::policy::WARM_UP_LABEL};
+use quorate_core::{
+    Epoch, Name, PartitionId, internal::LABEL_BYTES_MAX, internal::policy::WARM_UP_LABEL,
+};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
 
@@ -125,7 +127,9 @@ impl Client {
         profile: WorkerProfile,
         session: SessionOptions,
     ) -> Ownership {
-        let label = session.label.or_else(|| Some(format!("worker {worker}")));
+        let mut label = format!("worker {worker}");
+        label.truncate(LABEL_BYTES_MAX); // Names are ASCII.
+        let label = session.label.or(Some(label));
         let options = SessionOptions { label, ..session };
         let (client, worker) = (self.clone(), worker.clone());
         let registration = Registration { client, worker, profile, options };

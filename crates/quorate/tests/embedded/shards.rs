@@ -190,6 +190,13 @@ async fn two_live_processes_cannot_serve_at_one_address() {
 }
 
 #[tokio::test]
+async fn the_longest_name_is_served_at_a_long_address() {
+    let (_rig, node) = single().await;
+    let set = node.client().shards(&"n".repeat(64), 1);
+    even(&[set.serve_at("h".repeat(120) + ":80").await.unwrap()], 1).await;
+}
+
+#[tokio::test]
 async fn a_copy_that_waits_for_its_address_outlives_its_own_session() {
     let (_rig, node) = single().await;
     let (client, restarted) = (node.client(), remote(&node));
