@@ -80,7 +80,7 @@ pub mod store {
         SessionLoss, SessionOptions, Start, TransactionBuilder, Watch, WatchEvent, WatchOptions,
         WatchedChange, WriteOutcome, entries, network_file,
         records::{Count, Delete, Get, Keys, Put, Range},
-        security::{Files, Security},
+        security::{Files, Security, TlsError},
         transaction::Commit,
     };
     pub use quorate_core::{

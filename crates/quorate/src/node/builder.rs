@@ -208,10 +208,10 @@ impl NodeBuilder {
         let client = futures::future::OptionFuture::from(self.client.as_deref().map(bind));
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
-        let files = server.security.files();
+        let (files, data_dir) = (server.security.files(), server.config.node.data_dir.clone());
         let node = internal::serve(server, sockets, services, waiting)
             .await
-            .map_err(StartError::of_coordinator)?;
+            .map_err(|cause| StartError::of_coordinator(cause, &data_dir))?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
         let security = files.map(Security::read).transpose().map_err(invalid)?;
         Ok((node, security.unwrap_or_default()))

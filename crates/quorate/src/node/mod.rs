@@ -97,6 +97,7 @@ impl Node {
     ///
     /// If the cluster has no quorum without this node, the other copies of its shard sets save their
     /// shards first. [`StatefulShards::stop`](crate::StatefulShards::stop) reports failed saves.
+    /// Cancelling the shutdown drops the node, so shards that are not saved yet are lost.
     pub async fn shutdown(mut self) {
         self.client.background.close().await;
         self.is_graceful = true;

@@ -1,13 +1,13 @@
 //! Why a node did not start, in a form that a program can act on.
 
-use std::{fmt::Display, io};
+use std::{fmt::Display, io, path::Path};
 
 use quorate_node_core::{internal::OpenError, replica::StartError as Cause};
 
 use crate::Error;
 
 /// The error of [`NodeBuilder::try_start`](crate::NodeBuilder::try_start). If a socket or the data
-/// directory cannot be opened, its source is the [`io::Error`].
+/// directory cannot be opened, its source is the [`io::Error`], except for a locked directory.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot start: {message}")]
 pub struct StartError {
@@ -69,9 +69,14 @@ impl StartError {
         }
     }
 
-    pub(super) fn of_coordinator(cause: Cause) -> Self {
+    pub(super) fn of_coordinator(cause: Cause, data_dir: &Path) -> Self {
         use StartErrorKind::{Config, Locked, Membership, Other, Storage};
-        let message = cause.to_string();
+        let message = match &cause {
+            Cause::Storage(OpenError::Io(error)) | Cause::Io(error) => {
+                format!("cannot open the data directory {}: {error}", data_dir.display())
+            }
+            _ => cause.to_string(),
+        };
         let error = match cause {
             Cause::Storage(OpenError::Io(error)) | Cause::Io(error) => Self::of(Storage, error),
             Cause::Storage(OpenError::Locked { .. }) => Self::of(Locked, cause),

@@ -31,7 +31,7 @@ pub(super) struct Callbacks {
 
 /// The state handling of one copy of a set.
 pub(super) struct Lifecycle {
-    set: String,
+    pub(super) set: String,
     callbacks: Callbacks,
     host: Handle,
     preloaded: Mutex<BTreeMap<u32, AnyState>>,
@@ -88,13 +88,17 @@ impl Lifecycle {
 
     /// Returns the losses since the last call, if any.
     pub(super) fn take_losses(&self) -> Option<Error> {
-        let losses = std::mem::take(&mut *self.losses.lock());
-        let cause = losses.values().next()?.clone();
-        Some(Error::StateLost {
-            set: self.set.clone(),
-            shards: losses.into_keys().collect(),
-            cause,
-        })
+        self.error(&std::mem::take(&mut *self.losses.lock()))
+    }
+
+    /// Returns the losses that have not been taken, if any.
+    pub(super) fn losses(&self) -> Option<Error> {
+        self.error(&self.losses.lock())
+    }
+
+    fn error(&self, losses: &BTreeMap<u32, String>) -> Option<Error> {
+        let (cause, shards) = (losses.values().next()?.clone(), losses.keys().copied().collect());
+        Some(Error::StateLost { set: self.set.clone(), shards, cause })
     }
 
     async fn preload(&self, mut warm_up: WarmUp) {

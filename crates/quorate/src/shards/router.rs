@@ -130,7 +130,10 @@ impl Router {
             _ if self.0.table.is_abandoned() => "the last copy has left the set".to_owned(),
             (_, Some(problem)) => format!("the shard map is outdated: {problem}"),
             _ => {
-                format!("does a copy serve the set? See `quorate partition explain {set}/{shard}`")
+                format!(
+                    "no copy serves the set, or a policy such as the restart grace holds the shard; \
+                     see `quorate partition explain {set}/{shard}`"
+                )
             }
         };
         Error::NoOwner { set, shard, waited, cause }

@@ -104,10 +104,11 @@ impl<S: 'static> StatefulShards<S> {
     /// Returns the state of a routed shard. Requests for one shard can run concurrently.
     ///
     /// # Panics
-    /// Panics if the guard is from a set that has no state of this type.
+    /// Panics if the guard is from another set.
     #[must_use]
     pub fn state<'a>(&self, shard: &'a ShardGuard) -> &'a S {
-        state_of(shard).expect("the guard must come from this set's router")
+        let is_ours = shard.partition().id().network.as_str() == self.lifecycle.set;
+        state_of(shard).filter(|_| is_ours).expect("the guard must come from this set's router")
     }
 
     /// Returns the loaded shards that this copy currently serves, sorted by number.
@@ -116,8 +117,8 @@ impl<S: 'static> StatefulShards<S> {
         self.shards.owned()
     }
 
-    /// Waits until shards have ended without being saved, and returns [`Error::StateLost`]. Each loss
-    /// is returned once, here or by [`StatefulShards::stop`]. Cancel-safe.
+    /// Waits until shards have ended without being saved, and returns [`Error::StateLost`]. It returns
+    /// each loss once. Cancel-safe.
     pub async fn lost(&self) -> Error {
         loop {
             let has_losses = self.lifecycle.has_losses.notified();
@@ -137,7 +138,7 @@ impl<S: 'static> StatefulShards<S> {
     pub async fn stop(&self) -> Result<(), Error> {
         self.shards.stop();
         self.shards.events.0.finished.cancelled().await;
-        self.lifecycle.take_losses().map_or(Ok(()), Err)
+        self.lifecycle.losses().map_or(Ok(()), Err)
     }
 }
 

@@ -112,6 +112,8 @@ async fn a_start_error_has_a_kind_and_a_source() {
         let error = builder.try_start().await.unwrap_err();
         let is_io = error.source().is_some_and(|source| source.is::<io::Error>());
         assert_eq!((error.kind(), is_io), (kind, has_io_source), "{error:?}");
+        let names_path = error.to_string().contains(file.path().to_str().unwrap());
+        assert_eq!(names_path, kind == StartErrorKind::Storage, "{error}");
         assert!(matches!(error.into(), Error::Start(_)));
     }
 }

@@ -1,6 +1,7 @@
 //! Shards with state: its life cycle, the stop of a whole service, and the owner's reads.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -80,12 +81,15 @@ async fn a_failed_save_a_stuck_request_and_a_lost_ownership_are_reported() {
         shards
     };
     let (failing, stuck) = (start("failing", false).await, start("stuck", true).await);
-    let _request = local(&stuck.router(), "k").await;
+    let request = local(&stuck.router(), "k").await;
+    let foreign = catch_unwind(AssertUnwindSafe(|| *failing.state(&request)));
+    assert!(foreign.is_err(), "a guard gives no state through another set");
     let (failed, held) = tokio::join!(failing.stop(), stuck.stop());
     assert_eq!(
         failed.unwrap_err().to_string(),
         "the state of shards [0] of failing is lost: save failed: disk full"
     );
+    assert!(failing.stop().await.is_err(), "a second stop fails too");
     assert!(held.unwrap_err().to_string().contains("saved while a request still held it"));
 
     let deleted = start("deleted", true).await;
