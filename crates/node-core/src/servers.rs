@@ -231,7 +231,8 @@ impl Servers {
         let (routes, direct) = self.client_routes(&context, vitals.clone());
         #[cfg(feature = "web")]
         self.site.connect(&context, routes.clone(), vitals.clone());
-        self.startup.install(self.with_gateway(routes.clone(), Some(&context)), &context);
+        let with_gateway = self.with_gateway(routes.clone(), Some(&context));
+        self.startup.install(routes.clone(), with_gateway, &context);
         // Last, so that calls are served once `/ready` says so.
         self.shown.coordinator.get_or_init(|| coordinator.clone());
         Ok((routes, direct, vitals))

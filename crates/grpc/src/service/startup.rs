@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use quorate_control::coordinator::Coordinator;
 use quorate_replica::{config::Limits, outcome::Freshness, transport::content_type};
 use tokio::{
@@ -42,10 +42,28 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub struct Startup {
     limits: Limits,
     serves_etcd: bool,
-    services: OnceLock<Routes>,
+    services: OnceLock<Services>,
     joined: CancellationToken,
     ready: CancellationToken,
     waiting: Semaphore,
+}
+
+struct Services {
+    grpc: Routes,
+    with_gateway: Routes,
+}
+
+impl Services {
+    /// Lets gRPC calls skip the gateway's middleware, which would only pass them on.
+    fn for_call(&self, request: &Request<Body>) -> &Routes {
+        let path = request.uri().path();
+        let is_grpc = path.starts_with("/etcdserverpb.") || path.starts_with("/quorate.");
+        if is_grpc && request.version() == Version::HTTP_2 {
+            &self.grpc
+        } else {
+            &self.with_gateway
+        }
+    }
 }
 
 impl Startup {
@@ -57,9 +75,11 @@ impl Startup {
         Arc::new(Self { limits, serves_etcd, services, joined, ready, waiting })
     }
 
-    /// Ends the first stage, and spawns the task that ends the second.
-    pub fn install(&self, services: Routes, context: &Context) {
-        self.services.get_or_init(|| services.prepare());
+    /// Ends the first stage, and spawns the task that ends the second. `with_gateway` is `grpc` and
+    /// etcd's HTTP paths, if those are served.
+    pub fn install(&self, grpc: Routes, with_gateway: Routes, context: &Context) {
+        let (grpc, with_gateway) = (grpc.prepare(), with_gateway.prepare());
+        self.services.get_or_init(|| Services { grpc, with_gateway });
         self.joined.cancel();
         if self.serves_etcd {
             let ready = self.ready.clone();
@@ -92,13 +112,8 @@ impl Startup {
         service_fn(move |request: Request<Body>| {
             let (startup, forming, _) = &*shared;
             let Some(stage) = startup.awaited_by(&request) else {
-                return startup
-                    .services
-                    .get()
-                    .unwrap_or(forming)
-                    .clone()
-                    .call(request)
-                    .left_future();
+                let routes = startup.services.get().map_or(forming, |it| it.for_call(&request));
+                return routes.clone().call(request).left_future();
             };
             let shared = shared.clone();
             let delayed = async move {
@@ -108,7 +123,8 @@ impl Startup {
                     stop.run_until_cancelled(timeout_at(deadline, stage.cancelled())).await;
                 }
                 let services = startup.services.get().filter(|_| stage.is_cancelled());
-                services.unwrap_or(forming).clone().call(request).await
+                let mut routes = services.map_or(forming, |it| it.for_call(&request)).clone();
+                routes.call(request).await
             };
             delayed.boxed().right_future()
         })
