@@ -71,6 +71,7 @@ class Cluster:
         self.addresses = [f"127.0.0.1:{port}" for port in self.ports[:3]]
         # The leader first, as soon as there is one.
         self.endpoints = self.addresses
+        self.sample_sizes: dict[tuple[str | bool, ...], int] = {}
 
     @classmethod
     @contextlib.contextmanager
@@ -191,9 +192,12 @@ class Cluster:
 
     def sample(self, arguments: list[str], total: int, single: bool = False) -> dict[str, float]:
         """Runs a load of at least `total` requests, and repeats it with more until it lasts SAMPLE_S."""
+        load = (*arguments, single)
+        total = max(total, self.sample_sizes.get(load, 0))
         while True:
             result = self.load(arguments, total, single)
             if total >= result["ops_per_second"] * SAMPLE_S:
+                self.sample_sizes[load] = total
                 return result
             total = int(result["ops_per_second"] * SAMPLE_S * 1.3)
 
