@@ -14,6 +14,12 @@ fn coordinators_and_measurements() {
     measurements(&cluster);
 }
 
+#[test]
+fn kills_of_the_message_benchmark_are_not_a_crash_loop() {
+    let line = Cluster::start().json(&["bench", "messages", "--pauses", "kill"]).pop().unwrap();
+    assert_eq!((line["total"].as_u64(), line["errors"].as_u64()), (Some(3), Some(0)), "{line}");
+}
+
 fn status(cluster: &Cluster) {
     let table = cluster.run(&["status"]);
     assert!(table.text(0).starts_with("MEMBER  ENDPOINT"), "{table:?}");
