@@ -21,7 +21,8 @@ fn a_temporary_cluster_leaves_nothing_behind() {
 fn data_survives_with_a_directory() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap();
-    let mut first = Cluster::start_with(&["--dir", path, "--base-port", "0"]);
+    let _ports = Cluster::lay_out(dir.path(), &[]);
+    let mut first = Cluster::start_with(&["--dir", path]);
     first.run(&["kv", "put", "a", "kept"]).text(0);
     in_use(path);
     assert!(first.running.stop().success());

@@ -1,6 +1,6 @@
 //! `dev --etcd`, `import etcd`, and the restore of a cluster that serves etcd's API.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use quorate_etcd_api::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest,
@@ -69,13 +69,6 @@ fn offline(line: &str) -> Ran {
     run(NOWHERE, &line.split(' ').collect::<Vec<_>>(), b"")
 }
 
-/// Leaves the configuration files of a stopped cluster, without data.
-fn lay_out(dir: &Path) {
-    let args = ["--etcd", "--base-port", "0", "--dir", dir.to_str().unwrap()];
-    assert!(Cluster::start_with(&args).running.stop().success());
-    (1..=3).for_each(|id| fs::remove_dir_all(dir.join(format!("node{id}"))).unwrap());
-}
-
 fn same_restore(first: &Value) -> String {
     let id = first["cluster_id"].as_str().unwrap();
     format!("--cluster-id {id} --restore-epoch {}", first["restore_epoch"])
@@ -110,7 +103,7 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
     drop((etcd, source));
 
     // As on two machines.
-    lay_out(temporary.path());
+    let _ports = Cluster::lay_out(temporary.path(), &["--etcd"]);
     let restore = format!("snapshot restore {dir}/backup --config {dir}/node");
     let first = offline(&format!("{restore}1.toml --output json"));
     assert!(first.stderr.trim_end().ends_with("--raise-revision"), "{first:?}");

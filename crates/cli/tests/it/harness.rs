@@ -1,7 +1,10 @@
 //! Starts the command, and clusters with it; everything that was started ends with its owner.
 
 use std::{
+    collections::BTreeMap,
+    fs,
     io::{BufRead, BufReader, Write},
+    net::SocketAddr,
     path::Path,
     process::{Child, ChildStdin, Command, ExitStatus, Stdio},
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
@@ -9,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_node::config::ReservedPort;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -202,6 +206,28 @@ impl Cluster {
             (row["value"] == 1).then_some(())
         });
         cluster
+    }
+
+    /// Leaves the configuration files of a new cluster in `dir`, and returns their ports. While these
+    /// are reserved, no other test takes one between two starts.
+    pub(crate) fn lay_out(dir: &Path, args: &[&str]) -> Vec<ReservedPort> {
+        let place = ["--base-port", "0", "--dir", dir.to_str().expect("UTF-8")];
+        assert!(Self::start_with(&[args, &place].concat()).running.stop().success());
+        let mut ports = BTreeMap::new();
+        for id in 1..=3 {
+            fs::remove_dir_all(dir.join(format!("node{id}"))).expect("a data directory");
+            let file = dir.join(format!("node{id}.toml"));
+            let text = fs::read_to_string(&file).expect("a configuration file");
+            let parts = text.split('"').map(|part| match part.parse::<SocketAddr>() {
+                Ok(old) => {
+                    let reserve = || ReservedPort::new().expect("a free port");
+                    ports.entry(old).or_insert_with(reserve).address().to_string()
+                }
+                Err(_) => part.to_owned(),
+            });
+            fs::write(file, parts.collect::<Vec<_>>().join("\"")).expect("a writable file");
+        }
+        ports.into_values().collect()
     }
 
     pub(crate) fn start_with(args: &[&str]) -> Self {
