@@ -62,11 +62,13 @@ pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Ve
         if line == "settings list" {
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
-        } else if line == "status" && compare == Compare::Values {
-            // These change when the feature level is raised, a second after the start.
-            for status in &mut today {
+        } else if line == "status" {
+            // These change when the feature level is raised. `store::compare_state` checks them.
+            for (status, was) in today.iter_mut().zip(&shown) {
                 for field in ["level", "state_hash"] {
-                    status[field] = member.first_status()[field].clone();
+                    if status.get(field).is_some_and(|is| same_type(&was[field], is)) {
+                        status[field] = was[field].clone();
+                    }
                 }
             }
         }

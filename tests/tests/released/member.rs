@@ -112,7 +112,7 @@ impl Member {
         command.args(["serve", "--config", CONFIG, "--data-dir", "data"]).stderr(log);
         self.process = Some(command.spawn()?);
         let until = Instant::now() + HEALTHY_WITHIN;
-        // A linearizable read. Over HTTP, because starting commands can take until the level is raised.
+        // A linearizable read.
         while !self.run("GET /v1/store/range?selector=any").is_ok_and(|read| read.code == 200) {
             let ended = self.process.as_mut().and_then(|process| process.try_wait().ok()?);
             let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();

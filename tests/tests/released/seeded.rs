@@ -60,11 +60,8 @@ const PLAIN: &str = "etcd/plain";
 fn a_seeded_data_directory_opens_whole() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let stored = release.read(STORED)?;
-        let broken = store::at_released_level(release, prepare, |member| {
-            store::unpack(&release.path(SEEDED_DATA), &member.folder().join(DATA))?;
-            member.start().context(REMEDY)?;
-            replay(member, &stored, Compare::Values)
-        })?;
+        let mut broken = replay(&open(release).context(REMEDY)?, &stored, Compare::Values)?;
+        broken.extend(store::compare_state(release, &unpack(release)?, &stored)?);
         check(release, "seeded data directories", REMEDY, broken);
     }
     Ok(())

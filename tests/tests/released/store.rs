@@ -10,17 +10,24 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
-use quorate_core::{MemberId, SessionId};
+use quorate_core::{Level, MemberId, SessionId};
+use quorate_node::{Environment, Replica, config::Config, coordinator::Freshness};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
-use quorate_tests::calls::{self, Coordinator, timed};
+use quorate_tests::{
+    calls::{self, Coordinator, timed},
+    cluster::{HEALTHY_WITHIN, POLL},
+};
+use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::{
     Release,
     answers::{Compare, replay},
+    data_dir,
     exceptions::{Broken, check},
-    member::Member,
+    member::{CONFIG, Member},
 };
 
 /// The data directory, a `.gz` for each file.
@@ -43,11 +50,10 @@ pub(crate) const REMEDY: &str = "an old shape on disk must still be read, and me
 fn a_released_data_directory_opens_whole() -> Result<()> {
     for release in Release::ALL {
         let stored = release.read(STORED)?;
-        let broken = at_released_level(release, Member::prepare, |member| {
-            unpack_data(release, member)?;
-            member.start().context(REMEDY)?;
-            replay(member, &stored, Compare::Values)
-        })?;
+        let mut broken = replay(&open(release).context(REMEDY)?, &stored, Compare::Values)?;
+        let stopped = Member::prepare()?;
+        unpack_data(release, &stopped)?;
+        broken.extend(compare_state(release, &stopped, &stored)?);
         check(release, "data directories", REMEDY, broken);
     }
     Ok(())
@@ -86,41 +92,57 @@ fn released_commands_do_what_they_did() -> Result<()> {
 #[test]
 fn a_released_backup_is_restored() -> Result<()> {
     for release in Release::ALL {
-        let mut lists = release.read(RESTORED)?;
-        if !release.is_version_0_1() {
-            // The restored member reports its memory, and the time of that command is part of the hash.
-            let start = lists.find("\"state_hash\":").context("the status has a hash")?;
-            let length = lists[start..].find(',').context("another field follows")?;
-            lists.replace_range(start..=start + length, "");
-        }
+        let lists = release.read(RESTORED)?;
         let (offline, online) = offline_and_online(&lists)?;
-        let broken = at_released_level(release, Member::prepare, |member| {
+        let (mut member, stopped) = (Member::prepare()?, Member::prepare()?);
+        let mut broken = Vec::new();
+        for member in [&member, &stopped] {
             unpack(&release.path(BACKUP), &member.folder().join(BACKUP))?;
-            let mut broken = replay(member, offline, Compare::Values)?;
-            member.start()?;
-            broken.extend(replay(member, online, Compare::Values)?);
-            Ok(broken)
-        })?;
+            broken.extend(replay(member, offline, Compare::Values)?);
+        }
+        member.start()?;
+        broken.extend(replay(&member, online, Compare::Values)?);
+        // Later releases recorded the hash after a memory report, whose time is part of it.
+        if release.is_version_0_1() {
+            broken.extend(compare_state(release, &stopped, online)?);
+        }
         check(release, "backups", REMEDY, broken);
     }
     Ok(())
 }
 
-/// Compares answers of a member. It raises the level a second after it started, which changes the hash of its
-/// state: when that happened before its first status, a new member is asked.
-pub(crate) fn at_released_level(
-    release: Release,
-    prepare: fn() -> Result<Member>,
-    mut compare: impl FnMut(&mut Member) -> Result<Vec<Broken>>,
-) -> Result<Vec<Broken>> {
-    for _ in 0..60 {
-        let mut member = prepare()?;
-        let broken = compare(&mut member)?;
-        if broken.is_empty() || member.first_status()["level"] == release.level {
-            return Ok(broken);
-        }
-    }
-    bail!("60 members raised their level before they had answered")
+/// Compares the feature level and the state hash of a member's data with the `status` in `list`.
+///
+/// A process raises the level soon after its start, which changes the hash. So the data is opened
+/// here, by a coordinator that supports no higher level than the release did.
+pub(crate) fn compare_state(release: Release, member: &Member, list: &str) -> Result<Vec<Broken>> {
+    let (_, status) = list.split_once("$ status\n").context("the list has a status")?;
+    let was: Value = serde_json::from_str(status.lines().next().unwrap_or_default())?;
+    let mut config = Config::from_toml(&fs::read_to_string(data_dir().join(CONFIG))?)?;
+    config.node.data_dir = member.folder().join(DATA);
+    let level = Level::told(Some(release.level.into()));
+    let view = tokio::runtime::Runtime::new()?.block_on(async {
+        let environment = Environment::of_machine(&config)?;
+        let replica = Replica::open_at(level, config, environment).context(REMEDY)?;
+        let coordinator = replica.join().await?;
+        let deadline = Instant::now() + HEALTHY_WITHIN;
+        let view = loop {
+            match coordinator.read(Freshness::Linearizable, deadline).await {
+                Ok(view) => break view,
+                Err(error) => ensure!(Instant::now() < deadline, "no leader: {error}"),
+            }
+            tokio::time::sleep(POLL).await;
+        };
+        replica.shutdown().await;
+        Ok(view)
+    })?;
+    let is = [
+        ("level", json!(view.state.level().get())),
+        ("state_hash", json!(view.state.hash().to_string())),
+    ];
+    let changed = is.iter().filter(|(field, is)| was.get(field).is_some_and(|was| was != is));
+    let found = changed.map(|(field, is)| format!("[0].{field} is {is}, was {}", was[field]));
+    Ok(found.map(|found| Broken::new("answer status", found)).collect())
 }
 
 /// The commands before and after the restored member is started: `status` is the first of these.
