@@ -381,8 +381,9 @@ mod tests {
         let minimum = run(&["--time", "60"]).minimum();
         assert_eq!((minimum.ops, minimum.faults, minimum.leader_changes), (300, 5, 2));
         assert_eq!(run(&["--time", "60", "--workload", "lock"]).minimum().ops, 60);
-        let minimum = run(&["--nemesis", "disk,clock"]).minimum();
+        let minimum = run(&["--nemesis", "slow_disk,clock"]).minimum();
         assert_eq!((minimum.faults, minimum.leader_changes), (2, 2));
+        assert_eq!(run(&["--nemesis", "disk"]).minimum().leader_changes, 0);
         let minimum = run(&["--nemesis", "loss"]).minimum();
         assert_eq!((minimum.faults, minimum.leader_changes), (5, 0));
         let minimum = run(&["--nemesis", "membership"]).minimum();

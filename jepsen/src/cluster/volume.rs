@@ -104,9 +104,10 @@ impl Volume {
         fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))
     }
 
-    /// Fills it to the last byte, or frees it.
+    /// Takes all space that is free now.
     pub(crate) fn fill(&self) -> anyhow::Result<()> {
-        let mut ballast = File::create(self.ballast()).context("create the ballast")?;
+        let ballast = File::options().create(true).append(true).open(self.ballast());
+        let mut ballast = ballast.context("open the ballast")?;
         for piece in PIECES {
             let bytes = vec![0x51; piece];
             loop {

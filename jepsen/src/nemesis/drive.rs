@@ -39,6 +39,9 @@ const SERVE_WITHIN: Duration = Duration::from_secs(10);
 /// How long a strobing clock stays where it is.
 const STROBE_EVERY: Duration = Duration::from_millis(130);
 
+/// How long space that a coordinator frees on a full disk stays free.
+const REFILL_EVERY: Duration = Duration::from_millis(50);
+
 /// How long leadership stays with one.
 const TRANSFER_EVERY: Duration = Duration::from_millis(200);
 
@@ -212,13 +215,14 @@ impl Fault {
         self.nodes().filter_map(|node| node.wall.as_ref()).try_for_each(|wall| wall.set(seconds))
     }
 
-    /// A coordinator may end while its disk is full; it is started when there is room again.
+    /// Keeps the disks full, so a coordinator gains little by releasing its reserve. It may exit, and is
+    /// restarted when there is space again.
     async fn fill(&self) -> anyhow::Result<()> {
-        for node in self.nodes() {
-            node.may_end(self.id);
-            tokio::task::block_in_place(|| node.volume.fill())?;
+        self.nodes().for_each(|node| node.may_end(self.id));
+        while self.span.goes_on() {
+            tokio::task::block_in_place(|| self.nodes().try_for_each(|node| node.volume.fill()))?;
+            self.span.wait(REFILL_EVERY).await;
         }
-        self.span.pass().await;
         self.nodes().try_for_each(|node| node.volume.free())?;
         self.await_ends(self.hosts()).await;
         self.nodes().try_for_each(|node| node.must_go_on(self.id))

@@ -416,6 +416,8 @@ impl FaultClass {
             Self::None | Self::Loss | Self::Delay | Self::Clock | Self::Bandwidth => 0,
             // The followers can commit without the leader's disk, so it may keep the lead and serve.
             Self::HungDisk => 0,
+            // A leader can outlast the fault on its reserve.
+            Self::Disk => 0,
             // Only the first of its kinds is sure to hit the leader.
             Self::Membership | Self::Compact | Self::Links => 1,
             _ => (seconds / 30).max(1),
