@@ -102,16 +102,18 @@ impl Volume {
         Ok(space.f_bavail * space.f_frsize)
     }
 
-    /// Makes a `tmpfs` larger.
+    /// Resizes a `tmpfs`.
     ///
     /// # Errors
     /// When it cannot be done.
     pub fn resize(&self, size: &str) -> Result<()> {
         let entering = self.entering();
         let mut command = Command::new(&entering[0]);
-        command.args(&entering[1..]).args(["mount", "-o", &format!("remount,size={size}")]);
+        // Without a source, `mount` repeats the old options, whose uid does not exist in a user namespace.
+        let options = format!("remount,size={size}");
+        command.args(&entering[1..]).args(["mount", "-t", "tmpfs", "-o", &options, "tmpfs"]);
         let done = command.arg(&self.path).status().context("nsenter")?;
-        ensure!(done.success(), "{} cannot be made larger: {done}", self.path.display());
+        ensure!(done.success(), "{} cannot be resized: {done}", self.path.display());
         Ok(())
     }
 }
