@@ -184,9 +184,11 @@ impl Story {
     }
 
     fn type_in(&self, command: &str) -> Result<Terminal> {
-        let shell = Path::new("sh");
-        let shell =
-            self.mounts.as_ref().map_or_else(|| Command::new(shell), |it| it.command(shell));
+        let env = Path::new("env");
+        let mut shell =
+            self.mounts.as_ref().map_or_else(|| Command::new(env), |it| it.command(env));
+        // Tests that a script started in the background ignore SIGINT, and so would their children.
+        shell.args(["--default-signal=INT", "sh"]);
         Terminal::run(shell, command, &self.environment)
     }
 
@@ -198,6 +200,9 @@ impl Story {
 
     /// Starts a cluster, again if another member leads than in the document.
     fn start(&mut self, step: &Step, command: &str) -> Result<()> {
+        if self.typed_as.is_empty() {
+            self.take_folders(LOOPBACK)?;
+        }
         for _ in 0..5 {
             let terminal = self.type_in(command)?;
             let until = Instant::now() + PATIENCE;
@@ -276,16 +281,9 @@ impl Story {
         self.follow(step)
     }
 
-    /// Takes a loopback address of this story's own, and copies of the files in `config`.
-    fn settle_in(&mut self) -> Result<()> {
-        let [_, _, b, c] = std::process::id().to_be_bytes();
-        let story = ADDRESSES.fetch_add(1, Ordering::Relaxed) % 100;
-        let address = IpAddr::V4(Ipv4Addr::new(127, 128 + story, b, c)).to_string();
-        let folder = self.folder.path().join("config");
-        let data = self.folder.path().join("quorate").display().to_string();
-        copy(&root().join("config"), &folder, &|text| {
-            text.replace(LOOPBACK, &address).replace(DATA, &data)
-        })?;
+    /// Takes folders of this story's own, with copies of the files in `config` for coordinators at `address`.
+    fn take_folders(&mut self, address: &str) -> Result<()> {
+        let mut in_files = vec![(LOOPBACK.to_owned(), address.to_owned())];
         for told in FOLDERS {
             let last = told.trim_matches('/').rsplit('/').next().context("a folder")?;
             let mut ours = self.folder.path().join(last).display().to_string();
@@ -293,9 +291,20 @@ impl Story {
                 ours.push('/');
             }
             fs::create_dir_all(&ours)?;
+            in_files.extend(told.starts_with('/').then(|| (told.to_owned(), ours.clone())));
             self.typed_as.push((told.to_owned(), ours.clone()));
             self.shown_as.push((ours, told.to_owned()));
         }
+        let folder = self.folder.path().join("config");
+        copy(&root().join("config"), &folder, &|text| replace_all(&text, &in_files))
+    }
+
+    /// Takes a loopback address and folders of this story's own.
+    fn settle_in(&mut self) -> Result<()> {
+        let [_, _, b, c] = std::process::id().to_be_bytes();
+        let story = ADDRESSES.fetch_add(1, Ordering::Relaxed) % 100;
+        let address = IpAddr::V4(Ipv4Addr::new(127, 128 + story, b, c)).to_string();
+        self.take_folders(&address)?;
         let members = [1, 2, 3].map(|id| format!("{address}:710{id}"));
         self.environment.push(("QUORATE_ENDPOINTS", members.join(",")));
         self.typed_as.push((LOOPBACK.to_owned(), address.clone()));
