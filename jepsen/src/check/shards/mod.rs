@@ -197,11 +197,13 @@ fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Request>>) -> 
     let is_move = |pair: &&[Acknowledged<'_>]| pair[0].host != pair[1].host && pair[0].at >= since;
     let moves = carts.values().map(|cart| by_count(cart).windows(2).filter(is_move).count() as u64);
     let wipes = start.nemeses.iter().any(|it| matches!(it, FaultClass::Wipe | FaultClass::Mixed));
+    // A hold is shorter than the session TTL, so owners should keep their shards.
+    let only_holds = start.nemeses == [FaultClass::Hold];
     vec![
         Work {
             name: "changes of a cart's owner",
             done: moves.sum(),
-            needed: start.minimum.leader_changes.min(1),
+            needed: if only_holds { 0 } else { start.minimum.leader_changes.min(1) },
         },
         Work {
             name: "stranded seeds that founded no cluster",

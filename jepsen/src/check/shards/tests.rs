@@ -167,3 +167,16 @@ fn after_healing_all_copies_serve_and_are_members() {
     history.lines.retain(|line| !matches!(line.what, What::Roster(_)));
     history.expect(check, Verdict::Invalid, "no copy lists the members");
 }
+
+#[test]
+fn an_owner_must_change_unless_connections_are_only_held() {
+    let needed = |nemeses: &[FaultClass]| {
+        let What::Start(mut start) = History::started(0, 0, 2).lines.remove(0).what else {
+            unreachable!()
+        };
+        start.nemeses = nemeses.to_vec();
+        work(&[], &start, &BTreeMap::new())[0].needed
+    };
+    assert_eq!(needed(&[FaultClass::Hold]), 0);
+    assert_eq!(needed(&[FaultClass::Hold, FaultClass::Kill]), 1);
+}
