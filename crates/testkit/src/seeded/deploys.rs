@@ -35,16 +35,19 @@ enum Deploy {
     Surge,
     /// Starts it afterwards.
     Recreate,
+    /// Starts it afterwards, with the old disk.
+    Moved,
     ScaleOut,
     ScaleIn,
     AllStopped,
 }
 
-const DEPLOYS: [Deploy; 7] = [
+const DEPLOYS: [Deploy; 8] = [
     Deploy::InPlace,
     Deploy::Wiped,
     Deploy::Surge,
     Deploy::Recreate,
+    Deploy::Moved,
     Deploy::ScaleOut,
     Deploy::ScaleIn,
     Deploy::AllStopped,
@@ -77,7 +80,7 @@ impl Operator<'_> {
         match deploy {
             // The only copy cannot lose its disk.
             Deploy::Wiped | Deploy::Recreate if self.fleet.len() == 1 => {}
-            Deploy::InPlace | Deploy::Wiped | Deploy::Surge | Deploy::Recreate => {
+            Deploy::InPlace | Deploy::Wiped | Deploy::Surge | Deploy::Recreate | Deploy::Moved => {
                 for at in order {
                     self.replace(at, deploy).await;
                 }
@@ -111,8 +114,11 @@ impl Operator<'_> {
             return self.stop(old).await;
         }
         self.stop(old).await;
-        if matches!(deploy, Deploy::Recreate) {
+        if matches!(deploy, Deploy::Recreate | Deploy::Moved) {
             self.fleet[at] = self.new_machine();
+        }
+        if matches!(deploy, Deploy::Moved) {
+            self.world.move_disk(old, self.fleet[at]);
         }
         if matches!(deploy, Deploy::Wiped) {
             self.configure(old, None);
@@ -254,7 +260,7 @@ fn run(seed: u64) {
         let mut operator =
             Operator { world, fleet, seeds, last_machine, has_faults, has_killed: false };
         operator.world.write(1).await;
-        operator.deploy(DEPLOYS[usize::try_from(seed % 7).unwrap()]).await;
+        operator.deploy(DEPLOYS[usize::try_from((seed + seed / 8) % 8).unwrap()]).await;
         operator.deploy(pick(&DEPLOYS)).await;
         operator.check().await;
         assert_eq!(operator.world.clusters.len(), 1, "seed {seed}");

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use quorate_node::{
+    Coordinator,
+    coordinator::Role,
     core::{Command, Key, MemberId, Origin},
     members::{
         self, MemberChange,
@@ -225,6 +227,41 @@ fn a_member_that_restarts_at_a_new_address_keeps_its_id() {
         world.settle(&SEEDS, &[7]).await;
         assert_eq!([world.id(7), world.id(3)], [3, 4]);
     });
+}
+
+/// The leader loses its quorum at each of the entries that follow a move, of which one records the new address. Only
+/// its log is long enough to be elected, so it must keep looking for the follower while that entry is uncommitted.
+#[test]
+fn a_quorum_that_is_lost_while_an_address_is_recorded_is_regained() {
+    for (entries, moves_again) in (1..=4).flat_map(|it| [(it, false), (it, true)]) {
+        scenario(entries, 3, async |world| {
+            start(world, &[]).await;
+            world.crash(&[3]);
+            world.move_disk(1, 7);
+            world.start(&[7]);
+            let status = |world: &World, it| world.coordinator(it).map(Coordinator::status);
+            let leads =
+                |world: &World, it| status(world, it).is_some_and(|it| it.role == Role::Leader);
+            world.until("a leader", |world| leads(world, 2) || leads(world, 7)).await;
+            let (leader, follower) = if leads(world, 2) { (2, 7) } else { (7, 2) };
+            let last_log = |world: &World| status(world, leader).unwrap().last_log_index.get();
+            let (last, end) = (last_log(world) + entries, Instant::now() + 3 * SECOND);
+            world.until("the entry", |world| last_log(world) >= last || Instant::now() > end).await;
+            world.crash(&[follower]);
+            world.pass(3 * SECOND).await;
+            let follower = if moves_again {
+                world.move_disk(follower, 8);
+                world.config(8).seeds.as_mut().unwrap().addresses =
+                    [leader, 8, 3].map(address).into();
+                8
+            } else {
+                follower
+            };
+            world.start(&[follower]);
+            world.until("the follower", |world| world.coordinator(follower).is_some()).await;
+            world.check_data(&[leader, follower]).await;
+        });
+    }
 }
 
 #[test]

@@ -13,13 +13,15 @@
 //!
 //! Invariants: an address is used only if the process there identifies as that member of this
 //! cluster. A recorded address is replaced only if no second process responds under the member's
-//! id.
+//! id. The search never waits for a commit, since the quorum may depend on a member that it has yet
+//! to find.
 
+mod recorder;
 mod search;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
+use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
@@ -27,11 +29,10 @@ use quorate_storage::MemberAddress;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use self::search::Search;
+use self::{recorder::Recorder, search::Search};
 use super::{Members, in_contact};
 use crate::{
     config::OwnAddress,
-    consensus::leading_term,
     log,
     transport::{Transport, directory::Directory},
 };
@@ -45,6 +46,14 @@ const SAY_AGAIN: Duration = Duration::from_secs(60);
 
 /// The recorded addresses, by member.
 type Recorded = BTreeMap<MemberId, MemberAddress>;
+
+/// Returns the addresses in the latest membership of this member's log, committed or not.
+fn recorded(members: &Members) -> Recorded {
+    let metrics = members.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let nodes = metrics.membership_config.nodes();
+    nodes.map(|(id, address)| (MemberId(*id), address.clone())).collect()
+}
 
 /// Addresses that members have announced and that differ from the recorded ones.
 #[derive(Debug, Default)]
@@ -118,6 +127,11 @@ impl AddressKeeper {
 
     /// Runs until `stop`.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let recorder = Recorder {
+            members: self.members.clone(),
+            announced: self.parts.announced.clone(),
+            search: self.search.clone(),
+        };
         let looking = async {
             loop {
                 self.reconcile().await;
@@ -128,11 +142,12 @@ impl AddressKeeper {
             biased;
             () = stop.cancelled() => {}
             () = looking => {}
+            () = recorder.run() => {}
         }
     }
 
     async fn reconcile(&mut self) {
-        let recorded = self.recorded();
+        let recorded = recorded(&self.members);
         for (id, address) in &recorded {
             self.parts.directory.record(*id, &address.peer);
         }
@@ -142,16 +157,6 @@ impl AddressKeeper {
         tokio::join!(biased; finding, self.notify(&silent));
         self.warn_unreachable(&recorded).await;
         self.announce(&recorded).await;
-        if leading_term(&self.members.raft).is_some() {
-            self.correct(&recorded).await;
-        }
-    }
-
-    fn recorded(&self) -> Recorded {
-        let metrics = self.members.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let nodes = metrics.membership_config.nodes();
-        nodes.map(|(id, address)| (MemberId(*id), address.clone())).collect()
     }
 
     /// Returns the members that may have moved: on the leader, those that do not respond; without a
@@ -289,32 +294,5 @@ impl AddressKeeper {
         let answers = self.search.process(self.members.me, &recorded.peer).await;
         self.reached = answers == Some(self.parts.process);
         (!self.reached).then_some(listens)
-    }
-
-    /// On the leader, records the announced addresses at which their members respond.
-    async fn correct(&self, recorded: &Recorded) {
-        let mut proven = BTreeMap::new();
-        for (id, address) in self.parts.announced.all() {
-            if let Some(known) = recorded.get(&id).filter(|known| **known != address)
-                && self.search.has_contact(id, &address, known).await
-            {
-                proven.insert(id.get(), address);
-            }
-        }
-        if proven.is_empty() {
-            return;
-        }
-        let Ok(_turn) = self.members.turn.acquire().await else { return };
-        let Ok(Some(now)) = self.members.read_committed().await else { return };
-        let membership = now.members.membership();
-        proven.retain(|id, address| membership.get_node(id).is_some_and(|known| known != address));
-        if proven.is_empty() {
-            return;
-        }
-        for (member, address) in &proven {
-            log::info!(member, %address, "recording the new address of a member");
-        }
-        // A failure is retried in the next pass.
-        drop(self.members.submit(ChangeMembers::SetNodes(proven), &now.members).await);
     }
 }

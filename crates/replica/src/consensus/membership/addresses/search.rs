@@ -14,6 +14,7 @@ use crate::{
 };
 
 /// A client that probes for the members of one cluster.
+#[derive(Clone)]
 pub(super) struct Search {
     /// A transport that dials exactly the given address, bypassing the directory.
     pub(super) transport: Arc<dyn Transport>,
