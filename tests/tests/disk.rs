@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
 use quorate_core::MemberId;
 use quorate_proto::v1::Consistency;
 use quorate_tests::{
@@ -87,6 +88,21 @@ impl Rig {
         }
     }
 
+    /// Reads from the leader, and retries as a client would: after a crash, it may still be replaying its log.
+    async fn get(&self, key: &str) -> Result<Option<Bytes>> {
+        let until = Instant::now() + ENDS_WITHIN;
+        loop {
+            let coordinator = self.cluster.coordinator(self.cluster.wait_leader().await?);
+            match coordinator.get(key, Consistency::Linearizable).await {
+                Ok(found) => return Ok(found),
+                Err(failure) => {
+                    ensure!(Instant::now() < until, "{failure}\n{}", self.cluster.logs())
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
     /// Adds keys from this number on until that is rejected. Returns the first that was not added.
     async fn fill(&mut self, from: usize) -> Result<usize> {
         for number in from..WRITES_MAX {
@@ -99,10 +115,8 @@ impl Rig {
     }
 
     async fn ensure_kept(&self, count: usize) -> Result<()> {
-        let coordinator = self.cluster.coordinator(self.cluster.wait_leader().await?);
         for number in 0..count {
-            let found =
-                coordinator.get(&format!("k/{number:04}"), Consistency::Linearizable).await?;
+            let found = self.get(&format!("k/{number:04}")).await?;
             ensure!(found.is_some_and(|it| it == value(number)), "write {number} is lost");
         }
         Ok(())

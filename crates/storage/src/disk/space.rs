@@ -3,7 +3,7 @@
 //! | free space plus the reserve file is below | effect |
 //! | --- | --- |
 //! | two floors and the next checkpoint | space is short: the log slows down |
-//! | the floor | a follower accepts no large entries that are committed without it |
+//! | the floor and the margin that stays outside the reserve file | a follower accepts no large entries that are committed without it |
 //! | half the floor | the log and checkpoints wait |
 //!
 //! The floor is the space that a start needs: a copy of the largest log database. The reserve file
@@ -183,9 +183,10 @@ impl Space {
         if bytes <= SMALL_BYTES_MAX || !is_committed {
             return self.try_pace(bytes, 2 * bytes, now);
         }
+        // Another program can take the margin, so the reserve file alone must hold the floor.
+        let above = self.floor.load(Relaxed) / 2 + MARGIN_BYTES + 2 * bytes;
         // A member that the quorum does not need saves its space for the checkpoint that it will be
         // sent.
-        let above = self.floor.load(Relaxed) / 2 + 2 * bytes;
         !self.is_dispensable.load(Relaxed) && self.try_pace(bytes, above, now)
     }
 
@@ -372,7 +373,8 @@ mod tests {
                 space.try_admit(bytes, is_committed, now)
             })
         };
-        assert_eq!([admits(20, false), admits(70, true)], [[false, true, true]; 2]);
+        assert_eq!(admits(33, false), [true; 3]);
+        assert_eq!([admits(30, false), admits(70, true)], [[false, true, true]; 2]);
         assert_eq!(admits(11, false), [false, false, true]);
         assert_eq!(admits(10, false), [false; 3]);
     }
