@@ -12,9 +12,19 @@ use quorate_storage::{
     TypeConfig,
 };
 use tempfile::TempDir;
+use tokio::{runtime::Handle, task::block_in_place};
 
 struct OnSled;
 struct InMemory;
+
+/// Waits for the flusher, which would otherwise write into the directory during its removal.
+struct Closing(Storage);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        block_in_place(|| Handle::current().block_on(self.0.close()));
+    }
+}
 
 fn start(disk: Arc<dyn Disk>) -> (Storage, LogStore, StateMachine) {
     let executor = Executor::Threads;
@@ -24,14 +34,14 @@ fn start(disk: Arc<dyn Disk>) -> (Storage, LogStore, StateMachine) {
     (storage, started.log, started.machine)
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Storage, TempDir)> for OnSled {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Closing, TempDir)> for OnSled {
     async fn build(
         &self,
-    ) -> Result<((Storage, TempDir), LogStore, StateMachine), StorageError<TypeConfig>> {
+    ) -> Result<((Closing, TempDir), LogStore, StateMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let disk = SledDisk::new(dir.path(), SledOptions::default()).unwrap();
         let (storage, log, machine) = start(Arc::new(disk));
-        Ok(((storage, dir), log, machine))
+        Ok(((Closing(storage), dir), log, machine))
     }
 }
 
