@@ -6,10 +6,14 @@ use serde_json::Value;
 use crate::harness::{Cluster, NETWORK, Running, command, eventually, signal};
 
 fn register(cluster: &Cluster, name: &str) -> Running {
+    register_with(cluster, name, &["--ttl", "5s"])
+}
+
+fn register_with(cluster: &Cluster, name: &str, args: &[&str]) -> Running {
     let mut command = command();
     command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
     command.args(["worker", "register", "--name", name, "--address", "127.0.0.1:7400"]);
-    command.args(["--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a", "--ttl", "5s"]);
+    command.args(["--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a"]).args(args);
     let worker = Running::start(&mut command);
     worker.json_where(|line| line["type"] == "registered");
     worker
@@ -234,17 +238,19 @@ fn a_new_cluster_is_even_after_first_start_rolling_restart_crash_and_join() {
     std::fs::write(&file, processes.collect::<String>()).unwrap();
     cluster.json(&["network", "apply", file.to_str().unwrap(), "--partitions", "64"]);
     let names = ["w1", "w2", "w3"];
-    let mut workers = names.map(|name| register(&cluster, name));
+    // With the default TTL: a worker that loses its session exits.
+    let start = |name| register_with(&cluster, name, &[]);
+    let mut workers = names.map(start);
     shares_become(&cluster, &[22, 21, 21]);
     for (worker, name) in workers.iter_mut().zip(names) {
         worker.stop();
-        *worker = register(&cluster, name);
+        *worker = start(name);
     }
     shares_become(&cluster, &[22, 21, 21]);
     signal(workers[0].child.id(), Signal::KILL);
     workers[0].ended();
-    workers[0] = register(&cluster, "w1");
+    workers[0] = start("w1");
     shares_become(&cluster, &[22, 21, 21]);
-    let _fourth = register(&cluster, "w4");
+    let _fourth = start("w4");
     shares_become(&cluster, &[16; 4]);
 }
