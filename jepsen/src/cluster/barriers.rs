@@ -34,6 +34,15 @@ pub(crate) enum Trouble {
     Fail,
 }
 
+/// What the failed barriers require of a coordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Exit {
+    /// Only `fsync` failed. That is fatal for a checkpoint, but sled's threads ignore the error.
+    Allowed,
+    /// `fdatasync` failed, which only the log's barriers call.
+    Required,
+}
+
 /// Barriers in trouble, until released.
 #[derive(Debug)]
 pub(crate) struct Troubled {
@@ -55,8 +64,8 @@ impl Troubled {
         Ok(troubled)
     }
 
-    /// Lets the process go; tells whether it must have noticed: one of its own barriers failed.
-    pub(crate) async fn release(mut self) -> anyhow::Result<bool> {
+    /// Detaches from the process. Returns `None` if no barrier has failed.
+    pub(crate) async fn release(mut self) -> anyhow::Result<Option<Exit>> {
         // It is gone already when the process is.
         if let Some(pid) = tool::pid(&self.strace)
             && kill_process(pid, Signal::TERM).is_ok()
@@ -65,7 +74,7 @@ impl Troubled {
             self.strace.kill().await.context("end strace")?;
         }
         self.strace.wait().await.context("reap strace")?;
-        Ok(was_told(&fs::read_to_string(&self.log).unwrap_or_default()))
+        Ok(exit_after(&fs::read_to_string(&self.log).unwrap_or_default()))
     }
 
     async fn wait_until_attached(&mut self, pid: Pid) -> anyhow::Result<()> {
@@ -93,11 +102,11 @@ fn render(trouble: Trouble) -> String {
     }
 }
 
-/// Whether a coordinator's own barrier failed. Those are `fdatasync`; sled's threads call `fsync` now
-/// and then and go on whatever it says. That is no way around a disk that fails, which tells every
-/// descriptor of a file: the coordinator hears of it at its next barrier.
-fn was_told(log: &str) -> bool {
-    log.lines().any(|line| line.contains("fdatasync") && line.ends_with("(INJECTED)"))
+/// Reads strace's log. An error that sled ignores is not lost on a real disk, which reports it to every
+/// descriptor of the file, and so to the coordinator's next barrier.
+fn exit_after(log: &str) -> Option<Exit> {
+    let failed = log.lines().filter(|line| line.ends_with("(INJECTED)"));
+    failed.map(|line| if line.contains("fdatasync") { Exit::Required } else { Exit::Allowed }).max()
 }
 
 fn is_traced(status: &str) -> bool {
@@ -128,8 +137,11 @@ mod tests {
         let resumed = "17    <... fdatasync resumed>) = -1 EIO (Input/output error) (INJECTED)";
         let of_sled = "19    fsync(15)  = -1 EIO (Input/output error) (INJECTED)";
         let slow = "17    fdatasync(35)  = 0 (DELAYED)";
-        assert!(was_told(&format!("{of_sled}\n{own}\n")) && was_told(resumed));
-        assert!(!was_told(&format!("{of_sled}\n{slow}\n17  fdatasync(35 <unfinished ...>\n")));
+        let unfinished = "17  fdatasync(35 <unfinished ...>";
+        assert_eq!(exit_after(&format!("{own}\n{of_sled}\n")), Some(Exit::Required));
+        assert_eq!(exit_after(resumed), Some(Exit::Required));
+        assert_eq!(exit_after(&format!("{of_sled}\n{slow}\n{unfinished}\n")), Some(Exit::Allowed));
+        assert_eq!(exit_after(&format!("{slow}\n{unfinished}\n")), None);
     }
 
     #[test]
@@ -163,6 +175,6 @@ mod tests {
         };
         let ended = timeout(WITHIN, child.wait()).await.unwrap().unwrap();
         assert!(!ended.success(), "{ended}");
-        assert!(troubled.release().await.unwrap());
+        assert_eq!(troubled.release().await.unwrap(), Some(Exit::Required));
     }
 }

@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use futures::future::try_join_all;
 use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
@@ -17,7 +18,7 @@ use super::{
 use crate::{
     cluster::{
         admin::{Ask, ask},
-        barriers::{Trouble, Troubled},
+        barriers::{Exit, Trouble, Troubled},
         node::{Node, STOP_WITHIN},
         roster,
         volume::{self, Volume},
@@ -141,15 +142,10 @@ impl Fault {
     }
 
     async fn delay(&self, by: Duration, jitter: Duration) -> anyhow::Result<()> {
-        let mut delays = Vec::new();
-        for host in self.hosts() {
-            delays.push(Delay::start(*host, by, jitter).await?);
-        }
+        let starts = self.hosts().iter().map(|host| Delay::start(*host, by, jitter));
+        let delays = try_join_all(starts).await?;
         self.span.pass().await;
-        for delay in delays {
-            delay.heal().await?;
-        }
-        Ok(())
+        try_join_all(delays.into_iter().map(Delay::heal)).await.map(drop)
     }
 
     async fn kill(&self) -> anyhow::Result<()> {
@@ -242,15 +238,15 @@ impl Fault {
         self.span.pass().await;
         let mut failed = Vec::new();
         for (node, pid, barriers) in troubled {
-            if barriers.release().await? {
-                failed.push((node, pid));
-            }
+            failed.extend(barriers.release().await?.map(|exit| (node, pid, exit)));
         }
         // One that ended may have been started again by another fault.
         let goes_on = |node: &Node, pid| node.pid() == Some(pid);
-        self.await_while(|| failed.iter().any(|(node, pid)| goes_on(node, *pid))).await;
-        for (node, _) in failed.into_iter().filter(|(node, pid)| goes_on(node, *pid)) {
-            self.world.accuse(node, format!("went on for {END_WITHIN:?} after a failed fsync"));
+        self.await_while(|| failed.iter().any(|(node, pid, _)| goes_on(node, *pid))).await;
+        for (node, pid, exit) in failed {
+            if exit == Exit::Required && goes_on(node, pid) {
+                self.world.accuse(node, format!("went on for {END_WITHIN:?} after a failed fsync"));
+            }
         }
         self.nodes().try_for_each(|node| node.must_go_on(self.id))
     }
