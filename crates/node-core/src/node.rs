@@ -39,7 +39,7 @@ mod seeded;
 #[cfg(feature = "mutations")]
 pub use fault::Fault;
 use futures::{
-    FutureExt as _,
+    FutureExt as _, TryFutureExt as _,
     future::{BoxFuture, join, join_all},
 };
 use internal::Sockets;
@@ -387,7 +387,7 @@ async fn stop_when_failed(mut fatal: watch::Receiver<Option<Fatal>>, stop: Cance
     tokio::select! {
         biased;
         () = stop.cancelled() => {}
-        Ok(failed) = fatal.wait_for(Option::is_some) => {
+        Ok(failed) = fatal.wait_for(Option::is_some).map_ok(|it| it.clone()) => {
             let error = failed.as_ref().map(ToString::to_string).unwrap_or_default();
             log::error!(error, "this coordinator is shutting down");
             stop.cancel();

@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use futures::TryFutureExt as _;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use quorate_core::{
     ClusterId, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term, apply_request,
@@ -360,8 +361,8 @@ impl Store {
         let mut applied = self.published.subscribe();
         tokio::select! {
             biased;
-            reached = applied.wait_for(|applied| *applied >= index) => match reached {
-                Ok(_) => Ok(self.view()),
+            reached = applied.wait_for(|applied| *applied >= index).map_ok(drop) => match reached {
+                Ok(()) => Ok(self.view()),
                 Err(_) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
             },
             () = tokio::time::sleep_until(deadline) => {

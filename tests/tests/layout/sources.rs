@@ -1,5 +1,5 @@
-//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, and
-//! files and functions of a readable length.
+//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, no
+//! watch channel locked in a `select!` handler, and files and functions of a readable length.
 //!
 //! Works on parsed sources, not on text: strings and comments never count.
 
@@ -54,8 +54,15 @@ pub(crate) struct Source {
 
 type Rule = fn(&Source) -> Vec<String>;
 
-const RULES: &[Rule] =
-    &[module_docs, forbidden_macros, allow_attributes, system_calls, file_length, function_length];
+const RULES: &[Rule] = &[
+    module_docs,
+    forbidden_macros,
+    allow_attributes,
+    system_calls,
+    watch_guards,
+    file_length,
+    function_length,
+];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
@@ -79,7 +86,7 @@ fn module_docs(source: &Source) -> Vec<String> {
 fn forbidden_macros(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     each_tokens(&source.text, &mut |window| {
-        if let [TokenTree::Ident(name), TokenTree::Punct(mark)] = window
+        if let [TokenTree::Ident(name), TokenTree::Punct(mark), ..] = window
             && mark.as_char() == '!'
             && FORBIDDEN_MACROS.iter().any(|forbidden| name == forbidden)
         {
@@ -92,7 +99,7 @@ fn forbidden_macros(source: &Source) -> Vec<String> {
 fn allow_attributes(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     each_tokens(&source.text, &mut |window| {
-        if let [TokenTree::Punct(mark), TokenTree::Group(group)] = window
+        if let [TokenTree::Punct(mark), TokenTree::Group(group), ..] = window
             && matches!(mark.as_char(), '#' | '!')
             && let Some(TokenTree::Ident(name)) = group.stream().into_iter().next()
             && name == "allow"
@@ -111,7 +118,7 @@ fn system_calls(source: &Source) -> Vec<String> {
         return found;
     }
     each_tokens(&source.text, &mut |window| {
-        if let [TokenTree::Ident(name), TokenTree::Punct(mark)] = window
+        if let [TokenTree::Ident(name), TokenTree::Punct(mark), ..] = window
             && mark.as_char() == ':'
             && SYSTEM_MODULES.iter().any(|module| name == module)
         {
@@ -120,6 +127,32 @@ fn system_calls(source: &Source) -> Vec<String> {
     });
     let paths = SYSTEM_PATHS.iter().filter(|path| source.text.contains(&format!("\"{path}")));
     found.extend(paths.map(|path| format!(": {path} belongs in `platform`")));
+    found
+}
+
+/// `wait_for` returns a read guard, which `select!` keeps during the handler even for the pattern `_`. A
+/// handler that reads the channel again deadlocks if a sender arrives in between.
+fn watch_guards(source: &Source) -> Vec<String> {
+    let mut found = Vec::new();
+    each_tokens(&source.text, &mut |window| {
+        if let [
+            TokenTree::Ident(name),
+            _,
+            TokenTree::Punct(one),
+            TokenTree::Punct(two),
+            handler,
+            ..,
+        ] = window
+            && name == "wait_for"
+            && [one.as_char(), two.as_char()] == ['=', '>']
+            && !matches!(handler, TokenTree::Group(block) if block.stream().is_empty())
+        {
+            let line = name.span().start().line;
+            found.push(format!(
+                ":{line}: the handler holds the guard of `wait_for`: map it to a value"
+            ));
+        }
+    });
     found
 }
 
@@ -252,7 +285,7 @@ fn lines(item: &Item) -> usize {
     item.span().end().line - item.span().start().line + 1
 }
 
-/// Calls back with every two neighbouring tokens, in every nesting.
+/// Calls back with the tokens from each position to the end of its group, in every nesting.
 fn each_tokens(text: &str, call: &mut dyn FnMut(&[TokenTree])) {
     let stream: TokenStream = text.parse().expect("syn has parsed this file");
     walk(stream, call);
@@ -260,8 +293,8 @@ fn each_tokens(text: &str, call: &mut dyn FnMut(&[TokenTree])) {
 
 fn walk(stream: TokenStream, call: &mut dyn FnMut(&[TokenTree])) {
     let tokens: Vec<TokenTree> = stream.into_iter().collect();
-    for window in tokens.windows(2) {
-        call(window);
+    for start in 0..tokens.len() {
+        call(&tokens[start..]);
     }
     for token in tokens {
         if let TokenTree::Group(group) = token {
@@ -290,6 +323,13 @@ mod tests {
     fn a_macro_inside_a_macro_is_found_and_a_string_is_not() {
         let found = forbidden_macros(&source("//! x\nfn f() { vec![dbg!()]; \"dbg!()\"; }"));
         assert_eq!(found, [":2: dbg!"]);
+    }
+
+    #[test]
+    fn a_handler_that_holds_a_watch_guard_is_found() {
+        let found = |arm| watch_guards(&source(&format!("fn f() {{ select! {{ {arm} }} }}"))).len();
+        assert_eq!(found("_ = a.wait_for(p) => g(),"), 1);
+        assert_eq!(found("_ = a.wait_for(p) => {} () = a.wait_for(p).map(drop) => g(),"), 0);
     }
 
     #[test]

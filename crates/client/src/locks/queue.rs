@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::TryStreamExt as _;
+use futures::{TryFutureExt as _, TryStreamExt as _};
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
@@ -249,7 +249,7 @@ impl HeldEntry {
         let mut gone = self.gone.clone();
         tokio::select! {
             biased;
-            Ok(gone) = gone.wait_for(Option::is_some) => gone.unwrap_or(LockLoss::Removed),
+            Ok(Some(gone)) = gone.wait_for(Option::is_some).map_ok(|it| *it) => gone,
             lost = self.entry.session.lost() => LockLoss::Session(lost),
         }
     }

@@ -1,6 +1,6 @@
 //! `SessionService`: sessions (leases) that clients renew with keep-alives.
 
-use futures::{Stream, StreamExt as _, stream::BoxStream};
+use futures::{FutureExt as _, Stream, StreamExt as _, stream::BoxStream};
 use prometheus::IntGauge;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{
@@ -149,7 +149,7 @@ impl Sessions {
                 let answer = tokio::select! {
                     biased;
                     () = service.shutdown.cancelled() => Err(stopping()),
-                    _ = contact.wait_for(|there| !there) => Err(service.out_of_contact()),
+                    () = contact.wait_for(|there| !there).map(drop) => Err(service.out_of_contact()),
                     answer = answers.next() => answer?,
                 };
                 if answer.is_err() {

@@ -1,5 +1,6 @@
 //! Detects fatal failures of storage or openraft.
 
+use futures::TryFutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_storage::Fatal;
 use tokio::sync::watch;
@@ -29,7 +30,7 @@ pub(crate) async fn watch_failures(
     let failed = tokio::select! {
         biased;
         () = stop.cancelled() => return,
-        failed = storage.wait_for(Option::is_some) => failed.ok().and_then(|failed| failed.clone()),
+        failed = storage.wait_for(Option::is_some).map_ok(|it| it.clone()) => failed.ok().flatten(),
         failed = ended => Some(failed),
     };
     if !stop.is_cancelled() {

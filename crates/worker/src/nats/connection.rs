@@ -4,6 +4,7 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 
 use async_nats::{Client, Event, HeaderMap, RequestErrorKind, jetstream::response::Response};
 use bytes::Bytes;
+use futures::TryFutureExt as _;
 use serde::de::DeserializeOwned;
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
@@ -71,8 +72,8 @@ impl Connection {
             result = timeout(limit, response) => {
                 result.map_err(|_| format!("no response within {} s", limit.as_secs()))
             }
-            why = fault.wait_for(Option::is_some) => {
-                Err(why.ok().and_then(|it| it.clone()).unwrap_or(LOST.into()))
+            why = fault.wait_for(Option::is_some).map_ok(|it| it.clone()) => {
+                Err(why.ok().flatten().unwrap_or(LOST.into()))
             }
         }
     }
