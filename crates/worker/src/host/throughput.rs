@@ -110,7 +110,10 @@ fn add(
     let continues = |(_, before): &(Instant, Sample)| {
         let is_same =
             (&before.partition, before.instances) == (&sample.partition, sample.instances);
-        is_same && before.done() <= sample.done() && before.busy_us <= sample.busy_us
+        is_same
+            && before.done() <= sample.done()
+            && before.busy_us <= sample.busy_us
+            && before.stats.arrived <= sample.stats.arrived
     };
     if !samples.back().is_some_and(continues) {
         samples.clear();
@@ -217,6 +220,15 @@ mod tests {
         assert_eq!((seen.processes[0].instances, seen.processes[0].handled), (2, 4_000));
         assert_eq!(at(46, BTreeMap::new()), []);
         assert_eq!(at(48, sample(9_400, 2, None)), [], "it was gone meanwhile");
+    }
+
+    #[test]
+    fn a_restart_before_any_message_was_handled_begins_a_new_interval() {
+        let (mut tracker, began) = (ThroughputTracker::new(Duration::from_secs(2)), Instant::now());
+        let mut waiting = sample(0, 1, None);
+        waiting.values_mut().for_each(|it| it.stats.arrived = 3);
+        assert_eq!(tracker.take(began, waiting), []);
+        assert_eq!(tracker.take(began + Duration::from_secs(2), sample(0, 1, None)), []);
     }
 
     #[test]
