@@ -210,10 +210,22 @@ async fn looked_twice(coordinator: &Coordinator, controller: ControllerName) {
             if acts.looks >= since + 2 && acts.held.is_none() {
                 return;
             }
+            // Controllers run only on the leader, and a busy machine can cause an election.
+            if coordinator.status().role != Role::Leader {
+                coordinator.transfer_leader(Some(coordinator.member_id()), deadline()).await.ok();
+            }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looked).await.expect("it looks in time");
+    let has_looked = tokio::time::timeout(PATIENCE, looked).await.is_ok();
+    let acts = coordinator.activity().counts(controller);
+    assert!(
+        has_looked,
+        "{} passes, held by {:?}: {:?}",
+        acts.looks - since,
+        acts.held,
+        coordinator.status()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
