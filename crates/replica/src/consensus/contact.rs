@@ -50,6 +50,8 @@ pub(crate) struct LeaderLiveness {
     last_us: AtomicU64,
     /// False from when the leader's lease is dropped until a leader is heard again.
     is_leased: AtomicBool,
+    /// The latest term that a leadership transfer is known to begin.
+    transfer_term: AtomicU64,
     /// Whether a task is waiting for the leader's next message.
     is_awaited: AtomicBool,
     heard: Notify,
@@ -66,6 +68,7 @@ impl LeaderLiveness {
             start: Instant::now(),
             last_us: AtomicU64::new(0),
             is_leased: AtomicBool::new(false),
+            transfer_term: AtomicU64::new(0),
             is_awaited: AtomicBool::new(false),
             heard: Notify::new(),
             stream_ended: Notify::new(),
@@ -105,6 +108,16 @@ impl LeaderLiveness {
     /// Ends the leader's lease until it is heard again.
     pub(super) fn drop_lease(&self) {
         self.is_leased.store(false, Ordering::Relaxed);
+    }
+
+    /// Records that the target of a leadership transfer campaigns in `term`.
+    pub(super) fn note_transfer(&self, term: u64) {
+        self.transfer_term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// Whether the leader of `term` is known to have a designated successor.
+    pub(super) fn has_successor(&self, term: u64) -> bool {
+        self.transfer_term.load(Ordering::Relaxed) > term
     }
 
     /// Whether a leader was heard within `lease`, and its lease was not dropped since.

@@ -236,6 +236,9 @@ impl Peer for PeerService {
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.admitted(request.header)?;
         let request = wire::vote_request(request)?;
+        if request.leadership_transfer {
+            serving.heard.note_transfer(request.vote.leader_id.term);
+        }
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => refusal,
             None => serving.raft.vote(request).await.map_err(stopped)?,
@@ -269,6 +272,7 @@ impl Peer for PeerService {
         let serving = self.checked(request.header)?;
         let request = wire::transfer_request(request)?;
         serving.heard.drop_lease();
+        serving.heard.note_transfer(request.from_leader().leader_id.term.saturating_add(1));
         let answer = serving.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(match answer {
             Ok(()) => v1::PeerTransferResponse { accepted: true, message: String::new() },

@@ -190,6 +190,7 @@ impl Succession {
                     }
                     // Another voter is campaigning; give it a turn.
                 }
+                Err(_) if self.awaits_successor(lost, lost_at) => {}
                 Err(_) => {
                     raft.trigger().elect(true).await.ok()?;
                     turn = (2 * turn).min(self.silence_max);
@@ -198,6 +199,12 @@ impl Succession {
             next_at = Instant::now() + turn * (before + 1);
         }
         Some(())
+    }
+
+    /// Whether `lost` transferred leadership, and its successor may still be heard in time. A
+    /// pre-vote that is granted before then would depose the successor.
+    fn awaits_successor(&self, lost: &Followed, lost_at: Instant) -> bool {
+        self.heard.has_successor(lost.vote.leader_id.term) && lost_at.elapsed() < self.silence_max
     }
 
     /// Returns how many of the other voters campaign before this one.

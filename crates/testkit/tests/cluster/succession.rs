@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_node::{config::Raft, core::MemberId};
-use quorate_testkit::{Conditions, SimCluster, put};
+use quorate_testkit::{Conditions, SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep};
 
 use crate::{SECOND, started};
@@ -217,4 +217,30 @@ async fn leadership_is_not_handed_to_who_cannot_take_it() {
     cluster.converge(30 * SECOND).await.unwrap();
     assert_eq!(hand_over().await, Ok(target));
     cluster.shutdown().await;
+}
+
+/// The old leader's streams end before the new one is heard. That is no reason for another election.
+#[tokio::test(start_paused = true)]
+async fn the_target_of_a_transfer_keeps_the_lead() {
+    for (seed, members) in [(0, 3), (1, 3), (2, 5)] {
+        let options = SimOptions { seed, members, ..SimOptions::default() };
+        let cluster = SimCluster::start(options).await.unwrap();
+        let mut leader = cluster.leader(10 * SECOND).await.unwrap();
+        let (delay_min, delay_max) = (Duration::ZERO, Duration::from_millis(100));
+        let uneven = Conditions { delay_min, delay_max, ..Conditions::default() };
+        cluster.network().set_conditions(uneven);
+        let first = term(&cluster, leader);
+        for round in 1..=60 {
+            let target = MemberId(leader.get() % members + 1);
+            let until = Instant::now() + 5 * SECOND;
+            let moved = cluster.coordinator(leader).unwrap().transfer_leader(Some(target), until);
+            assert_eq!(moved.await.unwrap(), target);
+            write(&cluster, leader).await;
+            let status = cluster.coordinator(target).unwrap().status();
+            let expected = (Some(target), first + round);
+            assert_eq!((status.leader, status.term.get()), expected, "seed {seed}, round {round}");
+            leader = target;
+        }
+        cluster.shutdown().await;
+    }
 }
