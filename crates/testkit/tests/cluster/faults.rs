@@ -134,8 +134,8 @@ async fn a_paused_leader_is_replaced_and_steps_down_when_it_goes_on() {
     client.put("k", "before").await.unwrap();
     let old = cluster.leader().await.unwrap();
     let paused = cluster.coordinator(old).unwrap();
-    let before = paused.status();
     cluster.pause(old).await.unwrap();
+    let before = paused.status();
     cluster.pause(old).await.unwrap();
 
     let new = cluster.leader().await.unwrap();
