@@ -4,7 +4,7 @@
 //! - equal log index, equal revision and state hash, at any time, on any two coordinators;
 //! - at most one leader in a term;
 //! - none ends or panics without having been asked to;
-//! - once everything is healed, each takes a fresh write, and all end at the same index and hash.
+//! - once everything is healed, each takes a fresh write, and then all reach the same index and hash.
 //!
 //! Must not know how statuses are obtained.
 
@@ -25,32 +25,34 @@ pub(crate) fn check(lines: &[Line]) -> Vec<Finding> {
     findings
 }
 
-/// The coordinators that are the same at the end, by their last status after everything was
-/// healed; none: they are not.
+/// The last index at which all coordinators were the same after healing, if it includes every fresh
+/// write and none fell behind it. Background entries may follow, of which the history has a part.
 pub(crate) fn same(lines: &[Line], nodes: u64) -> Option<LogIndex> {
-    let last = last_statuses(after_healing(lines)?);
-    let first = last.values().next()?;
-    let all = (1..=nodes).all(|node| {
-        last.get(&MemberId(node)).is_some_and(|status| {
-            (status.log_index, status.state_hash) == (first.log_index, first.state_hash)
-        })
-    });
-    all.then_some(first.log_index)
+    let (mut last, mut same) = (BTreeMap::new(), None);
+    for (_, status) in statuses(after_healing(lines)?) {
+        let state = (status.log_index, status.state_hash);
+        last.insert(status.node, state);
+        if (1..=nodes).all(|node| last.get(&MemberId(node)) == Some(&state)) {
+            same = Some(status.log_index);
+        }
+    }
+    same.filter(|same| last.values().all(|(index, _)| index >= same))
+        .filter(|same| fresh_writes(lines).all(|(_, index)| index <= *same))
 }
 
 /// The coordinators that took a fresh write after everything was healed.
 pub(crate) fn refreshed(lines: &[Line]) -> BTreeSet<MemberId> {
-    after_healing(lines)
-        .unwrap_or_default()
-        .iter()
-        .filter_map(|line| match &line.what {
-            What::Op(event) => match event.step {
-                Step::Ok { answer: Answer::Written, .. } => Some(event.node),
-                _ => None,
-            },
+    fresh_writes(lines).map(|(node, _)| node).collect()
+}
+
+fn fresh_writes(lines: &[Line]) -> impl Iterator<Item = (MemberId, LogIndex)> {
+    after_healing(lines).unwrap_or_default().iter().filter_map(|line| match &line.what {
+        What::Op(event) => match &event.step {
+            Step::Ok { answer: Answer::Written, stamp } => Some((event.node, stamp.log_index)),
             _ => None,
-        })
-        .collect()
+        },
+        _ => None,
+    })
 }
 
 fn statuses(lines: &[Line]) -> impl Iterator<Item = (LineIndex, &StatusEvent)> {
@@ -210,6 +212,26 @@ mod tests {
         let mut history = History::started(0, 0, 0);
         history.converge();
         history.status(2, 1, 1, 8_999, 70);
+        expect(&history, Verdict::Invalid, "not the same");
+    }
+
+    #[test]
+    fn a_history_may_end_within_a_round_of_statuses() {
+        let mut history = History::started(0, 0, 0);
+        history.converge();
+        history.status(2, 1, 1, 9_001, 78);
+        assert_eq!(check(&history.lines), []);
+    }
+
+    #[test]
+    fn agreement_before_the_fresh_writes_is_no_convergence() {
+        let mut history = History::started(0, 0, 0);
+        history.converge();
+        history.lines.retain(|line| !matches!(line.what, What::Status(_)));
+        for node in 1..=3 {
+            history.status(node, 1, 1, 9, 9);
+        }
+        history.status(1, 1, 1, 9_000, 77);
         expect(&history, Verdict::Invalid, "not the same");
     }
 
