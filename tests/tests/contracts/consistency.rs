@@ -158,12 +158,12 @@ async fn line_3_at_least_waits_and_local_says_where_it_is() {
     let (value, at) = waiting.await.unwrap().unwrap();
     assert_eq!((value.as_deref(), at >= wrote), (Some("last"), true));
 
-    let mut request = tonic::Request::new(v1::RangeRequest {
+    // Without a timeout, so that no timer of the client races with the server's default deadline.
+    let request = v1::RangeRequest {
         selector: Some(prefixed("")),
         read: at_least(Revision(wrote.get() + 100)),
         ..v1::RangeRequest::default()
-    });
-    request.set_timeout(Duration::from_millis(500));
+    };
     let early = clients[0].store.clone().range(request).await.unwrap_err();
     assert_error(&early, Code::DeadlineExceeded, Reason::FutureRevision);
     cluster.shutdown().await;

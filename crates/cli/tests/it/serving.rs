@@ -10,7 +10,8 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, future::poll_fn, stream};
+use futures::{StreamExt as _, stream};
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use quorate_core::{KeyRange, Kind};
 use quorate_etcd_api::etcdserverpb::{
     self as etcd, kv_client::KvClient, request_op::Request as EtcdOp, watch_client::WatchClient,
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tonic::{
     body::Body,
-    codegen::{Service as _, http},
+    codegen::http,
     transport::{Channel, Endpoint},
 };
 
@@ -314,6 +315,8 @@ fn connections_to_all_listeners_leave_descriptors_for_storage_and_probes() {
 fn grpc_paths_refuse_what_a_web_page_can_send() {
     for is_forming in [false, true] {
         let member = Member::start_with(1_024, is_forming);
+        // A `Channel` would enforce `grpc-timeout` too, and race with the server's response.
+        let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
         for (address, path) in [
             (member.client, "/quorate.v1.StoreService/Put"),
             (member.client, "/quorate.v1.ClusterService/Status"),
@@ -326,9 +329,10 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
             if !is_forming {
                 eventually("it is ready", || member.get("/ready"));
             }
-            let mut channel = member.channel(address);
-            let mut status = |content_type: Option<&str>| {
-                let mut request = http::Request::post(path).body(Body::empty()).unwrap();
+            eventually("a connection", || TcpStream::connect(address).ok());
+            let status = |content_type: Option<&str>| {
+                let url = format!("http://{address}{path}");
+                let mut request = http::Request::post(url).body(Body::empty()).unwrap();
                 let header =
                     content_type.map(|it| (http::header::CONTENT_TYPE, it.parse().unwrap()));
                 request.headers_mut().extend(header);
@@ -339,8 +343,8 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
                     // The call waits for the cluster until its deadline.
                     request.headers_mut().insert("grpc-timeout", "100m".parse().unwrap());
                 }
-                member.runtime.block_on(poll_fn(|context| channel.poll_ready(context))).unwrap();
-                member.runtime.block_on(channel.call(request)).unwrap().status().as_u16()
+                let call = async { tokio::time::timeout(PATIENCE, client.request(request)).await };
+                member.runtime.block_on(call).unwrap().unwrap().status().as_u16()
             };
             let types = [
                 Some("text/plain"),
@@ -348,11 +352,7 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
                 Some("application/grpc"),
                 Some("application/grpc+proto"),
             ];
-            assert_eq!(
-                types.map(&mut status),
-                [415, 415, 200, 200],
-                "{path}, forming: {is_forming}"
-            );
+            assert_eq!(types.map(status), [415, 415, 200, 200], "{path}, forming: {is_forming}");
         }
     }
 }
