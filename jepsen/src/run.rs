@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use quorate_core::{LogIndex, MemberId};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -167,6 +167,9 @@ impl Run {
         if let Some(ended) = self.come_up(stop).await? {
             return Ok(ended);
         }
+        if start_first && self.wipes {
+            self.await_replacement(stop).await?;
+        }
         if !start_first {
             self.load.start(&mut clients, &clients_stop);
             // Not for a service: it chooses its own voters, so the liveness check knows no majority.
@@ -203,6 +206,15 @@ impl Run {
             }
         }
         Ok(None)
+    }
+
+    /// Waits until the seed that was wiped during bootstrap votes again. Before that, a fault that
+    /// hits the leader also costs the quorum, and cannot cause the election that it must.
+    async fn await_replacement(&self, stop: &CancellationToken) -> anyhow::Result<()> {
+        let world = &self.nemesis.world;
+        timeout(UP_WITHIN, world.all_ready(stop)).await.map(drop).with_context(|| {
+            format!("a copy was not ready within {UP_WITHIN:?}\n{}", world.cluster.last_words())
+        })
     }
 
     /// Fresh writes everywhere, what the workload does last, and then sameness. What does not come

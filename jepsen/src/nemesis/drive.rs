@@ -20,7 +20,6 @@ use crate::{
         admin::{Ask, ask},
         barriers::{Exit, Trouble, Troubled},
         node::{Node, STOP_WITHIN},
-        roster,
         volume::{self, Volume},
     },
     history::{FaultEvent, FaultId, OverEvent, What},
@@ -66,7 +65,8 @@ pub(super) struct Fault {
 impl Fault {
     /// Makes it, lets it stay, and heals it.
     pub(super) async fn run(self) -> anyhow::Result<()> {
-        if self.injection.effect == Effect::Wipe && !self.bootstrap && !self.can_wipe().await {
+        let is_deploy = self.injection.effect == Effect::Wipe && !self.bootstrap;
+        if is_deploy && !self.world.all_ready(&self.span.halt).await {
             return Ok(());
         }
         let Injection { kind, detail, .. } = self.injection.clone();
@@ -153,18 +153,6 @@ impl Fault {
         self.world.kill(self.hosts()).await?;
         self.span.pass().await;
         self.let_up()
-    }
-
-    /// Waits until each copy has been ready, as a deploy would. False: the run ends first.
-    async fn can_wipe(&self) -> bool {
-        let complete = async {
-            for host in self.world.cluster.founders() {
-                while !roster::is_ready(*host).await {
-                    sleep(LOOK_EVERY).await;
-                }
-            }
-        };
-        self.span.halt.run_until_cancelled(complete).await.is_some()
     }
 
     async fn wipe(&self) -> anyhow::Result<()> {

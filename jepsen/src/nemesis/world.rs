@@ -111,6 +111,18 @@ impl World {
         None
     }
 
+    /// Waits until each copy has been ready, as a deploy would. False: it was halted first.
+    pub(crate) async fn all_ready(&self, halt: &CancellationToken) -> bool {
+        let complete = async {
+            for host in self.cluster.founders() {
+                while !roster::is_ready(*host).await {
+                    sleep(LOOK_EVERY).await;
+                }
+            }
+        };
+        halt.run_until_cancelled(complete).await.is_some()
+    }
+
     /// Waits at most this long until a coordinator is ready.
     pub(super) async fn serves(&self, node: &Node, within: Duration) {
         let reached = async {

@@ -204,11 +204,14 @@ impl Schedule {
             is_next_long: Some(class) == first_long,
             has_struck: false,
         };
+        let mut decks: Vec<Deck> = classes.iter().map(deck).collect();
+        // Until a wiped voter is replaced, the first fault of another class can cause no election.
+        decks.sort_by_key(|deck| deck.class == FaultClass::Wipe);
         Self {
             rng: StdRng::seed_from_u64(seed),
             nodes,
             spare,
-            decks: classes.iter().map(deck).collect(),
+            decks,
             turn: 0,
             pace,
             outlasts_sessions: false,

@@ -47,6 +47,14 @@ fn classes_take_turns_and_begin_with_the_leader() {
 }
 
 #[test]
+fn the_first_wipe_follows_the_first_fault_of_every_other_class() {
+    use FaultClass::{Kill, Pause, Wipe};
+    let faults = play(&mut schedule(1, 3, &[Wipe, Pause, Kill]), 4);
+    let classes: Vec<FaultClass> = faults.iter().map(|fault| fault.kind.class()).collect();
+    assert_eq!(classes, [Pause, Kill, Wipe, Pause]);
+}
+
+#[test]
 fn every_kind_comes_once_before_any_comes_again() {
     for nodes in [3, 5] {
         let classes = real_classes();
