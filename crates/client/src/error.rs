@@ -178,16 +178,16 @@ impl Error {
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
-    /// Returns whether `other`, from another attempt of the same call, is more informative. A
+    /// Returns this error, unless an earlier one of the same call is more informative. A
     /// coordinator's error response ranks above a connection failure, which ranks above a timeout.
-    pub(crate) fn is_less_informative_than(&self, other: &Self) -> bool {
+    pub(crate) fn or_more_informative(self, earlier: Option<Self>) -> Self {
         let rank = |error: &Self| match error {
             _ if error.is_cut_short() => 0,
             _ if !error.0.connected => 1,
             _ if error.reason().is_none() => 2,
             _ => 3,
         };
-        rank(self) < rank(other)
+        earlier.filter(|earlier| rank(&self) < rank(earlier)).unwrap_or(self)
     }
 
     /// Returns whether this is a bare timeout of a request that was certainly not applied.

@@ -113,7 +113,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
             }
             let index = match self.choose().await {
                 Ok(index) => index,
-                Err(error) => return Err(self.in_doubt(error)),
+                Err(error) => return Err(self.in_doubt(error.or_more_informative(earlier))),
             };
             let (pool, sent_at) = (self.call.client.pool(), Instant::now());
             let error = match self.attempt(index).await {
@@ -131,10 +131,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
                 Next::Fail(error) => return Err(error),
             }
             let has_time_left = self.pause(&error).await;
-            let best_error = match earlier.take() {
-                Some(earlier) if error.is_less_informative_than(&earlier) => earlier,
-                _ => error,
-            };
+            let best_error = error.or_more_informative(earlier);
             if !has_time_left {
                 return Err(self.in_doubt(best_error));
             }

@@ -30,7 +30,7 @@ use crate::{
 /// one is probed as well.
 ///
 /// # Errors
-/// Returns the last failure if no endpoint responds by the deadline.
+/// Returns the most informative failure if no endpoint responds by the deadline.
 pub(super) async fn find(
     client: &Client,
     first: EndpointIndex,
@@ -56,7 +56,7 @@ pub(super) async fn find(
                 Err(error) => {
                     let pause = pool.failed(index).max(error.retry_after().unwrap_or_default());
                     tracing::debug!(%error, "endpoint is unreachable");
-                    failure = Some(error);
+                    failure = Some(error.or_more_informative(failure));
                     probes.push(probe(index, pause));
                 }
             },

@@ -81,6 +81,18 @@ async fn a_connection_that_cannot_be_made_applies_nothing() {
 }
 
 #[tokio::test]
+async fn a_write_without_a_quorum_names_that_cause_and_not_a_refused_connection() {
+    let survivor = Coordinator::start([]).await;
+    // The delay makes a refused connection the last failure.
+    let details = ErrorDetails::new(Reason::NoQuorum, "no leader").with_retry_after(LONG);
+    survivor.refuse_probes(details.into());
+    let client = client(&[survivor.endpoint(), nobody(), nobody()]);
+    let error = client.put("k", "v").timeout(LONG).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::NoQuorum), "{error}");
+    assert_eq!((error.kind(), error.outcome()), (ErrorKind::Unavailable, WriteOutcome::NotApplied));
+}
+
+#[tokio::test]
 async fn a_connection_that_breaks_leaves_a_write_unknown() {
     let (address, task) = breaker().await;
     let second = Coordinator::start([]).await;

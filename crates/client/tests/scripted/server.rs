@@ -79,6 +79,7 @@ struct Script {
     steps: Mutex<VecDeque<Step>>,
     asked: Mutex<Vec<(Asked, Option<String>)>>,
     greeted: Mutex<u64>,
+    probe_refusal: Mutex<Option<Status>>,
     /// At which a count of nothing is answered.
     revision: Mutex<u64>,
     sessions: Arc<Sessions>,
@@ -169,6 +170,11 @@ impl Coordinator {
     /// Opening a session fails so, as often as there are statuses.
     pub(crate) fn refuse_to_open(&self, statuses: impl IntoIterator<Item = Status>) {
         self.script.sessions.refusals.lock().extend(statuses);
+    }
+
+    /// Refuses all probes from now on.
+    pub(crate) fn refuse_probes(&self, status: Status) {
+        *self.script.probe_refusal.lock() = Some(status);
     }
 
     /// The keep-alives that arrived, with when.
@@ -346,6 +352,9 @@ impl store::StoreService for Script {
     ) -> Result<Response<v1::RangeResponse>, Status> {
         if asks_who_answers(request.get_ref()) {
             *self.greeted.lock() += 1;
+            if let Some(status) = self.probe_refusal.lock().clone() {
+                return Err(status);
+            }
             let header = Some(header((*self.revision.lock()).max(1)));
             return Ok(Response::new(v1::RangeResponse { header, ..Default::default() }));
         }
