@@ -49,7 +49,7 @@ async fn health_follows_contact_with_the_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reflection_lists_the_services_of_this_address() {
+async fn reflection_lists_the_services_of_this_address_and_describes_error_details() {
     use tonic_reflection::pb::v1::{
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
         server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
@@ -57,11 +57,13 @@ async fn reflection_lists_the_services_of_this_address() {
     let cluster = start_cluster(1).await;
     let clients = Clients::of(cluster.node(1)).await;
     let mut reflection = ServerReflectionClient::new(clients.channel.clone());
-    let request = ServerReflectionRequest {
+    let details = ["google.rpc.ErrorInfo", "google.rpc.BadRequest", "google.rpc.RetryInfo"];
+    let symbols = details.map(|name| MessageRequest::FileContainingSymbol(name.into()));
+    let requests = [MessageRequest::ListServices(String::new())].into_iter().chain(symbols);
+    let requests = tokio_stream::iter(requests.map(|request| ServerReflectionRequest {
         host: String::new(),
-        message_request: Some(MessageRequest::ListServices(String::new())),
-    };
-    let requests = tokio_stream::iter([request]);
+        message_request: Some(request),
+    }));
     let mut answers = reflection.server_reflection_info(requests).await.unwrap().into_inner();
     let answer = answers.message().await.unwrap().unwrap().message_response.unwrap();
     let MessageResponse::ListServicesResponse(list) = answer else { panic!("{answer:?}") };
@@ -74,6 +76,10 @@ async fn reflection_lists_the_services_of_this_address() {
     }
     for of_peers in ["Raft", "Forward", "Seed", "Deadline"] {
         assert!(names.iter().all(|name| !name.contains(of_peers)), "{names:?}");
+    }
+    for name in details {
+        let answer = answers.message().await.expect(name).unwrap().message_response.unwrap();
+        assert!(matches!(answer, MessageResponse::FileDescriptorResponse(_)), "{name}: {answer:?}");
     }
     cluster.shutdown().await;
 }
