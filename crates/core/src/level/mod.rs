@@ -78,6 +78,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          ownership policies; workers declare the networks that they serve; a watch that missed nothing resumes \
          after its revision has left the history; keys with a time to live; etcd's API deletes ranges of any size",
     ),
+    (Level(10), "a large change leaves the history of other keys intact"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
