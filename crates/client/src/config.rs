@@ -89,7 +89,7 @@ pub struct ClientConfig {
     /// be unknown) or is long-running (such as a plan) gets the call's whole timeout and goes to an
     /// endpoint known to be responsive.
     pub attempt_timeout: Duration,
-    /// The timeout for establishing a connection.
+    /// The timeout for establishing a TCP connection. A TLS handshake gets at least 10 s more.
     pub connect_timeout: Duration,
     /// The interval between HTTP/2 pings, which are also sent on idle connections.
     pub keep_alive_interval: Duration,

@@ -15,6 +15,7 @@ use std::{
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
+use quorate_tls_core::internal::{HANDSHAKE_MAX, Name};
 use rand::RngExt as _;
 use tokio::time::Instant;
 use tonic::transport::Endpoint as TonicEndpoint;
@@ -228,13 +229,18 @@ impl Member {
             // Responses to cancelled calls count toward this limit. It covers the connection's
             // whole lifetime, so any limit would eventually close the connection and its streams.
             .http2_max_local_error_reset_streams(None::<usize>);
+        // A failover to this endpoint must not depend on the name server.
+        let name = transport.uri().host().and_then(Name::of);
+        if let Some(name) = name.filter(|_| embedding.in_process.is_none()) {
+            name.refresh();
+        }
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(config.connect_timeout));
         #[cfg(target_os = "linux")]
         tcp.set_tcp_user_timeout(Some(config.keep_alive_timeout));
         let connector = security
-            .connector(tcp, config.connect_timeout)
+            .connector(tcp, config.connect_timeout.max(HANDSHAKE_MAX))
             .map_err(|error| Error::invalid("security", error.to_string()))?;
         let channels = (0..config.connections_per_endpoint.get()).map(|_| {
             let carrier = match &embedding.in_process {

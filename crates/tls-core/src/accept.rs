@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use rustls::pki_types::CertificateDer;
 use tokio::{
-    io::{AsyncWriteExt as _, copy, sink},
+    io::{AsyncWriteExt as _, Interest, copy, sink},
     net::TcpStream,
     time::timeout,
 };
@@ -29,8 +29,9 @@ const PROTOCOLS: [&[u8]; 4] = [renewal::HTTP_2, b"h2", b"http/1.1", renewal::PRO
 /// How long a refused client has to read the alert.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// Timeout for a client to send its first byte and complete the handshake.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// Timeout for a client to send its first byte and complete the handshake. A client that gives up sooner and
+/// dials again only adds to the load of a server that is short of CPU.
+pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// The first byte of a TLS connection: the handshake content type (RFC 8446, section 5.1). The
 /// plaintext protocols served here begin with a letter.
@@ -202,6 +203,10 @@ impl Acceptor {
         certificates: &Certificates,
     ) -> Result<(TlsStream<TcpStream>, Option<Peer>), TlsError> {
         let credentials = certificates.fresh().await;
+        // Signing for a client that has given up would make those behind it give up too.
+        if stream.ready(Interest::READABLE).await.is_ok_and(|ready| ready.is_read_closed()) {
+            return Err(TlsError::Left);
+        }
         let handshake = Handshake::new(credentials, self.allowlist.clone(), self.requires);
         let protocols = if self.monitored.is_some() { &PROTOCOLS[..] } else { &PROTOCOLS[1..] };
         let acceptor = TlsAcceptor::from(Arc::new(handshake.server(protocols)?));

@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    net::{IpAddr, SocketAddr},
     path::PathBuf,
     pin::Pin,
     sync::Arc,
@@ -9,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use http::Uri;
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use rustls::pki_types::ServerName;
@@ -22,6 +24,7 @@ use crate::{
     error::TlsError,
     handshake::Handshake,
     monitored::Monitored,
+    names::Name,
     reload::Certificates,
     renewal::{self, client::Monitor},
     stream::Stream,
@@ -30,6 +33,9 @@ use crate::{
 /// ALPN protocols: HTTP/2 for coordinators and workers, HTTP/1.1 for other servers.
 const HTTP_2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
+
+/// How long one address of a name may take to accept a connection before the next is dialed too.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
 /// The name that the server's certificate must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -170,21 +176,66 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let host = to.host().unwrap_or_default().to_owned();
-        let mut this = self.clone();
-        let connecting = self.tcp.call(to.clone());
-        Box::pin(async move {
-            let tcp = connecting.await?.into_inner();
-            let Some(tls) = &this.tls else { return Ok(TokioIo::new(Stream::Plain(tcp))) };
-            let late = || TlsError::Refused("the TLS handshake timed out".into());
-            let secured = timeout(this.handshake_max, tls.secure(tcp, &host)).await;
-            match secured.unwrap_or_else(|_| Err(late())) {
-                Err(TlsError::Plain(_)) if this.or_plain => {
-                    let tcp = this.tcp.call(to).await?.into_inner();
-                    Ok(TokioIo::new(Stream::Plain(tcp)))
-                }
-                secured => Ok(TokioIo::new(secured?)),
-            }
-        })
+        let this = self.clone();
+        Box::pin(async move { Ok(TokioIo::new(dial(&this, &to, &|_| ()).await?.0)) })
+    }
+}
+
+/// The steps of opening a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Resolving the host name.
+    Lookup,
+    /// The TCP handshake.
+    Tcp,
+    /// The TLS handshake.
+    Tls,
+}
+
+/// Opens a connection, and reports each step as it begins. Also returns the address that accepted it.
+///
+/// # Errors
+/// Fails if a step fails or exceeds its own timeout. That of a lookup is the system's.
+pub async fn dial(
+    connector: &Connector,
+    to: &Uri,
+    report: &(dyn Fn(Step) + Sync),
+) -> Result<(Stream, IpAddr), Error> {
+    let host = to.host().unwrap_or_default();
+    let mut targets = vec![to.clone()];
+    if let Some(name) = Name::of(host) {
+        report(Step::Lookup);
+        let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("https") { 443 } else { 80 });
+        let target = |ip| format!("http://{}", SocketAddr::new(ip, port)).parse();
+        targets = name.resolve().await?.into_iter().map(target).collect::<Result<_, _>>()?;
+    }
+    report(Step::Tcp);
+    let tcp = first_accepted(&connector.tcp, &targets).await?;
+    let address = tcp.peer_addr()?.ip();
+    let Some(tls) = &connector.tls else { return Ok((Stream::Plain(tcp), address)) };
+    report(Step::Tls);
+    let late = || TlsError::Refused("the TLS handshake timed out".into());
+    let secured = timeout(connector.handshake_max, tls.secure(tcp, host)).await;
+    match secured.unwrap_or_else(|_| Err(late())) {
+        Err(TlsError::Plain(_)) if connector.or_plain => {
+            Ok((Stream::Plain(first_accepted(&connector.tcp, &targets).await?), address))
+        }
+        secured => Ok((secured?, address)),
+    }
+}
+
+/// Dials the targets in order, each when the one before it has failed or is slow (RFC 8305, section 5).
+async fn first_accepted(tcp: &HttpConnector, targets: &[Uri]) -> Result<TcpStream, Error> {
+    let (mut targets, mut attempts) = (targets.iter(), FuturesUnordered::new());
+    let mut failure = Error::from("there is no address");
+    loop {
+        attempts.extend(targets.next().map(|target| tcp.clone().call(target.clone())));
+        let wait_max = if targets.len() > 0 { NEXT_ADDRESS_AFTER } else { Duration::MAX };
+        match timeout(wait_max, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream.into_inner()),
+            Ok(Some(Err(error))) => failure = error.into(),
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
     }
 }

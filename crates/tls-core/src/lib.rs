@@ -7,7 +7,7 @@
 //!                   who connects, by name     to whom, by name
 //! ```
 //!
-//! Owns certificate and key parsing, trust decisions, TLS connections, a minimal certificate
+//! Owns certificate and key parsing, trust decisions, name resolution, TLS connections, a minimal certificate
 //! authority (CA; the feature `authority`), and tokens. All cryptography comes from rustls and ring.
 //!
 //! Invariants: credentials are replaced atomically, and only by valid ones. Every handshake has a
@@ -30,6 +30,7 @@ mod handshake;
 mod incoming;
 mod members;
 mod monitored;
+mod names;
 mod naming;
 mod pacing;
 mod refusal;
@@ -46,7 +47,10 @@ pub mod internal {
     #[cfg(feature = "authority")]
     pub use crate::authority::{is_ca, renew, verify};
     pub use crate::{
+        accept::HANDSHAKE_MAX,
+        connect::{Step, dial},
         members::Members,
+        names::Name,
         naming::{Holder, Naming},
         refusal::utc,
     };

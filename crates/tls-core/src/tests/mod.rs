@@ -127,6 +127,28 @@ async fn two_sides_of_one_authority_know_each_other_by_name() {
 }
 
 #[tokio::test]
+async fn a_client_that_has_given_up_gets_no_signature() {
+    let (dir, ca) = (tempfile::tempdir().unwrap(), authority("cluster"));
+    let node = Certificates::open(write(dir.path(), "node", &[&ca], &member(&ca, "n"))).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let uri = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
+    let hello = async {
+        let (tcp, _) = listener.accept().await.unwrap();
+        tcp.peek(&mut [0]).await.unwrap();
+        tcp
+    };
+    let tcp = tokio::select! {
+        tcp = hello => tcp,
+        connected = connector(&node, &Expected::Host).call(uri) => panic!("{connected:?}"),
+    };
+    while !tcp.ready(tokio::io::Interest::READABLE).await.unwrap().is_read_closed() {
+        tokio::task::yield_now().await;
+    }
+    let accepted = Acceptor::of_anybody(Mode::Tls, node).unwrap().accept(tcp).await;
+    assert!(matches!(accepted, Err(TlsError::Left)), "{accepted:?}");
+}
+
+#[tokio::test]
 async fn who_is_refused_is_told_why() {
     let dir = tempfile::tempdir().unwrap();
     let (ca, other) = (authority("cluster"), authority("other"));

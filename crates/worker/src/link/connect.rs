@@ -7,7 +7,7 @@ use futures::stream;
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_client::senders;
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
-use quorate_tls_core::{Connector, Expected};
+use quorate_tls_core::{Connector, Expected, internal::HANDSHAKE_MAX};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue, transport::Endpoint};
 
@@ -183,7 +183,7 @@ fn connector(
     }
     let certificates = identity.client.security().certificates().cloned();
     let certificates = certificates.ok_or_else(|| CallError::Denied(NO_TLS.into()))?;
-    let connector = Connector::secured(tcp, certificates, &Expected::Host, connect_timeout);
+    let connector = Connector::secured(tcp, certificates, &Expected::Host, HANDSHAKE_MAX);
     connector.map(Connector::monitored).map_err(|error| CallError::Connect(error.to_string()))
 }
 
