@@ -80,7 +80,7 @@ fn next_report(
     let state = &view.state;
     // Learners of older releases report, and would repeat a report that is removed.
     let learners = || {
-        let ids = view.membership.membership().learner_ids().map(MemberId);
+        let ids = view.membership.membership().non_write_voter_ids().map(MemberId);
         ids.filter(|_| has_presences(state))
     };
     if learners().any(|learner| learner == me) {

@@ -213,7 +213,7 @@ impl Lifecycle {
             return is_joint;
         }
         // Without learners only a spare vote can move, so no member needs to be probed.
-        let has_learners = view.membership.membership().learner_ids().next().is_some();
+        let has_learners = view.membership.membership().non_write_voter_ids().next().is_some();
         let responding = if has_learners { Some(self.responding().await) } else { None };
         let Some(leader) = self.store.status().leader else { return true };
         let responds = |id| responding.as_ref().is_none_or(|all| all.contains_key(&id));

@@ -1,6 +1,6 @@
 //! Connections over the simulated network, modelled on HTTP/2 over TCP.
 //!
-//! A handle to a peer has one connection, which takes a round trip to open. All its calls and streams share
+//! Each lane to a peer has one connection, which takes a round trip to open. All its calls and streams share
 //! the two directions. A stream is pipelined up to its flow-control window.
 //!
 //! Invariants: each direction delivers in order. A request is still handled after its caller has given up.
@@ -61,10 +61,18 @@ impl Channel {
             let mut current = self.current.lock();
             current
                 .take_if(|(to, connection, _)| *to != server || connection.broken.is_cancelled());
+            if current.is_none() && self.network.fails_dials() {
+                return Err(PeerError::new(PeerErrorKind::Unreachable, "cannot dial"));
+            }
             current.get_or_insert_with(|| self.open(server)).clone()
         };
         connection.broken.run_until_cancelled(opened.cancelled()).await.ok_or_else(reset)?;
         Ok(connection)
+    }
+
+    /// Lets the next call open a new connection. What was sent on the old one may still arrive.
+    pub(crate) fn close(&self) {
+        self.current.lock().take();
     }
 
     fn open(&self, server: End) -> (End, Connection, CancellationToken) {

@@ -91,6 +91,8 @@ struct Links {
     cut: BTreeSet<(MemberId, MemberId)>,
     /// (client, server).
     blocked: BTreeSet<(MemberId, MemberId)>,
+    /// Whether every attempt to open a connection fails.
+    fails_dials: bool,
     /// By (from, to).
     holds: BTreeMap<(MemberId, MemberId), Hold>,
     /// By (from, to).
@@ -167,6 +169,7 @@ impl SimNetwork {
             random: StdRng::seed_from_u64(seed),
             cut: BTreeSet::new(),
             blocked: BTreeSet::new(),
+            fails_dials: false,
             holds: BTreeMap::new(),
             bottlenecks: BTreeMap::new(),
             lives: BTreeMap::new(),
@@ -203,6 +206,16 @@ impl SimNetwork {
         tracing::debug!(%client, %server, "blocked connections");
     }
 
+    /// Lets no new connection open, as if no name resolved. Open connections keep working.
+    #[cfg(test)]
+    pub(crate) fn fail_dials(&self) {
+        self.change(|links| links.fails_dials = true);
+    }
+
+    pub(crate) fn fails_dials(&self) -> bool {
+        self.shared.links.lock().fails_dials
+    }
+
     /// Holds what one member sends to another.
     pub(crate) fn hold(&self, from: MemberId, to: MemberId, hold: Hold) {
         self.change(|links| links.holds.insert((from, to), hold));
@@ -228,6 +241,7 @@ impl SimNetwork {
         self.change(|links| {
             links.cut.clear();
             links.blocked.clear();
+            links.fails_dials = false;
             links.holds.clear();
             links.bottlenecks.clear();
         });

@@ -3,10 +3,11 @@
 //! A call goes straight to the [`Peer`] that the other member serves; what a message takes on its
 //! way there and back is the network's.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use parking_lot::Mutex;
 use quorate_node::{
     core::MemberId,
     proto::v1,
@@ -22,18 +23,24 @@ use crate::{
 pub(crate) struct SimTransport {
     network: SimNetwork,
     from: End,
+    /// One connection per member and lane, as in the gRPC transport.
+    peers: Mutex<BTreeMap<(MemberId, u8), Arc<SimPeer>>>,
 }
 
 impl SimTransport {
     pub(crate) fn new(network: SimNetwork, from: End) -> Self {
-        Self { network, from }
+        Self { network, from, peers: Mutex::default() }
     }
 }
 
 impl Transport for SimTransport {
-    fn peer(&self, id: MemberId, _address: &str, _lane: Lane) -> Arc<dyn Peer> {
-        let (network, channel) = (self.network.clone(), Channel::new(&self.network, self.from));
-        Arc::new(SimPeer { network, channel, to: id })
+    fn peer(&self, id: MemberId, _address: &str, lane: Lane) -> Arc<dyn Peer> {
+        let mut peers = self.peers.lock();
+        let peer = peers.entry((id, lane as u8)).or_insert_with(|| {
+            let (network, channel) = (self.network.clone(), Channel::new(&self.network, self.from));
+            Arc::new(SimPeer { network, channel, to: id })
+        });
+        peer.clone()
     }
 }
 
@@ -64,7 +71,7 @@ impl SimPeer {
         F: Future<Output = Result<T, PeerError>> + Send + 'static,
     {
         let call = async {
-            let (connection, server) = self.connect().await?;
+            let (connection, server) = self.open().await?;
             connection.call(ask(server)).await
         };
         let limit = self.network.call_max().max(Duration::from_millis(wait_ms_max));
@@ -72,7 +79,7 @@ impl SimPeer {
         tokio::time::timeout(limit, call).await.map_err(timeout)?
     }
 
-    async fn connect(&self) -> Result<(Connection, Arc<dyn Peer>), PeerError> {
+    async fn open(&self) -> Result<(Connection, Arc<dyn Peer>), PeerError> {
         let (to, server) = self.network.reach(self.to).await?;
         Ok((self.channel.connect(to).await?, server))
     }
@@ -80,11 +87,19 @@ impl SimPeer {
 
 #[async_trait]
 impl Peer for SimPeer {
+    async fn connect(&self) -> Result<(), PeerError> {
+        self.open().await.map(drop)
+    }
+
+    fn disconnect(&self) {
+        self.channel.close();
+    }
+
     async fn append(
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
-        let (connection, server) = self.connect().await?;
+        let (connection, server) = self.open().await?;
         connection.exchange(requests, |requests| async move { server.append(requests).await }).await
     }
 
@@ -111,7 +126,7 @@ impl Peer for SimPeer {
         &self,
         chunks: BoxStream<'static, v1::InstallChunk>,
     ) -> Result<v1::InstallResponse, PeerError> {
-        let (connection, server) = self.connect().await?;
+        let (connection, server) = self.open().await?;
         let chunks = connection.upload(chunks);
         connection.call(async move { server.install(chunks).await }).await
     }
@@ -131,7 +146,7 @@ impl Peer for SimPeer {
         &self,
         requests: BoxStream<'static, v1::ProposeRequest>,
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
-        let (connection, server) = self.connect().await?;
+        let (connection, server) = self.open().await?;
         connection
             .exchange(requests, |requests| async move { server.propose(requests).await })
             .await
@@ -156,6 +171,10 @@ impl Peer for SimPeer {
         notice: v1::MembershipNotice,
     ) -> Result<v1::MembershipNoticeResponse, PeerError> {
         self.unary(|server| async move { server.notify(notice).await }).await
+    }
+
+    async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError> {
+        self.unary(|server| async move { server.compare(request).await }).await
     }
 
     async fn hand_over(

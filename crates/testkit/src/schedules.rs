@@ -180,6 +180,42 @@ async fn a_leader_whose_fsync_hangs_steps_down_and_is_not_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_whose_fsync_hangs_is_not_ready() {
+    let (cluster, leader, others) = start(3, 4).await;
+    cluster.slow_disk(others[0], 20 * SECOND).unwrap();
+    assert!(write(&cluster, leader, 1, SECOND).await);
+    sleep(10 * SECOND).await;
+    assert!(!is_ready(&cluster, others[0]));
+    cluster.mend_disks();
+    serves_within(&cluster, &others, 20 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_needs_no_new_connection() {
+    let (mut cluster, _, _) = start(5, 10).await;
+    cluster.network().fail_dials();
+    for _ in 0..2 {
+        let leader = cluster.leader(SECOND).await.unwrap();
+        cluster.crash(leader);
+        serves_within(&cluster, &Vec::from_iter(cluster.running()), SECOND).await;
+        sleep(10 * SECOND).await;
+        serves_within(&cluster, &Vec::from_iter(cluster.running()), SECOND).await;
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_follower_votes_without_waiting_for_its_former_leader() {
+    let (mut cluster, leader, others) = start(3, 11).await;
+    cluster.crash(others[1]);
+    cluster.crash(leader);
+    cluster.restart(others[1]).await.unwrap();
+    serves_within(&cluster, &others, 600 * MS).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lone_voter_is_not_ready_while_its_fsync_hangs() {
     let (cluster, only, _) = start(1, 5).await;
     cluster.slow_disk(only, 20 * SECOND).unwrap();

@@ -32,7 +32,7 @@ impl Seeds {
         check.require(cluster.initial_members.is_empty(), "cluster.initial_members", rule, "[...]");
         check.require(cluster.join.is_empty(), "cluster.join", rule, "[...]");
         for (at, address) in self.addresses.iter().enumerate() {
-            check.address(format!("cluster.seeds[{at}]"), address);
+            check.peer_address(format!("cluster.seeds[{at}]"), address);
         }
         let (count, rule) = (self.distinct().len(), format!("at most {SEEDS_MAX} addresses"));
         check.require(count <= SEEDS_MAX, "cluster.seeds", rule, count);

@@ -114,6 +114,9 @@ fn seeds_replace_the_id_and_come_from_the_file_or_a_variable() {
     for (text, seeds, says) in [
         ("", None, "set node.id or cluster.seeds"),
         ("", Some(""), "cluster.seeds[0]"),
+        ("", Some("a:1,http://b:1"), r#"seeds[1] = "http://b:1": must be host:port, not a URL"#),
+        ("advertise.peer = 'https://a:1'", Some("a:1"), "not a URL"),
+        ("node.id = 1\ncluster.join = ['http://a:1']", None, "not a URL"),
         ("", Some(&*ten.join(",")), "at most 9"),
         ("node.id = 1", Some("a:1"), "node.id = 1: must be absent"),
         ("cluster.join = ['a:1']", Some("a:1"), "cluster.join"),

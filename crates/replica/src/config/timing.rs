@@ -5,8 +5,8 @@
 //! heartbeat interval < heartbeat response < leader silence < lost contact < dead connection
 //!
 //! `raft.silence_ms_max` shortens only the leader silence timeout, possibly to less than the
-//! response timeout. In the second half of that timeout a follower probes the leader over a new
-//! connection, which takes up to four round trips.
+//! response timeout. In the second half of that timeout a follower probes the leader, which takes two round
+//! trips.
 //!
 //! Connection timeouts are in [`transport::grpc::Timing`](crate::transport::grpc::Timing).
 

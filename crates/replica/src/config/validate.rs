@@ -76,7 +76,15 @@ impl Check {
         self.require(bounds.contains(&value), field, rule, value);
     }
 
-    pub(super) fn address(&mut self, field: impl Into<String>, value: &str) {
+    pub(super) fn peer_address(&mut self, field: impl Into<String>, value: &str) {
+        if is_url(value) {
+            self.require(false, field, "host:port, not a URL", format!("{value:?}"));
+        } else {
+            self.address(field, value);
+        }
+    }
+
+    fn address(&mut self, field: impl Into<String>, value: &str) {
         self.require(
             is_address(value),
             field,
@@ -84,6 +92,11 @@ impl Check {
             format!("{value:?}"),
         );
     }
+}
+
+/// Returns whether `text` has a scheme, a user or a path. Clients accept a URL, but members cannot dial one.
+fn is_url(text: &str) -> bool {
+    text.contains(['/', '@'])
 }
 
 /// Returns whether `text` is host:port with a port above 0.
@@ -96,12 +109,11 @@ pub(crate) fn is_address(text: &str) -> bool {
 }
 
 fn advertise(config: &Config, check: &mut Check) {
-    for (field, address) in
-        [("advertise.client", &config.advertise.client), ("advertise.peer", &config.advertise.peer)]
-    {
-        if let Some(address) = address {
-            check.address(field, address);
-        }
+    if let Some(address) = &config.advertise.client {
+        check.address("advertise.client", address);
+    }
+    if let Some(address) = &config.advertise.peer {
+        check.peer_address("advertise.peer", address);
     }
 }
 
@@ -116,13 +128,15 @@ fn members(config: &Config, check: &mut Check) {
             "empty if initial_members is not: a coordinator either forms a cluster or joins one";
         check.require(members.is_empty(), "cluster.join", rule, format!("{join:?}"));
     }
+    // One usable address is enough to join, so released configurations may also list URLs.
+    let rule = if join.iter().all(|it| is_url(it)) { Check::peer_address } else { Check::address };
     for (at, address) in join.iter().enumerate() {
-        check.address(format!("cluster.join[{at}]"), address);
+        rule(check, format!("cluster.join[{at}]"), address);
     }
     check.require(members.len() <= 9, field, "a list of at most 9 members", members.len());
     for (at, Member { id, peer, client }) in members.iter().enumerate() {
         check.require(id.get() > 0, format!("{field}[{at}].id"), "at least 1", id);
-        check.address(format!("{field}[{at}].peer"), peer);
+        check.peer_address(format!("{field}[{at}].peer"), peer);
         check.address(format!("{field}[{at}].client"), client);
     }
     let ids: BTreeSet<_> = members.iter().map(|member| member.id).collect();

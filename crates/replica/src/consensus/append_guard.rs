@@ -12,10 +12,10 @@
 //!
 //! Invariant: a follower sends one response for each request, in order.
 
-use std::{collections::VecDeque, future::ready, sync::Arc, task::Poll, time::Duration};
+use std::{collections::VecDeque, future::ready, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, stream, stream::BoxStream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use parking_lot::Mutex;
 use quorate_core::{MemberId, Term};
 use quorate_proto::v1;
@@ -34,7 +34,7 @@ use super::{
 use crate::transport::{PeerError, PeerErrorKind, PeerStream};
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Response = Result<StreamAppendResult<TypeConfig>, PeerError>;
+type Response = Result<AppendResult<TypeConfig>, PeerError>;
 
 /// State shared by the successive streams to one follower.
 #[derive(Debug)]
@@ -51,9 +51,6 @@ pub(super) struct AppendGuard(Arc<Shared>);
 
 struct Shared {
     follower: Arc<Follower>,
-    /// openraft's requests. All its streams to a follower take from one source, under a lock that a pending poll
-    /// holds. So this is dropped with the guard, even if the transport keeps the stream.
-    source: Mutex<Option<BoxStream<'static, Request>>>,
     state: Mutex<State>,
     sent: Notify,
     acknowledged: Notify,
@@ -88,13 +85,9 @@ impl Follower {
 }
 
 impl AppendGuard {
-    pub(super) fn new(
-        follower: Arc<Follower>,
-        source: impl Stream<Item = Request> + Send + 'static,
-    ) -> Self {
+    pub(super) fn new(follower: Arc<Follower>) -> Self {
         Self(Arc::new(Shared {
             follower,
-            source: Mutex::new(Some(source.boxed())),
             state: Mutex::default(),
             sent: Notify::new(),
             acknowledged: Notify::new(),
@@ -104,13 +97,11 @@ impl AppendGuard {
 
     /// Returns the requests, split into batches sized for the link. The stream ends at the first
     /// redundant request.
-    pub(super) fn requests(&self) -> BoxStream<'static, Request> {
+    pub(super) fn requests(
+        &self,
+        source: impl Stream<Item = Request> + Send + 'static,
+    ) -> BoxStream<'static, Request> {
         let (shared, mut before) = (self.0.clone(), None);
-        let source = stream::poll_fn(move |context| {
-            let mut source = shared.source.lock();
-            source.as_mut().map_or(Poll::Ready(None), |it| it.poll_next_unpin(context))
-        });
-        let shared = self.0.clone();
         let source = source.take_while(move |request| {
             let place = (request.prev_log_id, request.leader_commit);
             let idles = before.replace(place) == Some(place) && request.entries.is_empty();
@@ -152,7 +143,6 @@ impl AppendGuard {
 
 impl Drop for AppendGuard {
     fn drop(&mut self) {
-        self.0.source.lock().take();
         self.0.closed.cancel();
     }
 }
@@ -184,7 +174,7 @@ impl Shared {
         drop(state);
         self.follower.pace.lock().observe(sent.bytes, since.elapsed());
         self.acknowledged.notify_one();
-        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.follower.acknowledgements.record(sent.term, self.follower.id, sent.stamp);
         }
         Ok(result)
@@ -271,16 +261,20 @@ mod tests {
         Ok(wire::to_append_response(Ok(at(index))))
     }
 
-    fn guarded(source: impl Stream<Item = Request> + Send + 'static) -> AppendGuard {
-        AppendGuard::new(Arc::new(Follower::new(MemberId(2), Arc::default(), IDLE_MAX)), source)
+    fn guarded(
+        source: impl Stream<Item = Request> + Send + 'static,
+    ) -> (AppendGuard, BoxStream<'static, Request>) {
+        let guard =
+            AppendGuard::new(Arc::new(Follower::new(MemberId(2), Arc::default(), IDLE_MAX)));
+        let requests = guard.requests(source);
+        (guard, requests)
     }
 
     /// What a stream of these requests passes on, and how it ends when all are answered.
     async fn guard(requests: Vec<AppendEntriesRequest<TypeConfig>>) -> (usize, bool) {
         // Like openraft's own stream, it does not end by itself.
         let requests = stream::iter(requests).chain(stream::once(pending()).boxed());
-        let guard = guarded(requests);
-        let mut requests = guard.requests();
+        let (guard, mut requests) = guarded(requests);
         let passed = Arc::new(AtomicU64::new(0));
         let counted = passed.clone();
         // A peer that answers each and ends when the requests do.
@@ -316,8 +310,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_request_without_an_answer_ends_the_stream() {
-        let guard = guarded(stream::iter([request(7, 3, 0)]));
-        let mut requests = guard.requests();
+        let (guard, mut requests) = guarded(stream::iter([request(7, 3, 0)]));
         assert!(requests.next().await.is_some());
         let began = tokio::time::Instant::now();
         let mut answers = guard.responses(stream::pending().boxed());
@@ -328,15 +321,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_end_that_leaves_requests_unanswered_is_an_error() {
-        let guard = guarded(stream::iter([request(7, 3, 1), request(8, 3, 1)]));
-        let taken = guard.requests().count().await;
+        let (guard, requests) = guarded(stream::iter([request(7, 3, 1), request(8, 3, 1)]));
+        let taken = requests.count().await;
         let one = stream::iter([appended(8)]).boxed();
         let answers: Vec<_> = guard.responses(one).collect().await;
         let good: Vec<_> = answers.iter().map(Result::is_ok).collect();
         assert_eq!((taken, good), (2, vec![true, false]));
         // All are answered: nothing is wrong.
-        let guard = guarded(stream::iter([request(7, 3, 0)]));
-        let taken = guard.requests().count().await;
+        let (guard, requests) = guarded(stream::iter([request(7, 3, 0)]));
+        let taken = requests.count().await;
         let one = stream::iter([appended(7)]).boxed();
         let answers: Vec<_> = guard.responses(one).collect().await;
         assert!(taken == 1 && answers.len() == 1 && answers[0].is_ok());
@@ -345,8 +338,8 @@ mod tests {
     /// Both requests end at the same log position, which is what misleads openraft.
     #[tokio::test(start_paused = true)]
     async fn a_delayed_response_acknowledges_only_its_own_request() {
-        let guard = guarded(stream::iter([request(7, 3, 1), request(8, 8, 0)]));
-        let (mut requests, record) = (guard.requests(), guard.0.follower.acknowledgements.clone());
+        let (guard, mut requests) = guarded(stream::iter([request(7, 3, 1), request(8, 8, 0)]));
+        let record = guard.0.follower.acknowledgements.clone();
         requests.next().await.unwrap();
         let read = record.stamp();
         requests.next().await.unwrap();
@@ -358,19 +351,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_abandoned_stream_releases_its_source_without_being_polled() {
+    async fn an_abandoned_stream_takes_no_more_requests() {
         let (sender, source) = futures::channel::mpsc::unbounded();
-        let guard = guarded(source);
-        let mut requests = guard.requests();
+        let (guard, mut requests) = guarded(source);
         assert!(futures::poll!(requests.next()).is_pending());
         drop(guard);
-        assert!(sender.unbounded_send(request(7, 3, 1)).is_err());
+        sender.unbounded_send(request(7, 3, 1)).unwrap();
         assert!(requests.next().await.is_none());
     }
 
     #[tokio::test(start_paused = true)]
     async fn without_requests_there_is_nothing_to_wait_for() {
-        let mut answers = guarded(stream::pending()).responses(stream::pending().boxed());
+        let mut answers = guarded(stream::pending()).0.responses(stream::pending().boxed());
         let silence = future::select(answers.next(), Box::pin(tokio::time::sleep(100 * IDLE_MAX)));
         assert!(matches!(silence.await, future::Either::Right(_)));
     }

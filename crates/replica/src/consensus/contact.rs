@@ -5,9 +5,8 @@
 //! timeout, so a successful election or leadership transfer does not interrupt it. Without contact,
 //! pending writes fail with `UNKNOWN`, reads fail and streams end.
 //!
-//! While in contact, the task sleeps until the contact would lapse, and openraft's tick is off: a
-//! leader's heartbeats have their own timer, and no election timeout expires before the contact
-//! does.
+//! While in contact, the task sleeps until the contact would lapse, and openraft's election
+//! timer is off: no election timeout expires before the contact does.
 
 use std::{
     sync::{
@@ -288,7 +287,7 @@ async fn monitor(
             leader_in_contact(raft, heard, acknowledgements, timing.limit).unzip();
         last_good = lapses_at.or(before).map(|until| until.min(now)).or(last_good);
         if leader.is_some() != before.is_some() {
-            raft.runtime_config().tick(leader.is_none());
+            raft.runtime_config().elect(leader.is_none());
         }
         // An election counts as loss of contact only if it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);

@@ -1,8 +1,7 @@
-//! Sends heartbeats at an interval shorter than their timeout.
+//! Sends the leader's heartbeats on the common tick.
 //!
-//! openraft abandons a heartbeat when the next one is due, so a follower on a link slower than the
-//! interval would lose its leader. openraft's interval therefore serves only as the response
-//! timeout, and this task sets the rate.
+//! openraft's own timer would add a wakeup to each interval, and reports every response that takes longer than an
+//! interval as a failure. So that timer is off, and openraft's interval serves only as the response timeout.
 
 use std::sync::Arc;
 

@@ -39,8 +39,8 @@
 //!
 //! Only responses to requests *sent after the round began* count. They show that a quorum still
 //! followed this leader after the read arrived, so no newer leader had committed before the read.
-//! openraft can credit a delayed response to a later request, so `acknowledgements` keeps its own
-//! record of send times. Session keep-alives are confirmed in the same way.
+//! openraft compares clock readings, which can be equal, so `acknowledgements` keeps its own
+//! record of the order. Session keep-alives are confirmed in the same way.
 //!
 //! # Changing the leader
 //!
@@ -84,9 +84,9 @@
 //! | `raft_config`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
 //! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
 //! | `pace`, `append_guard`, `install`, `network` | replication |
-//! | `heartbeat`, `heartbeat_ack`, `compaction` | heartbeats and the size of the log |
+//! | `heartbeat`, `stall`, `compaction` | heartbeats and the size of the log |
 //! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `reads`, `key_expiry` | writes and reads |
-//! | `transfer`, `membership`, `clock_keeper`, `removal`, `notices` | members, and the leader's clock |
+//! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
 //! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
 //! | `peer`, `readmission` | the peer service, and when it may start |
 
@@ -100,11 +100,11 @@ mod failures;
 pub(crate) mod forward;
 mod forwarded;
 pub(crate) mod heartbeat;
-pub(crate) mod heartbeat_ack;
 mod install;
 pub(crate) mod key_expiry;
 mod lanes;
 pub mod membership;
+pub(crate) mod mesh;
 pub(crate) mod network;
 mod notices;
 mod pace;
@@ -118,6 +118,7 @@ pub(crate) mod readmission;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod responses;
+pub(crate) mod stall;
 pub(crate) mod step_down;
 pub(crate) mod succession;
 pub(crate) mod takeover;
@@ -142,6 +143,11 @@ pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     metrics.state.is_leader().then_some(Term(metrics.current_term))
+}
+
+/// Returns the index of the last entry that is durable on this member.
+fn durable_index(raft: &Raft) -> Option<u64> {
+    Some(raft.watch_log_progress().get()?.last_log_id?.index)
 }
 
 /// Waits until every entry now in this leader's log is durable locally, or its vote has changed.

@@ -4,7 +4,7 @@
 //! have their own connections. Stalled transfers are aborted so that openraft backs off and
 //! retries: append streams by [`AppendGuard`], checkpoints by `install`.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, future::Either};
 use openraft::{
@@ -12,9 +12,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use quorate_core::{ClusterId, MemberId, Term};
@@ -43,30 +42,21 @@ pub(crate) struct NetworkParts {
 }
 
 /// Creates peer clients for openraft.
-pub(crate) struct NetworkFactory {
-    parts: Arc<NetworkParts>,
-    /// By member: its address, and the connection for votes. openraft makes a client for each vote request, whose
-    /// deadline is too short for TCP and TLS handshakes on a slow link.
-    voting: BTreeMap<u64, (String, Arc<dyn Peer>)>,
-}
+pub(crate) struct NetworkFactory(Arc<NetworkParts>);
 
 impl NetworkFactory {
     pub(crate) fn new(parts: NetworkParts) -> Self {
-        Self { parts: Arc::new(parts), voting: BTreeMap::new() }
+        Self(Arc::new(parts))
     }
 
-    fn client(&mut self, target: u64, address: &MemberAddress, lane: Lane) -> Network {
-        let (parts, to, address) = (self.parts.clone(), MemberId(target), address.peer.clone());
+    fn client(&self, target: u64, address: &MemberAddress, lane: Lane) -> Network {
+        let (parts, to) = (self.0.clone(), MemberId(target));
         let header =
             v1::PeerHeader { cluster_id: parts.cluster.get(), from: parts.me.get(), to: target };
-        let voting = match self.voting.get(&target) {
-            Some((known, peer)) if *known == address => peer.clone(),
-            _ => parts.transport.peer(to, &address, Lane::Control),
-        };
-        self.voting.insert(target, (address.clone(), voting.clone()));
+        let [peer, voting] =
+            [lane, Lane::Control].map(|lane| parts.transport.peer(to, &address.peer, lane));
         let follower = Arc::new(Follower::new(to, parts.acknowledgements.clone(), parts.idle_max));
-        let peer = parts.transport.peer(to, &address, lane);
-        Network { parts, header, address, lane, peer, voting, follower }
+        Network { parts, header, lane, peer, voting, follower }
     }
 }
 
@@ -90,7 +80,6 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub(crate) struct Network {
     parts: Arc<NetworkParts>,
     header: v1::PeerHeader,
-    address: String,
     lane: Lane,
     /// The connection of that lane.
     peer: Arc<dyn Peer>,
@@ -99,19 +88,18 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Converts a stream error, and reconnects after a timeout: the connection may be dead, and
+    /// Converts a stream error, and closes the connection after a timeout: it may be dead, and
     /// still holds the abandoned requests.
-    fn stream_error(&mut self, error: PeerError) -> RPCError<TypeConfig> {
+    fn stream_error(&self, error: PeerError) -> RPCError<TypeConfig> {
         if error.kind == PeerErrorKind::Timeout {
-            self.peer =
-                self.parts.transport.peer(MemberId(self.header.to), &self.address, self.lane);
+            self.peer.disconnect();
         }
         rpc_error(error)
     }
 }
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
-type AppendStream<'s> = openraft::base::BoxStream<'s, RpcResult<StreamAppendResult<TypeConfig>>>;
+type AppendStream<'s> = openraft::base::BoxStream<'s, RpcResult<AppendResult<TypeConfig>>>;
 
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = Checkpoint;
@@ -120,24 +108,17 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let mut message = wire::to_append_request(&request, self.header);
         message.confirmed = self.parts.confirmed.all();
         let sent = self.parts.acknowledgements.stamp();
         let answer = within(option.hard_ttl(), self.peer.heartbeat(message)).await;
         let result = answer.and_then(wire::append_response).map_err(rpc_error)?;
-        if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
             let (term, member) = (Term(request.vote.leader_id.term), MemberId(self.header.to));
             self.parts.acknowledgements.record(term, member, sent);
         }
-        Ok(match result {
-            Ok(last) if last == last_of(&request) => AppendEntriesResponse::Success,
-            Ok(last) => AppendEntriesResponse::PartialSuccess(last),
-            Err(openraft::raft::StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(openraft::raft::StreamAppendError::HigherVote(vote)) => {
-                AppendEntriesResponse::HigherVote(vote)
-            }
-        })
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
@@ -152,8 +133,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
             return openraft::network::stream_append_sequential(self, input, option);
         }
         let (header, confirmed) = (self.header, self.parts.confirmed.clone());
-        let guard = AppendGuard::new(self.follower.clone(), input);
-        let requests = guard.requests().map(move |request| {
+        let guard = AppendGuard::new(self.follower.clone());
+        let requests = guard.requests(input).map(move |request| {
             let last = confirmed.of(MemberId(header.to));
             let confirmed =
                 last.map(|last| v1::Confirmation { member_id: header.to, last: Some(last) });
@@ -163,11 +144,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
             }
         });
         Box::pin(async move {
-            let mut requests = requests.peekable();
-            // openraft applies its backoff when the first request is polled. Poll it before
-            // connecting, or a refused connection would skip the backoff and a peer that is down
-            // would be dialed in a tight loop.
-            Pin::new(&mut requests).peek().await;
             let opened = within(self.parts.idle_max, self.peer.append(requests.boxed())).await;
             let responses = guard.responses(opened.map_err(|error| self.stream_error(error))?);
             let stream: AppendStream<'s> = responses
@@ -194,11 +170,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let message = wire::to_vote_request(&request, self.header);
         let answer = within(option.hard_ttl(), self.voting.pre_vote(message)).await;
-        let mut response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
-        // openraft mistakes the committed vote of its own term for a higher one, and cancels the
-        // round on one rejection.
-        response.vote.committed &= response.vote.leader_id.term >= request.vote.leader_id.term;
-        Ok(response)
+        answer.and_then(wire::vote_response).map_err(rpc_error)
     }
 
     async fn full_snapshot(
@@ -213,8 +185,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let cancel = std::pin::pin!(cancel);
         match futures::future::select(std::pin::pin!(transfer), cancel).await {
             Either::Left((answer, _)) => {
-                let answer = answer.map_err(streaming_error)?;
-                let vote = wire::vote(answer.vote).map_err(streaming_error)?;
+                let answer = answer.map_err(|error| streaming_error(self.stream_error(error)))?;
+                let vote = wire::vote(answer.vote).map_err(rpc_error).map_err(streaming_error)?;
                 Ok(SnapshotResponse::new(vote))
             }
             Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
@@ -239,10 +211,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 }
 
-fn last_of(request: &AppendEntriesRequest<TypeConfig>) -> Option<quorate_storage::LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, PeerError>>,
@@ -264,8 +232,8 @@ fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-fn streaming_error(error: PeerError) -> StreamingError<TypeConfig> {
-    match rpc_error(error) {
+fn streaming_error(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
+    match error {
         RPCError::Unreachable(error) => StreamingError::Unreachable(error),
         RPCError::Network(error) => StreamingError::Network(error),
         RPCError::Timeout(error) => StreamingError::Timeout(error),

@@ -12,13 +12,16 @@ use std::{
 
 use async_trait::async_trait;
 use futures::{StreamExt, stream::BoxStream};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::{
+    async_runtime::watch::WatchReceiver,
+    raft::{AppendError, AppendResult},
+};
 use quorate_core::{ClusterId, MemberId, SessionId};
 use quorate_proto::v1::{
     self, forwarded_keep_alives_response::Result as KeepAnswer,
     hand_over_response::Result as HandOverAnswer, read_index_response::Result as ReadAnswer,
 };
-use quorate_storage::{Checkpoints, TypeConfig};
+use quorate_storage::{Checkpoints, TypeConfig, Vote};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -26,15 +29,14 @@ use super::{
     Raft,
     confirmed::Confirmed,
     contact::{LeaderLiveness, LeaderStream},
-    forwarded,
-    heartbeat_ack::HeartbeatAck,
-    install,
-    membership::{Announced, Members},
+    forwarded, install,
+    membership::{Announced, Members, rivals::Rivals},
     notices::Notices,
     peer_errors::{self, check_header},
     proposer::Proposer,
     reachability,
     reads::Reads,
+    stall::StallDetector,
     succession,
     takeover::Leaderless,
     transfer, wire,
@@ -77,8 +79,8 @@ pub(crate) struct Serving {
     pub(crate) heard: Arc<LeaderLiveness>,
     /// Records the voters that have lost the leader that this member still hears.
     pub(crate) leaderless: Arc<Leaderless>,
-    /// Acknowledges heartbeats without openraft.
-    pub(crate) heartbeats: HeartbeatAck,
+    /// Ends the acknowledgement of heartbeats while the disk is stalled.
+    pub(crate) disk: StallDetector,
     /// Proposes forwarded commands.
     pub(crate) proposer: Proposer,
     /// Serves read index requests.
@@ -89,6 +91,12 @@ pub(crate) struct Serving {
     pub(crate) install_idle_max: Duration,
     /// Handles membership changes.
     pub(crate) members: Members,
+}
+
+impl Serving {
+    fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
 }
 
 /// Information that peers send about the members, collected even before this coordinator
@@ -109,8 +117,8 @@ pub(crate) struct PeerService {
     local_identity: Arc<LocalIdentity>,
     learned: Learned,
     serving: OnceLock<Serving>,
+    rivals: OnceLock<Arc<Rivals>>,
     introspection: OnceLock<Arc<dyn Introspection>>,
-    installing: tokio::sync::Mutex<()>,
     tasks: Tasks,
     stop: CancellationToken,
 }
@@ -125,14 +133,18 @@ impl PeerService {
         tasks: Tasks,
         stop: CancellationToken,
     ) -> Self {
-        let (serving, introspection) = (OnceLock::new(), OnceLock::new());
-        let installing = tokio::sync::Mutex::new(());
-        Self { me, local_identity, learned, serving, introspection, installing, tasks, stop }
+        let (serving, rivals, introspection) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
+        Self { me, local_identity, learned, serving, rivals, introspection, tasks, stop }
     }
 
     /// Starts reporting this coordinator's health data to peers that request it.
     pub(crate) fn set_introspection(&self, introspection: Arc<dyn Introspection>) {
         self.introspection.get_or_init(|| introspection);
+    }
+
+    /// Starts responding to other clusters.
+    pub(crate) fn set_rivals(&self, rivals: Arc<Rivals>) {
+        self.rivals.get_or_init(|| rivals);
     }
 
     /// Starts serving all requests. Later calls are ignored.
@@ -199,7 +211,7 @@ impl Peer for PeerService {
             std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
         });
         let heard = serving.heard.clone();
-        let answer = move |result: Result<StreamAppendResult<TypeConfig>, _>| match result {
+        let answer = move |result: Result<AppendResult<TypeConfig>, _>| match result {
             Ok(result) => {
                 note(&heard, &result);
                 Ok(wire::to_append_response(result))
@@ -216,27 +228,16 @@ impl Peer for PeerService {
         let serving = self.admitted(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
-        let prev = request.prev_log_id;
-        if serving.heartbeats.accepts(&request) {
-            serving.heard.now();
-            serving.heartbeats.pass_on(request);
-            return Ok(wire::to_append_response(Ok(prev)));
-        }
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let answer = serving.raft.append_entries(request).await.map_err(stopped)?;
-        let result = match answer {
-            // openraft can report a conflict only for a request that has a previous log position.
-            openraft::raft::AppendEntriesResponse::Conflict if prev.is_none() => Ok(None),
-            answer => answer.into_stream_result(prev, last),
-        };
+        let result = serving.raft.append_entries(request).await.map_err(stopped)?;
+        serving.disk.check(&serving.raft)?;
         note(&serving.heard, &result);
         Ok(wire::to_append_response(result))
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.admitted(request.header)?;
-        let request = wire::vote_request(request)?;
-        if request.leadership_transfer {
+        let request = wire::vote_request(request, serving.vote())?;
+        if request.leadership_transfer_from.is_some() {
             serving.heard.note_transfer(request.vote.leader_id.term);
         }
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
@@ -249,7 +250,7 @@ impl Peer for PeerService {
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
         let serving = self.admitted(request.header)?;
         let candidate = sender(request.header);
-        let request = wire::vote_request(request)?;
+        let request = wire::vote_request(request, serving.vote())?;
         let mut answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => {
                 serving.leaderless.note(candidate);
@@ -289,13 +290,6 @@ impl Peer for PeerService {
         let serving = self.checked(header.header)?;
         let received =
             install::receive_blocks(header, chunks, &serving.checkpoints, idle_max).await?;
-        // openraft can panic, or respond before its log is durable, if an install meets unfinished appends or
-        // another install. An empty append waits for those, and commits a log that already covers the checkpoint.
-        let _turn = self.installing.lock().await;
-        let (vote, leader_commit) = (received.vote, received.snapshot.meta.last_log_id);
-        let empty =
-            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit };
-        serving.raft.append_entries(empty).await.map_err(stopped)?;
         let installed = serving.raft.install_full_snapshot(received.vote, received.snapshot);
         let answer = installed.await.map_err(stopped)?;
         log::info!("the checkpoint that was received is installed");
@@ -307,7 +301,13 @@ impl Peer for PeerService {
         &self,
         request: v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        let mut answer = self.local_identity.identify(&request)?;
+        let is_replaced = match self.rivals.get() {
+            Some(rivals) if request.cluster_id != self.local_identity.cluster_id().get() => {
+                rivals.has_replaced(&request).await
+            }
+            _ => false,
+        };
+        let mut answer = self.local_identity.identify(&request, is_replaced)?;
         if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
             if let Ok(serving) = self.serving() {
                 reachability::probe_back(&serving.members, &request).await?;
@@ -390,6 +390,11 @@ impl Peer for PeerService {
         Ok(v1::MembershipNoticeResponse::default())
     }
 
+    async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError> {
+        let starting = || PeerError::new(PeerErrorKind::NotReady, "it is not a member yet");
+        self.rivals.get().ok_or_else(starting)?.compare(request).await
+    }
+
     async fn hand_over(
         &self,
         request: v1::HandOverRequest,
@@ -417,8 +422,8 @@ impl Peer for PeerService {
 }
 
 /// Counts a leader's message as contact, unless it was rejected because of a higher vote.
-fn note(heard: &LeaderLiveness, result: &StreamAppendResult<TypeConfig>) {
-    if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
+fn note(heard: &LeaderLiveness, result: &AppendResult<TypeConfig>) {
+    if !matches!(result, Err(AppendError::HigherVote(_))) {
         heard.now();
     }
 }

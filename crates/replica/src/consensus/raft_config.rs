@@ -14,6 +14,7 @@ pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         cluster_name: config.cluster.name.to_string(),
         // Serves as the response timeout. `heartbeat` decides how often heartbeats are sent.
         heartbeat_interval: raft.answer_ms_max(),
+        enable_tick: false,
         election_timeout_min: raft.election_ms_min,
         election_timeout_max: raft.election_ms_max,
         max_payload_entries: raft.payload_entries_max,
@@ -28,11 +29,9 @@ pub(crate) fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         enable_pre_vote: Some(true),
         allow_log_reversion: Some(false),
         broadcast_submitted_on_append: Some(true),
-        backoff: "50ms 100ms 200ms ..500ms".to_owned(),
+        backoff: Some("50ms 100ms 200ms ..500ms".to_owned()),
         // See `step_down`.
         quorum_loss_probe_interval: None,
-        // openraft's core also sends to this channel, and would deadlock if it filled up during a hung fsync.
-        notification_channel_size: Some(1 << 24),
         ..openraft::Config::default()
     }
     .validate()

@@ -75,22 +75,21 @@ impl Reachability {
     }
 
     async fn watch<T>(&self, leader: MemberId, address: &str) -> T {
-        let connect = || self.members.transport.peer(leader, address, Lane::Control);
-        let (limit, mut peer) = (self.members.contact_max, connect());
+        let (limit, peer) =
+            (self.members.contact_max, &Target::new(&self.members, leader, address));
         loop {
             tokio::select! {
                 biased;
-                // A firewall may block only new connections.
-                () = self.heard.call_failed() => peer = connect(),
+                () = self.heard.call_failed() => {}
                 () = self.members.ticker.every(INTERVAL * limit) => {}
             }
-            if let Some(cause) = self.lasting_failure(leader, peer.as_ref()).await {
+            if let Some(cause) = self.lasting_failure(peer).await {
                 log::warn!(
                     %leader, address, cause,
                     "this member hears the leader but cannot connect to it, so it serves no writes \
-                     or linearizable reads: check firewalls and the leader's peer address"
+                     or linearizable reads"
                 );
-                self.withdraw(leader, peer.as_ref()).await;
+                self.withdraw(leader, peer).await;
                 log::info!(%leader, "the leader is reachable again");
             }
             sleep(limit).await;
@@ -99,12 +98,12 @@ impl Reachability {
 
     /// Returns the cause if probes keep failing although the leader is heard. `None`: a probe
     /// succeeded, or the leader's messages stopped too.
-    async fn lasting_failure(&self, leader: MemberId, peer: &dyn Peer) -> Option<String> {
+    async fn lasting_failure(&self, peer: &Target) -> Option<String> {
         let (began, limit) = (Instant::now(), self.members.contact_max);
         // On a slow link, the first probe may spend all its time on handshakes.
         let mut is_first = true;
         loop {
-            let cause = probe(&self.members, leader, peer, Direction::Outbound).await.err()?;
+            let cause = peer.probe(&self.members, Direction::Outbound).await.err()?;
             if !self.heard.within(limit / 2) {
                 return None;
             }
@@ -116,7 +115,7 @@ impl Reachability {
     }
 
     /// Treats the leader as unreachable or rejected, until a probe succeeds.
-    async fn withdraw(&self, leader: MemberId, peer: &dyn Peer) {
+    async fn withdraw(&self, leader: MemberId, peer: &Target) {
         let trial_end = Instant::now() + TRIAL * self.members.contact_max;
         let deciding = async {
             loop {
@@ -129,7 +128,7 @@ impl Reachability {
             }
         };
         let probing = async {
-            while probe(&self.members, leader, peer, Direction::Outbound).await.is_err() {
+            while peer.probe(&self.members, Direction::Outbound).await.is_err() {
                 sleep(RETRY_AFTER).await;
             }
         };
@@ -184,26 +183,39 @@ pub(super) async fn reachable(
     let addresses: Vec<_> =
         voters.filter_map(|id| Some((id, stored.get_node(&id.get())?))).collect();
     let probes = addresses.into_iter().map(|(id, address)| async move {
-        let peer = members.transport.peer(id, &address.peer, Lane::Control);
-        let is_reached =
-            id == members.me || probe(members, id, peer.as_ref(), direction).await.is_ok();
+        let is_reached = id == members.me
+            || Target::new(members, id, &address.peer).probe(members, direction).await.is_ok();
         is_reached.then_some(id.get())
     });
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Checks connectivity with a call that needs neither the disk nor a quorum.
-async fn probe(
-    members: &Members,
+/// The connections over which a follower calls another member as its leader.
+struct Target {
     id: MemberId,
-    peer: &dyn Peer,
-    direction: Direction,
-) -> Result<(), String> {
-    let (from, to, cluster_id) = (members.me.get(), id.get(), members.cluster.get());
-    let sender = (direction == Direction::Both).then(v1::PeerMember::default);
-    let request = v1::IdentifyRequest { from, to, cluster_id, sender, ..Default::default() };
-    let limit = members.contact_max;
-    let response = timeout(limit, peer.identify(request)).await;
-    let response = response.map_err(|_| format!("no response within {limit:?}"))?;
-    response.map(drop).map_err(|error| error.to_string())
+    control: Arc<dyn Peer>,
+    forward: Arc<dyn Peer>,
+}
+
+impl Target {
+    fn new(members: &Members, id: MemberId, address: &str) -> Self {
+        let [control, forward] =
+            [Lane::Control, Lane::Forward].map(|lane| members.transport.peer(id, address, lane));
+        Self { id, control, forward }
+    }
+
+    /// Checks connectivity with a call that needs neither the disk nor a quorum.
+    async fn probe(&self, members: &Members, direction: Direction) -> Result<(), String> {
+        let (from, to, cluster_id) = (members.me.get(), self.id.get(), members.cluster.get());
+        let sender = (direction == Direction::Both).then(v1::PeerMember::default);
+        let request = v1::IdentifyRequest { from, to, cluster_id, sender, ..Default::default() };
+        let limit = members.contact_max;
+        // A firewall may block only new connections. A call on this lane could wait behind commands.
+        let forward = timeout(limit, self.forward.connect());
+        let (response, forward) =
+            tokio::join!(biased; timeout(limit, self.control.identify(request)), forward);
+        let response = response.map_err(|_| format!("no response within {limit:?}"))?;
+        // A slow handshake is no failure yet.
+        response.and(forward.unwrap_or(Ok(()))).map_err(|error| error.to_string())
+    }
 }

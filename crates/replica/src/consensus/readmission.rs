@@ -23,8 +23,10 @@ use quorate_storage::Membership;
 use super::{
     Raft,
     confirmed::Confirmed,
+    membership::rivals::Rivals,
     notices::Notices,
     peer::{PeerService, Serving},
+    succession,
 };
 use crate::{
     config::Member,
@@ -72,6 +74,7 @@ pub(crate) struct Readmission {
     pub(crate) direct: Arc<dyn Transport>,
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) notices: Arc<Notices>,
+    pub(crate) rivals: Arc<Rivals>,
     /// The members to query while the log has no membership.
     pub(crate) initial: Vec<Member>,
     /// Timeout of each request.
@@ -80,9 +83,9 @@ pub(crate) struct Readmission {
 
 impl Readmission {
     /// Lets this member participate: immediately if it is new, otherwise once a majority reports no
-    /// entry that it has lost.
+    /// entry that it has lost, and no other cluster has taken the place of its own.
     pub(crate) async fn admit(self, is_new: bool, peer: Arc<PeerService>, serving: Serving) {
-        let raft = self.raft.clone();
+        let (raft, rivals) = (self.raft.clone(), self.rivals.clone());
         if !is_new {
             let mut granted = std::pin::pin!(self.granted());
             if tokio::time::timeout(LOG_AFTER, &mut granted).await.is_err() {
@@ -93,9 +96,15 @@ impl Readmission {
                 granted.await;
                 log::info!("a quorum has confirmed that this member's data is current");
             }
+            rivals.cleared().await;
         }
-        peer.serve(serving);
+        // openraft assumes that the leader before the restart holds a full lease, which would delay the next election.
+        let vote = raft.server_metrics().borrow_watched().vote;
+        if vote.committed && vote.leader_id.voted_for != *raft.node_id() {
+            succession::end_lease(&raft, vote).await;
+        }
         raft.runtime_config().elect(true);
+        peer.serve(serving);
     }
 
     /// Waits until a majority has responded without reporting an entry that this member has lost.
@@ -147,11 +156,6 @@ impl Readmission {
         let answer =
             tokio::time::timeout(self.call_timeout, peer.identify(request)).await.ok()?.ok()?;
         if answer.cluster_id != cluster_id {
-            if answer.removed_sender {
-                // This member's cluster was replaced. Other former members must not readmit it
-                // before it stops.
-                std::future::pending::<()>().await;
-            }
             return None;
         }
         if answer.sender_confirmed.is_some_and(|it| self.confirmed.check(it, id, None).is_err()) {

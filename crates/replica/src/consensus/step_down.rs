@@ -3,8 +3,7 @@
 //! An openraft leader leads until it sees a higher term. Meanwhile the followers that hear it refuse to vote, so it
 //! can keep a connected majority from electing a leader. It steps down when:
 //!
-//! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2). This also ends a
-//!   leadership transfer that failed, since openraft sends no heartbeats during one;
+//! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2);
 //! - its disk is much slower than those of a quorum. Disks that are all slow change nothing;
 //! - its disk makes no progress for as long as a follower's is allowed to stall.
 //!
@@ -20,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Raft, RoleChanges,
     acknowledgements::{Acknowledgements, Stamp, reached_by_quorum},
-    leading_term,
+    durable_index, leading_term,
     ticker::Ticker,
 };
 use crate::{config, log};
@@ -138,11 +137,7 @@ impl StepDown {
         Some(Sample {
             acknowledged,
             appended: metrics.last_log_index,
-            durable_here: self
-                .raft
-                .watch_log_progress()
-                .get()
-                .and_then(|it| Some(it.last_log_id?.index)),
+            durable_here: durable_index(&self.raft),
             durable_elsewhere: reached_by_quorum(metrics.membership_config.membership(), of_other),
         })
     }
@@ -153,8 +148,9 @@ impl StepDown {
         self.acknowledgements.resign(term);
         let longest_log = LogId::new_term_index(term.get(), u64::MAX);
         let mut request = VoteRequest::new(Vote::new(term.get() + 1, NOBODY), Some(longest_log));
-        // Overrides the leader's own lease.
-        request.leadership_transfer = true;
+        // Only this leader's own vote overrides its lease, which a quorum's acknowledgements keep valid.
+        request.leadership_transfer_from =
+            Some(Vote::new_committed(term.get(), *self.raft.node_id()));
         // A rejection means that the term has already ended; an error, that consensus has stopped.
         drop(self.raft.vote(request).await);
     }

@@ -52,8 +52,15 @@ pub(super) fn refusal(
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let follows = metrics.current_leader.is_some_and(|leader| leader != *raft.node_id());
-    let refuses = follows && !request.leadership_transfer && heard.holds_lease(lease);
+    let refuses = follows && request.leadership_transfer_from.is_none() && heard.holds_lease(lease);
     refuses.then(|| VoteResponse::new(metrics.vote, None, false))
+}
+
+/// Ends openraft's lease of the leader with this vote, on this member only. `None`: consensus has stopped.
+pub(super) async fn end_lease(raft: &Raft, leader: Vote) -> Option<()> {
+    // A transfer to another member does nothing else.
+    let transfer = TransferLeaderRequest::new(leader, leader.leader_id.voted_for, None);
+    raft.handle_transfer_leader(transfer).await.ok().map(drop)
 }
 
 /// The follower's failure detector for its leader.
@@ -156,8 +163,6 @@ impl Succession {
     async fn leads(&self, leader: &Followed, limit: Duration) -> bool {
         let (from, cluster_id) = (self.members.me.get(), self.members.cluster.get());
         let header = v1::PeerHeader { cluster_id, from, to: leader.id.get() };
-        // A new handle opens a new connection: a broken one does not show whether the leader is
-        // still there.
         let peer = self.members.transport.peer(leader.id, &leader.address, Lane::Control);
         let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
         let asked_at = Instant::now();
@@ -172,9 +177,7 @@ impl Succession {
         let raft = &self.members.raft;
         let lost_at = Instant::now();
         self.heard.drop_lease();
-        // Only ends openraft's lease on this member, since the transfer's target is another member.
-        let end_of_lease = TransferLeaderRequest::new(lost.vote, lost.id.get(), None);
-        raft.handle_transfer_leader(end_of_lease).await.ok()?.ok();
+        end_lease(raft, lost.vote).await?;
 
         let mut server = raft.server_metrics();
         let (before, mut turn, mut seen) = (self.voters_before(lost.id), TURN, lost.vote);

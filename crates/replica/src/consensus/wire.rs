@@ -9,8 +9,8 @@ use openraft::{
     EntryPayload,
     entry::RaftEntry,
     raft::{
-        AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
+        VoteResponse,
     },
 };
 use quorate_proto::v1;
@@ -120,11 +120,14 @@ pub(super) fn append_request(
     request: v1::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerError> {
     let vote = vote(request.vote)?;
+    // A deposed leader of 0.2.0 or earlier can send the commit position of a later term, which would apply entries
+    // that were overwritten.
+    let commit = request.commit.filter(|commit| commit.term <= vote.leader_id.term);
     Ok(AppendEntriesRequest {
         vote,
         prev_log_id: request.prev.map(log_id),
         entries: request.entries.into_iter().map(entry).collect::<Result<_, _>>()?,
-        leader_commit: own_commit(&vote, request.commit.map(log_id)),
+        leader_commit: commit.map(log_id),
     })
 }
 
@@ -138,44 +141,46 @@ pub(super) fn to_append_request(
         vote: Some(to_vote(&request.vote)),
         prev: request.prev_log_id.map(to_log_id),
         entries: request.entries.iter().map(to_entry).collect(),
-        commit: own_commit(&request.vote, request.leader_commit).map(to_log_id),
+        commit: request.leader_commit.map(to_log_id),
         confirmed: Vec::new(),
     }
-}
-
-/// Drops a commit position from a later term than the vote. A stream of a former term can pick one up from openraft,
-/// and a follower would then apply entries that were overwritten. Checked on both sides, for older releases.
-fn own_commit(vote: &Vote, commit: Option<LogId>) -> Option<LogId> {
-    commit.filter(|commit| commit.leader_id.term <= vote.leader_id.term)
 }
 
 /// Reads an append response.
 pub(super) fn append_response(
     response: v1::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
+) -> Result<AppendResult<TypeConfig>, PeerError> {
     use v1::append_response::Result as Answer;
     Ok(match response.result.ok_or_else(|| missing("result"))? {
         Answer::Appended(appended) => Ok(appended.last.map(log_id)),
-        Answer::Conflict(id) => Err(StreamAppendError::Conflict(log_id(id))),
-        Answer::HigherVote(higher) => Err(StreamAppendError::HigherVote(vote(Some(higher))?)),
+        Answer::Conflict(id) => Err(AppendError::Conflict { log_id: log_id(id), hint: None }),
+        Answer::HigherVote(higher) => Err(AppendError::HigherVote(vote(Some(higher))?)),
     })
 }
 
 /// Writes an append response.
-pub(super) fn to_append_response(result: StreamAppendResult<TypeConfig>) -> v1::AppendResponse {
+pub(super) fn to_append_response(result: AppendResult<TypeConfig>) -> v1::AppendResponse {
     use v1::append_response::Result as Answer;
     let answer = match result {
         Ok(last) => Answer::Appended(v1::AppendedUpTo { last: last.map(to_log_id) }),
-        Err(StreamAppendError::Conflict(id)) => Answer::Conflict(to_log_id(id)),
-        Err(StreamAppendError::HigherVote(higher)) => Answer::HigherVote(to_vote(&higher)),
+        Err(AppendError::Conflict { log_id, .. }) => Answer::Conflict(to_log_id(log_id)),
+        Err(AppendError::HigherVote(higher)) => Answer::HigherVote(to_vote(&higher)),
     };
     v1::AppendResponse { result: Some(answer) }
 }
 
-/// Reads a vote request.
-pub(super) fn vote_request(request: v1::VoteRequest) -> Result<VoteRequest<TypeConfig>, PeerError> {
-    let mut read = VoteRequest::new(vote(request.vote)?, request.last.map(log_id));
-    read.leadership_transfer = request.leadership_transfer;
+/// Reads a vote request for a member whose current vote is `own`.
+///
+/// openraft lets a transfer override only the lease of the leader that began it. The message need not name that leader:
+/// the target of a transfer campaigns in the next term, and a term has one leader.
+pub(super) fn vote_request(
+    request: v1::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest<TypeConfig>, PeerError> {
+    let mut read = VoteRequest::<TypeConfig>::new(vote(request.vote)?, request.last.map(log_id));
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(read.vote.leader_id.term);
+    read.leadership_transfer_from =
+        (request.leadership_transfer && own.committed && is_next_term).then_some(own);
     Ok(read)
 }
 
@@ -188,7 +193,7 @@ pub(super) fn to_vote_request(
         header: Some(header),
         vote: Some(to_vote(&request.vote)),
         last: request.last_log_id.map(to_log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
@@ -236,7 +241,6 @@ pub(super) fn to_transfer_request(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use openraft::raft::{StreamAppendError, VoteRequest, VoteResponse};
 
     use super::*;
 
@@ -274,24 +278,23 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_of_a_later_term_is_neither_sent_nor_accepted() {
+    fn a_commit_of_a_later_term_is_not_accepted() {
         for (commit, is_kept) in [(id(7, 40), true), (id(9, 50), false)] {
             let (vote, leader_commit) = (Vote::new_committed(7, 2), Some(commit));
             let request =
                 AppendEntriesRequest { vote, prev_log_id: None, entries: vec![], leader_commit };
-            let mut message = to_append_request(&request, v1::PeerHeader::default());
-            assert_eq!(message.commit.replace(to_log_id(commit)).is_some(), is_kept);
+            let message = to_append_request(&request, v1::PeerHeader::default());
             assert_eq!(append_request(message).unwrap().leader_commit.is_some(), is_kept);
         }
     }
 
     #[test]
     fn every_answer_to_an_append_survives_the_wire() {
-        let answers: [StreamAppendResult<TypeConfig>; 4] = [
+        let answers: [AppendResult<TypeConfig>; 4] = [
             Ok(None),
             Ok(Some(id(3, 9))),
-            Err(StreamAppendError::Conflict(id(2, 8))),
-            Err(StreamAppendError::HigherVote(Vote::new(4, 1))),
+            Err(AppendError::Conflict { log_id: id(2, 8), hint: None }),
+            Err(AppendError::HigherVote(Vote::new(4, 1))),
         ];
         for sent in answers {
             assert_eq!(append_response(to_append_response(sent.clone())).unwrap(), sent);
@@ -302,11 +305,24 @@ mod tests {
     fn votes_survive_the_wire() {
         let header = v1::PeerHeader::default();
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(5, 3), Some(id(4, 10)));
-        request.leadership_transfer = true;
-        assert_eq!(vote_request(to_vote_request(&request, header)).unwrap(), request);
+        let leader = Vote::new_committed(4, 1);
+        for from in [None, Some(leader)] {
+            request.leadership_transfer_from = from;
+            assert_eq!(vote_request(to_vote_request(&request, header), leader).unwrap(), request);
+        }
 
         let response = VoteResponse::<TypeConfig>::new(Vote::new_committed(5, 3), None, true);
         assert_eq!(vote_response(to_vote_response(&response)).unwrap(), response);
+    }
+
+    #[test]
+    fn a_transfer_overrides_no_lease_of_another_term() {
+        let mut request = VoteRequest::<TypeConfig>::new(Vote::new(5, 3), None);
+        request.leadership_transfer_from = Some(Vote::new_committed(4, 1));
+        for own in [Vote::new_committed(3, 1), Vote::new(4, 2), Vote::new_committed(5, 2)] {
+            let read = vote_request(to_vote_request(&request, v1::PeerHeader::default()), own);
+            assert_eq!(read.unwrap().leadership_transfer_from, None, "{own}");
+        }
     }
 
     #[test]

@@ -18,13 +18,14 @@ use crate::{
         contact::{self, Contact},
         forward::Links,
         heartbeat,
-        heartbeat_ack::HeartbeatAck,
         key_expiry::KeyExpiry,
-        membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts},
+        membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts, rivals::{Rivals, RivalsParts}},
+        mesh,
         peer::Serving,
         proposer::{self, Proposer},
         reachability::Reachability,
         reads::{self, Reads},
+        stall::StallDetector,
         step_down::{self, StepDown},
         succession::Succession,
         takeover::{Leaderless, Takeover},
@@ -75,11 +76,11 @@ impl Replica {
         let expiry = KeyExpiry { published: published.clone(), proposer: writer, clock };
         tasks.spawn_critical("expiry of keys", expiry.run(stop.clone()));
         self.keep_addresses(&members);
+        tasks.spawn_critical("connections", mesh::keep(members.clone(), stop.clone()));
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
-        let (storage, stall_max) = (self.storage.clone(), self.config.raft.stall_max());
         let serving = Serving {
-            heartbeats: HeartbeatAck::new(raft.clone(), storage, tasks.clone(), stall_max),
+            disk: StallDetector::new(self.config.raft.stall_max()),
             cluster,
             raft: raft.clone(),
             checkpoints,
@@ -99,6 +100,7 @@ impl Replica {
             reads,
             contact,
             transport: self.environment.transport.clone(),
+            rivals: self.start_rivals(&members),
             members,
             sessions,
             tasks: tasks.clone(),
@@ -160,6 +162,20 @@ impl Replica {
         let takeover = Takeover { members: members.clone(), leaderless: leaderless.clone() };
         tasks.spawn_critical("takeover", takeover.run(stop.clone()));
         leaderless
+    }
+
+    fn start_rivals(&self, members: &Members) -> Arc<Rivals> {
+        let parts = RivalsParts {
+            storage: self.storage.clone(),
+            disk: self.environment.disk.clone(),
+            clock: self.environment.clock.clone(),
+            direct: self.transport.clone(),
+            configured: self.config.cluster.peers().into_iter().map(|(_, it)| it).collect(),
+            address: self.config.own_address().peer,
+        };
+        let rivals = Arc::new(Rivals::new(members.clone(), parts));
+        self.peer.set_rivals(rivals.clone());
+        rivals
     }
 
     fn start_sessions(&self, members: &Members) -> Sessions {

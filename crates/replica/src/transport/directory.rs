@@ -94,6 +94,14 @@ impl LocatedPeer {
 
 #[async_trait]
 impl Peer for LocatedPeer {
+    async fn connect(&self) -> Result<(), PeerError> {
+        self.now().connect().await
+    }
+
+    fn disconnect(&self) {
+        self.now().disconnect();
+    }
+
     async fn append(
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
@@ -171,6 +179,10 @@ impl Peer for LocatedPeer {
         notice: v1::MembershipNotice,
     ) -> Result<v1::MembershipNoticeResponse, PeerError> {
         self.now().notify(notice).await
+    }
+
+    async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError> {
+        self.now().compare(request).await
     }
 
     async fn hand_over(

@@ -1,13 +1,15 @@
 //! The gRPC implementation of the peer transport.
 //!
-//! There is one lazily opened HTTP/2 connection per peer and lane. HTTP/2 pings and
+//! There is one HTTP/2 connection per address and lane, which all handles share and which outlives
+//! them (`connection`). HTTP/2 pings and
 //! `TCP_USER_TIMEOUT` detect a dead connection within [`Timing::dead_after`], and it is reopened on
 //! next use. An idle connection is probed by TCP keep-alive instead, which wakes no thread on
 //! either side.
 
 use std::{
+    collections::HashMap,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll},
     time::Duration,
 };
@@ -15,20 +17,22 @@ use std::{
 use async_trait::async_trait;
 use futures::{Stream, StreamExt, stream::BoxStream};
 use hyper_util::client::legacy::connect::HttpConnector;
+use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1::{
     self, forward_service_client::ForwardServiceClient, raft_service_client::RaftServiceClient,
 };
-use quorate_tls_core::Connector;
+use quorate_tls_core::{Connector, internal::HANDSHAKE_MAX};
 use tonic::{
     Code, Request, Status,
     transport::{Channel, Endpoint},
 };
 
-use crate::{log, security::Security};
+use crate::security::Security;
 
 use super::{
     Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport,
+    connection::{Connection, Dialer},
     heartbeats::Heartbeats,
     seed::{GrpcSeed, Seed},
 };
@@ -41,10 +45,13 @@ pub const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// their own progress-based timeouts.
 const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A connection without a handle is closed after this long without use. `mesh` uses those to members more often.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
 /// Timeouts of peer connections and calls.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// Timeout for establishing a connection.
+    /// Timeout for establishing a TCP connection. Name lookups and TLS handshakes have their own.
     pub connect: Duration,
     /// Timeout of a unary call.
     pub call: Duration,
@@ -64,36 +71,46 @@ impl Timing {
 #[derive(Debug)]
 pub struct GrpcTransport {
     timing: Timing,
-    connector: Connector,
+    dialer: Arc<Dialer>,
+    connections: Mutex<HashMap<(String, Lane), Arc<Connection>>>,
 }
 
 impl GrpcTransport {
     /// Creates a transport without TLS.
     #[must_use]
     pub fn new(timing: Timing) -> Self {
-        Self { timing, connector: Connector::plain(tcp(timing)) }
+        Self::with(timing, Connector::plain(tcp(timing)))
+    }
+
+    pub(super) fn with(timing: Timing, connector: Connector) -> Self {
+        // A call fails with the cause just before its caller's own timeout would hide it.
+        let (wait_max, age_min) = (timing.call * 9 / 10, timing.dead_after);
+        let dialer = Dialer { connector, runtime: OnceLock::new(), wait_max, age_min };
+        Self { timing, dialer: Arc::new(dialer), connections: Mutex::default() }
+    }
+
+    fn connection(&self, address: &str, lane: Lane) -> Result<Arc<Connection>, PeerError> {
+        let (key, mut connections) = ((address.to_owned(), lane), self.connections.lock());
+        connections.retain(|_, it| Arc::strong_count(it) > 1 || it.idle_for() < IDLE_MAX);
+        if let Some(connection) = connections.get(&key) {
+            return Ok(connection.clone());
+        }
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| {
+            PeerError::new(PeerErrorKind::Invalid, format!("{address:?} is no address: {error}"))
+        })?;
+        let connection = Connection::new(self.dialer.clone(), http2(endpoint, lane, self.timing));
+        Ok(connections.entry(key).or_insert(Arc::new(connection)).clone())
     }
 }
 
 impl Transport for GrpcTransport {
-    fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer> {
-        let channel = Endpoint::from_shared(format!("http://{address}"))
-            .map(|endpoint| connect_lazy(endpoint, lane, self.timing, self.connector.clone()))
-            .map_err(|error| {
-                let message = format!("member {id} has no usable address {address:?}: {error}");
-                PeerError::new(PeerErrorKind::Invalid, message)
-            });
-        log::debug!(peer = %id, address, ?lane, "made a peer handle");
-        Arc::new(GrpcPeer { channel, call: self.timing.call, heartbeats: Heartbeats::default() })
+    fn peer(&self, _id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer> {
+        let connection = self.connection(address, lane);
+        Arc::new(GrpcPeer { connection, call: self.timing.call, heartbeats: Heartbeats::default() })
     }
 
     fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
-        let channel = Endpoint::from_shared(format!("http://{address}"))
-            .map(|endpoint| {
-                connect_lazy(endpoint, Lane::Control, self.timing, self.connector.clone())
-            })
-            .map_err(|error| PeerError::new(PeerErrorKind::Invalid, error.to_string()));
-        Some(Arc::new(GrpcSeed(channel)))
+        Some(Arc::new(GrpcSeed(self.connection(address, Lane::Control))))
     }
 }
 
@@ -111,36 +128,40 @@ fn tcp(timing: Timing) -> HttpConnector {
     connector
 }
 
-fn connect_lazy(endpoint: Endpoint, lane: Lane, timing: Timing, connector: Connector) -> Channel {
+fn http2(endpoint: Endpoint, lane: Lane, timing: Timing) -> Endpoint {
     let ping_timeout = match lane {
         Lane::Append | Lane::Install => BULK_PING_TIMEOUT.max(timing.dead_after),
         Lane::Control | Lane::Forward => timing.dead_after / 2,
     };
     endpoint
-        .connect_timeout(timing.connect)
         .http2_keep_alive_interval(timing.dead_after / 2)
         .keep_alive_timeout(ping_timeout)
         .initial_connection_window_size(8 << 20)
         .initial_stream_window_size(4 << 20)
-        .connect_with_connector_lazy(connector)
+        // Responses to calls that timed out count toward this limit, over the connection's whole life.
+        .http2_max_local_error_reset_streams(None::<usize>)
 }
 
 struct GrpcPeer {
-    channel: Result<Channel, PeerError>,
+    connection: Result<Arc<Connection>, PeerError>,
     call: Duration,
     heartbeats: Heartbeats,
 }
 
 impl GrpcPeer {
-    fn raft(&self) -> Result<RaftServiceClient<Channel>, PeerError> {
-        let channel = self.channel.clone()?;
+    async fn channel(&self) -> Result<Channel, PeerError> {
+        self.connection.clone()?.channel().await
+    }
+
+    async fn raft(&self) -> Result<RaftServiceClient<Channel>, PeerError> {
+        let channel = self.channel().await?;
         Ok(RaftServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    fn forward(&self) -> Result<ForwardServiceClient<Channel>, PeerError> {
-        let channel = self.channel.clone()?;
+    async fn forward(&self) -> Result<ForwardServiceClient<Channel>, PeerError> {
+        let channel = self.channel().await?;
         Ok(ForwardServiceClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -204,71 +225,82 @@ fn incoming<T: 'static + Send>(stream: tonic::Streaming<T>) -> PeerStream<T> {
 
 #[async_trait]
 impl Peer for GrpcPeer {
+    async fn connect(&self) -> Result<(), PeerError> {
+        self.connection.clone()?.open().await
+    }
+
+    fn disconnect(&self) {
+        if let Ok(connection) = &self.connection {
+            connection.close();
+        }
+    }
+
     async fn append(
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
-        Ok(incoming(self.raft()?.append(Outgoing(requests)).await?.into_inner()))
+        Ok(incoming(self.raft().await?.append(Outgoing(requests)).await?.into_inner()))
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
-        let sent = tokio::time::timeout(self.call, self.heartbeats.send(self.raft()?, request));
+        let client = self.raft().await?;
+        let sent = tokio::time::timeout(self.call, self.heartbeats.send(client, request));
         let late = |_| Status::deadline_exceeded("no response to a heartbeat");
         Ok(sent.await.map_err(late)??)
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        Ok(self.raft()?.vote(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.vote(self.unary(request)).await?.into_inner())
     }
 
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        Ok(self.raft()?.pre_vote(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.pre_vote(self.unary(request)).await?.into_inner())
     }
 
     async fn transfer_leader(
         &self,
         request: v1::PeerTransferRequest,
     ) -> Result<v1::PeerTransferResponse, PeerError> {
-        Ok(self.raft()?.transfer_leader(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.transfer_leader(self.unary(request)).await?.into_inner())
     }
 
     async fn install(
         &self,
         chunks: BoxStream<'static, v1::InstallChunk>,
     ) -> Result<v1::InstallResponse, PeerError> {
-        Ok(self.raft()?.install(Outgoing(chunks)).await?.into_inner())
+        Ok(self.raft().await?.install(Outgoing(chunks)).await?.into_inner())
     }
 
     async fn identify(
         &self,
         request: v1::IdentifyRequest,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        Ok(self.raft()?.identify(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.identify(self.unary(request)).await?.into_inner())
     }
 
     async fn prepare(&self, request: v1::PrepareRequest) -> Result<v1::PrepareResponse, PeerError> {
-        Ok(self.raft()?.prepare(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.prepare(self.unary(request)).await?.into_inner())
     }
 
     async fn propose(
         &self,
         requests: BoxStream<'static, v1::ProposeRequest>,
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
-        Ok(incoming(self.forward()?.propose(Outgoing(requests)).await?.into_inner()))
+        Ok(incoming(self.forward().await?.propose(Outgoing(requests)).await?.into_inner()))
     }
 
     async fn read_index(
         &self,
         request: v1::ReadIndexRequest,
     ) -> Result<v1::ReadIndexResponse, PeerError> {
-        Ok(self.forward()?.read_index(self.unary(request)).await?.into_inner())
+        Ok(self.forward().await?.read_index(self.unary(request)).await?.into_inner())
     }
 
     async fn keep_alive(
         &self,
         request: v1::ForwardedKeepAlives,
     ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError> {
-        Ok(self.forward()?.keep_alive(self.unary(request)).await?.into_inner())
+        Ok(self.forward().await?.keep_alive(self.unary(request)).await?.into_inner())
     }
 
     async fn remaining(
@@ -276,7 +308,7 @@ impl Peer for GrpcPeer {
         request: v1::RemainingRequest,
     ) -> Result<v1::RemainingResponse, PeerError> {
         let mut client =
-            v1::deadline_service_client::DeadlineServiceClient::new(self.channel.clone()?);
+            v1::deadline_service_client::DeadlineServiceClient::new(self.channel().await?);
         Ok(client.remaining(self.unary(request)).await?.into_inner())
     }
 
@@ -285,8 +317,19 @@ impl Peer for GrpcPeer {
         notice: v1::MembershipNotice,
     ) -> Result<v1::MembershipNoticeResponse, PeerError> {
         let mut client =
-            v1::readmission_service_client::ReadmissionServiceClient::new(self.channel.clone()?);
+            v1::readmission_service_client::ReadmissionServiceClient::new(self.channel().await?);
         Ok(client.notify(self.unary(notice)).await?.into_inner())
+    }
+
+    async fn compare(&self, request: v1::CompareRequest) -> Result<v1::CompareResponse, PeerError> {
+        let mut client =
+            v1::lineage_service_client::LineageServiceClient::new(self.channel().await?);
+        match client.compare(self.unary(request)).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err(PeerError::new(PeerErrorKind::Invalid, "it runs an older release"))
+            }
+            response => Ok(response?.into_inner()),
+        }
     }
 
     async fn hand_over(
@@ -294,11 +337,11 @@ impl Peer for GrpcPeer {
         request: v1::HandOverRequest,
     ) -> Result<v1::HandOverResponse, PeerError> {
         let request = self.with_timeout(request.wait_ms_max, request);
-        Ok(self.forward()?.hand_over(request).await?.into_inner())
+        Ok(self.forward().await?.hand_over(request).await?.into_inner())
     }
 
     async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, PeerError> {
-        Ok(self.raft()?.join(self.unary(request)).await?.into_inner())
+        Ok(self.raft().await?.join(self.unary(request)).await?.into_inner())
     }
 
     async fn change_members(
@@ -306,7 +349,7 @@ impl Peer for GrpcPeer {
         request: v1::ChangeMembersRequest,
     ) -> Result<v1::ChangeMembersResponse, PeerError> {
         let request = self.with_timeout(request.wait_ms_max, request);
-        Ok(self.forward()?.change_members(request).await?.into_inner())
+        Ok(self.forward().await?.change_members(request).await?.into_inner())
     }
 }
 
@@ -318,6 +361,6 @@ pub trait GrpcTransportExt {
 
 impl GrpcTransportExt for GrpcTransport {
     fn secured(timing: Timing, security: &Security) -> Self {
-        Self { timing, connector: security.to_peers(tcp(timing), timing.connect) }
+        Self::with(timing, security.to_peers(tcp(timing), HANDSHAKE_MAX.max(timing.connect)))
     }
 }

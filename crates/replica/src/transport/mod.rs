@@ -7,12 +7,15 @@
 //! Invariants: messages on one append or forward stream arrive in order, or the stream ends with an
 //! error; every unary call has a deadline. This module must not interpret the messages.
 
+mod connection;
 pub mod content_type;
 pub(crate) mod directory;
 pub mod grpc;
 mod heartbeats;
 pub mod seed;
 pub mod server;
+#[cfg(test)]
+mod tests;
 
 use std::{fmt, sync::Arc};
 
@@ -39,7 +42,7 @@ pub enum Lane {
 /// A factory of connections to peers.
 pub trait Transport: Send + Sync + 'static {
     /// Returns a handle to the peer at `address`, without blocking. The connection is opened on
-    /// first use, and reopened if it breaks.
+    /// first use, and reopened if it breaks. Handles to the same address and lane may share it.
     fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer>;
 
     /// Returns a handle to whichever coordinator is at this address. `None`: seeds are not
@@ -56,6 +59,16 @@ pub type PeerStream<T> = BoxStream<'static, Result<T, PeerError>>;
 /// The RPCs between coordinators: [`v1`]'s `RaftService` and `ForwardService`.
 #[async_trait]
 pub trait Peer: Send + Sync + 'static {
+    /// Waits until the connection is open, or dialing has failed.
+    #[doc(hidden)]
+    async fn connect(&self) -> Result<(), PeerError> {
+        Ok(())
+    }
+
+    /// Closes a connection that makes no progress. The next call opens a new one.
+    #[doc(hidden)]
+    fn disconnect(&self) {}
+
     /// Replicates log entries. Each request gets one response, in order.
     async fn append(
         &self,
@@ -126,6 +139,16 @@ pub trait Peer: Send + Sync + 'static {
         _notice: v1::MembershipNotice,
     ) -> Result<v1::MembershipNoticeResponse, PeerError> {
         Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot send memberships"))
+    }
+
+    /// Exchanges reports with a member of any cluster. [`PeerErrorKind::Invalid`]: the peer or the
+    /// transport does not know the call.
+    #[doc(hidden)]
+    async fn compare(
+        &self,
+        _request: v1::CompareRequest,
+    ) -> Result<v1::CompareResponse, PeerError> {
+        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot exchange reports"))
     }
 
     /// Asks the leader to transfer leadership. The request carries its own timeout.

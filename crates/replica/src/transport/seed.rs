@@ -2,23 +2,20 @@
 //!
 //! Owns the [`Seed`] trait, its gRPC client and server, and the deadlines of its calls.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
 use quorate_proto::v1::{
     self,
     seed_service_client::SeedServiceClient,
     seed_service_server::{SeedService, SeedServiceServer},
 };
-use tonic::{Code, ConnectError, Request, Response, Status, service::Routes, transport::Channel};
+use tonic::{Code, Request, Response, Status, service::Routes, transport::Channel};
 
-use super::{PeerError, PeerErrorKind, Transport};
+use super::{PeerError, PeerErrorKind, Transport, connection::Connection};
 
 /// Timeout of an enrollment, which waits for a commit. Each retry uses up a member id.
 pub(crate) const ENROLL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of cached connections.
-const HANDLES_MAX: usize = 128;
 
 /// The RPCs of [`v1`]'s `SeedService`.
 #[async_trait]
@@ -34,12 +31,11 @@ pub trait Seed: Send + Sync + 'static {
 pub(crate) struct SeedClient {
     transport: Arc<dyn Transport>,
     probe_timeout: Duration,
-    handles: Mutex<BTreeMap<String, Arc<dyn Seed>>>,
 }
 
 impl SeedClient {
     pub(crate) fn new(transport: Arc<dyn Transport>, probe_timeout: Duration) -> Self {
-        Self { transport, probe_timeout, handles: Mutex::default() }
+        Self { transport, probe_timeout }
     }
 
     /// Probes a coordinator. Also fails if its cluster name differs from the request's.
@@ -49,9 +45,7 @@ impl SeedClient {
         request: &v1::ProbeRequest,
     ) -> Result<v1::ProbeResponse, String> {
         let seed = self.handle(address)?;
-        let response = within(self.probe_timeout, seed.probe(request.clone())).await;
-        // The connection may be dead, and the next probe must not wait for it too.
-        let response = response.inspect_err(|_| drop(self.handles.lock().remove(address)))?;
+        let response = within(self.probe_timeout, seed.probe(request.clone())).await?;
         let (theirs, ours) = (&response.cluster_name, &request.cluster_name);
         if theirs != ours {
             return Err(format!("its cluster name is {theirs:?}, not {ours:?}"));
@@ -68,16 +62,7 @@ impl SeedClient {
     }
 
     fn handle(&self, address: &str) -> Result<Arc<dyn Seed>, String> {
-        let mut handles = self.handles.lock();
-        if let Some(handle) = handles.get(address) {
-            return Ok(handle.clone());
-        }
-        if handles.len() >= HANDLES_MAX {
-            handles.clear();
-        }
-        let handle = self.transport.seed(address).ok_or("the transport does not support seeds")?;
-        handles.insert(address.to_owned(), handle.clone());
-        Ok(handle)
+        self.transport.seed(address).ok_or_else(|| "the transport does not support seeds".into())
     }
 }
 
@@ -92,17 +77,23 @@ async fn within<T>(
 }
 
 /// The gRPC client.
-pub(super) struct GrpcSeed(pub(super) Result<Channel, PeerError>);
+pub(super) struct GrpcSeed(pub(super) Result<Arc<Connection>, PeerError>);
+
+impl GrpcSeed {
+    async fn client(&self) -> Result<SeedServiceClient<Channel>, PeerError> {
+        Ok(SeedServiceClient::new(self.0.clone()?.channel().await?))
+    }
+}
 
 #[async_trait]
 impl Seed for GrpcSeed {
     async fn probe(&self, request: v1::ProbeRequest) -> Result<v1::ProbeResponse, PeerError> {
-        let response = SeedServiceClient::new(self.0.clone()?).probe(request).await;
+        let response = self.client().await?.probe(request).await;
         response.map(Response::into_inner).map_err(explain)
     }
 
     async fn enroll(&self, request: v1::EnrollRequest) -> Result<v1::EnrollResponse, PeerError> {
-        let response = SeedServiceClient::new(self.0.clone()?).enroll(request).await;
+        let response = self.client().await?.enroll(request).await;
         response.map(Response::into_inner).map_err(explain)
     }
 }
@@ -113,10 +104,9 @@ fn explain(status: Status) -> PeerError {
         let message = "it is not the peer address of a coordinator with cluster.seeds";
         return PeerError::new(PeerErrorKind::Invalid, message);
     }
-    let causes = || std::iter::successors(status.source(), |cause| (*cause).source());
-    let message = match causes().last() {
+    let causes = std::iter::successors(status.source(), |cause| (*cause).source());
+    let message = match causes.last() {
         None => return status.into(),
-        Some(cause) if causes().any(<dyn Error>::is::<ConnectError>) => cause.to_string(),
         // A peer address gives no reason when it refuses a certificate or a connection without TLS.
         Some(cause) => format!(
             "it closed the connection; with TLS it admits only certificates with a name in its \

@@ -8,6 +8,7 @@ use quorate_proto::v1::{
     self,
     deadline_service_server::{DeadlineService, DeadlineServiceServer},
     forward_service_server::{ForwardService, ForwardServiceServer},
+    lineage_service_server::{LineageService, LineageServiceServer},
     raft_service_server::{RaftService, RaftServiceServer},
     readmission_service_server::{ReadmissionService, ReadmissionServiceServer},
 };
@@ -34,6 +35,9 @@ use crate::{
     unauthenticated::{Control, Guarded, PendingConnection, UnauthenticatedConnections},
 };
 
+/// How many calls a peer may cancel before this member has accepted them.
+const ABANDONED_CALLS_MAX: usize = 1_024;
+
 /// A connection to the peer address.
 type Connection = Guarded<Secured, Arc<PendingConnection>>;
 
@@ -47,6 +51,8 @@ pub fn router(config: &Config, routes: Routes) -> Router {
         .initial_stream_window_size(4 << 20)
         .http2_keepalive_interval(Some(4 * timing.dead_after))
         .http2_keepalive_timeout(Some(timing.dead_after))
+        // A member that was paused finds every call that timed out meanwhile, and must keep the connection.
+        .http2_max_pending_accept_reset_streams(Some(ABANDONED_CALLS_MAX))
         .add_routes(Routes::from(routes).prepare())
 }
 
@@ -95,6 +101,7 @@ pub fn routes(peer: Arc<dyn Peer>, stop: CancellationToken) -> Routes {
     Routes::new(raft)
         .add_service(forward)
         .add_service(DeadlineServiceServer::new(server.clone()))
+        .add_service(LineageServiceServer::new(server.clone()))
         .add_service(ReadmissionServiceServer::new(server))
 }
 
@@ -111,6 +118,16 @@ impl DeadlineService for PeerServer {
         request: Request<v1::RemainingRequest>,
     ) -> Result<Response<v1::RemainingResponse>, Status> {
         Ok(Response::new(self.peer.remaining(request.into_inner()).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl LineageService for PeerServer {
+    async fn compare(
+        &self,
+        request: Request<v1::CompareRequest>,
+    ) -> Result<Response<v1::CompareResponse>, Status> {
+        Ok(Response::new(self.peer.compare(request.into_inner()).await?))
     }
 }
 

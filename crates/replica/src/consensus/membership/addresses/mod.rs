@@ -241,8 +241,8 @@ impl AddressKeeper {
                 "this member has no leader, and some members are unreachable: start them. If they were \
                  moved or replaced, list the current members in this member's configuration file \
                  (cluster.initial_members, join or seeds) and restart this member. If they run, \
-                 check firewalls, and that the round trip is below raft.election_ms_min \
-                 ({election_ms_min} ms)"
+                 `missing` gives the cause for each; the round trip must be below \
+                 raft.election_ms_min ({election_ms_min} ms)"
             );
         }
     }
