@@ -34,7 +34,7 @@ pub struct Summary {
     pub records: u64,
     /// The number of events in the history.
     pub events: u64,
-    /// The oldest revision from which a stream can start.
+    /// The revision of the history's first event.
     pub oldest: Revision,
     /// The state's hash.
     pub hash: StateHash,
@@ -160,7 +160,7 @@ impl State {
             time_ms: self.time_ms,
             records: self.count(),
             events: self.history.len() as u64,
-            oldest: self.history.oldest(),
+            oldest: self.history.first(),
             hash: self.hash(),
         }
     }

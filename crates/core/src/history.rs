@@ -4,16 +4,21 @@
 //! Event times are monotonic unless the clock is set back; then older events can have later times.
 //! Such events expire together with the first later event that expires.
 //!
+//! A large event can leave a gap behind, so that it does not displace the others (`gaps`).
+//!
 //! Invariants: the revisions are contiguous and end at the state's revision; the newest event is
 //! kept regardless of its size and age; the byte count and hash cover exactly the retained events;
 //! trimming depends only on the events and the clock, not on how the replica obtained its history.
 
+pub(crate) mod gaps;
+
 use std::sync::Arc;
 
+use self::gaps::is_gap;
 use crate::{
     command::Origin,
     etcd::chosen_id,
-    event::Event,
+    event::{Change, Event},
     hash,
     id::{Revision, SessionId},
     key::{Key, KeyRange},
@@ -23,13 +28,14 @@ use crate::{
 };
 
 /// An event with this many changes takes too long to remove while readers wait.
-const LARGE_CHANGES_MIN: usize = 8_192;
+const SLOW_CHANGES_MIN: usize = 8_192;
 
-/// The most recent events, without gaps. Cheap to clone.
+/// The most recent events. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct History {
     events: imbl::Vector<RetainedEvent>,
-    oldest: Revision,
+    /// The revision of the first of `events`.
+    first: Revision,
     bytes: u64,
     sum: u64,
     /// The revision and time of each event whose time is earlier than its predecessor's.
@@ -41,8 +47,12 @@ pub struct History {
     deleted: imbl::OrdMap<(Key, Revision), Arc<Versioned<Record>>>,
     /// The bytes of all events that were ever appended here.
     appended: u64,
-    /// For each large event, its time and the value of `appended` before it.
-    large: imbl::Vector<(u64, u64)>,
+    /// For each event that is slow to remove, its revision, its time and the value of `appended` before it.
+    slow: imbl::Vector<(Revision, u64, u64)>,
+    /// The bytes and revision of each event that may count as large.
+    by_size: imbl::OrdSet<(u64, Revision)>,
+    /// The revisions whose events are placeholders.
+    gaps: imbl::OrdSet<Revision>,
 }
 
 /// An event with what it adds to the history's totals.
@@ -54,27 +64,43 @@ struct RetainedEvent {
     index: Option<Arc<EventIndex>>,
 }
 
+impl RetainedEvent {
+    fn new(event: Arc<Event>, hash: u64) -> Self {
+        let index = (event.changes.len() >= EventIndex::CHANGES_MIN).then(Arc::default);
+        Self { bytes: size::event(&event), event, hash, index }
+    }
+}
+
 impl History {
-    /// Creates an empty history whose first event will have revision `oldest`.
-    pub(crate) fn starting_at(oldest: Revision) -> Self {
-        let (events, clock_regressions, ended_leases, deleted, large) = Default::default();
+    /// Creates an empty history whose first event will have revision `first`.
+    pub(crate) fn starting_at(first: Revision) -> Self {
+        let (events, clock_regressions, ended_leases, deleted, slow, by_size, gaps) =
+            Default::default();
         Self {
             events,
-            oldest,
+            first,
             bytes: 0,
             sum: 0,
             clock_regressions,
             ended_leases,
             deleted,
             appended: 0,
-            large,
+            slow,
+            by_size,
+            gaps,
         }
     }
 
-    /// The oldest revision from which a stream can start: every change at or after it is here.
+    /// The oldest revision from which a stream can start: every change at or after it is here. If it
+    /// follows a large change, streams of other keys can start earlier.
     #[must_use]
     pub fn oldest(&self) -> Revision {
-        self.oldest
+        self.gaps.get_max().map_or(self.first, |gap| gap.next())
+    }
+
+    /// Returns the revision of the first event, which may be a gap or precede one.
+    pub(crate) fn first(&self) -> Revision {
+        self.first
     }
 
     /// Returns the number of retained revisions.
@@ -98,19 +124,19 @@ impl History {
     /// Returns the event of one revision, if it is retained.
     #[must_use]
     pub fn get(&self, revision: Revision) -> Option<&Arc<Event>> {
-        self.retained(revision).map(|kept| &kept.event)
+        self.retained(revision).map(|kept| &kept.event).filter(|event| !is_gap(event))
     }
 
     /// Returns the events from this revision on, in order. The caller must check
     /// `from >= oldest()`. The cost depends on the events consumed, not on those skipped.
     pub fn from(&self, from: Revision) -> impl Iterator<Item = &Arc<Event>> {
-        let skipped = usize::try_from(from.0.saturating_sub(self.oldest.0)).unwrap_or(usize::MAX);
+        let skipped = usize::try_from(from.0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let skipped = skipped.min(self.events.len());
         self.events.focus().narrow(skipped..).into_iter().map(|kept| &kept.event)
     }
 
     fn retained(&self, revision: Revision) -> Option<&RetainedEvent> {
-        self.events.get(usize::try_from(revision.0.checked_sub(self.oldest.0)?).ok()?)
+        self.events.get(usize::try_from(revision.0.checked_sub(self.first.0)?).ok()?)
     }
 
     /// Returns the index of a retained event, if it is large enough to have one.
@@ -142,9 +168,9 @@ impl History {
         self.ended_leases.get(&session).copied()
     }
 
-    /// Returns the time of the oldest large event, and the bytes of the events from it on.
-    pub(crate) fn oldest_large(&self) -> Option<(u64, u64)> {
-        self.large.front().map(|(time_ms, before)| (*time_ms, self.appended - before))
+    /// Returns the time of the oldest event that is slow to remove, and the bytes of the events from it on.
+    pub(crate) fn oldest_slow(&self) -> Option<(u64, u64)> {
+        self.slow.front().map(|(_, time_ms, before)| (*time_ms, self.appended - before))
     }
 
     /// The sum of the events' hashes.
@@ -166,20 +192,16 @@ impl History {
 
     /// Appends the next event with its precomputed hash.
     pub(crate) fn push(&mut self, event: Arc<Event>, hash: u64) {
-        let bytes = size::event(&event);
         if self.events.back().is_some_and(|last| event.time_ms < last.event.time_ms) {
             self.clock_regressions.push_back((event.revision, event.time_ms));
         }
-        self.ended_leases.extend(ended_leases(&event));
-        if event.changes.len() >= LARGE_CHANGES_MIN {
-            self.large.push_back((event.time_ms, self.appended));
+        if event.changes.len() >= SLOW_CHANGES_MIN {
+            self.slow.push_back((event.revision, event.time_ms, self.appended));
         }
-        self.appended += bytes;
-        self.bytes += bytes;
-        self.sum = self.sum.wrapping_add(hash);
-        self.deleted.extend(deletions(&event));
-        let index = (event.changes.len() >= EventIndex::CHANGES_MIN).then(Arc::default);
-        self.events.push_back(RetainedEvent { event, bytes, hash, index });
+        let kept = RetainedEvent::new(event, hash);
+        self.appended += kept.bytes;
+        self.note(&kept);
+        self.events.push_back(kept);
     }
 
     /// Removes the oldest event if it exceeds the age or size limit, unless it is the newest.
@@ -189,20 +211,43 @@ impl History {
                 || self.events.front().is_some_and(|kept| kept.event.time_ms < born_ms)
                 || self.clock_regressions.iter().any(|(_, time_ms)| *time_ms < born_ms));
         let dropped = is_expired.then(|| self.events.pop_front())??;
-        if !self.deleted.is_empty() {
-            ended_leases(&dropped.event).for_each(|(id, _)| _ = self.ended_leases.remove(&id));
-            deletions(&dropped.event).for_each(|(id, _)| _ = self.deleted.remove(&id));
+        self.forget(&dropped);
+        if self.slow.front().is_some_and(|(revision, ..)| *revision == self.first) {
+            self.slow.pop_front();
         }
-        if dropped.event.changes.len() >= LARGE_CHANGES_MIN {
-            self.large.pop_front();
-        }
-        self.bytes -= dropped.bytes;
-        self.sum = self.sum.wrapping_sub(dropped.hash);
-        self.oldest = self.oldest.next();
-        if self.clock_regressions.front().is_some_and(|(revision, _)| *revision <= self.oldest) {
+        self.first = self.first.next();
+        if self.clock_regressions.front().is_some_and(|(revision, _)| *revision <= self.first) {
             self.clock_regressions.pop_front();
         }
         Some(dropped.event)
+    }
+
+    /// Adds an event to the totals and indexes.
+    fn note(&mut self, kept: &RetainedEvent) {
+        let RetainedEvent { event, bytes, hash, .. } = kept;
+        self.bytes += bytes;
+        self.sum = self.sum.wrapping_add(*hash);
+        self.ended_leases.extend(event.changes.iter().filter_map(ended_lease));
+        self.deleted.extend(deletions(event));
+        self.by_size.extend(kept.may_be_large().then_some((*bytes, event.revision)));
+        self.gaps.extend(is_gap(event).then_some(event.revision));
+    }
+
+    /// Removes an event from the totals and indexes.
+    fn forget(&mut self, kept: &RetainedEvent) {
+        let RetainedEvent { event, bytes, hash, .. } = kept;
+        self.bytes -= bytes;
+        self.sum = self.sum.wrapping_sub(*hash);
+        if !self.deleted.is_empty() {
+            let ended = event.changes.iter().filter_map(ended_lease);
+            ended.for_each(|(id, _)| _ = self.ended_leases.remove(&id));
+            deletions(event).for_each(|(id, _)| _ = self.deleted.remove(&id));
+        }
+        if kept.may_be_large() {
+            self.by_size.remove(&(*bytes, event.revision));
+        } else if is_gap(event) {
+            self.gaps.remove(&event.revision);
+        }
     }
 }
 
@@ -211,12 +256,11 @@ fn deletions(event: &Event) -> impl Iterator<Item = ((Key, Revision), Arc<Versio
     deletions.filter_map(|it| Some(((it.key.clone(), event.revision), it.previous.clone()?)))
 }
 
-fn ended_leases(event: &Event) -> impl Iterator<Item = (SessionId, i64)> {
-    event.changes.iter().filter(|it| it.current.is_none()).filter_map(|change| {
-        let Record::Session(session) = &change.previous.as_ref()?.value else { return None };
-        let id = chosen_id(session)?;
-        Some((change.key.as_session()?, id))
-    })
+/// Returns the session and the client-chosen id of the lease that a change ends.
+fn ended_lease(change: &Change) -> Option<(SessionId, i64)> {
+    let deleted = change.previous.as_ref().filter(|_| change.current.is_none())?;
+    let Record::Session(session) = &deleted.value else { return None };
+    Some((change.key.as_session()?, chosen_id(session)?))
 }
 
 /// The hash of an event: of its revision, its time and its changes in order.

@@ -42,15 +42,25 @@ pub fn setting_table(state: &crate::State) -> &SettingTable {
     &state.settings
 }
 
-/// Returns whether a small command at `time_ms` may push a large event out of the history, which
-/// takes long.
+/// Returns whether a small command at `time_ms` may push a large event out of the history, or turn
+/// it into a gap, which takes long.
 #[must_use]
 pub fn may_trim_much(state: &crate::State, time_ms: u64) -> bool {
     const MARGIN_BYTES: u64 = 2 << 20;
-    state.history.oldest_large().is_some_and(|(event_ms, bytes)| {
+    state.history.oldest_slow().is_some_and(|(event_ms, bytes)| {
+        let bytes_max = state.history_bytes_max();
+        let large_bytes: u64 = state.history.large(bytes_max).map(|(bytes, _)| bytes).sum();
         event_ms.saturating_add(state.settings.history_age_ms_max) < time_ms
-            || bytes + MARGIN_BYTES > state.history_bytes_max()
+            || bytes + MARGIN_BYTES > bytes_max
+            || state.level >= crate::level::WITH_GAPS
+                && large_bytes > bytes_max / 2
+                && state.history.bytes() + MARGIN_BYTES > bytes_max
     })
+}
+
+/// The gaps that large changes leave in the history.
+pub mod gaps {
+    pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};
 }
 
 /// What change streams ask of a state.
@@ -104,7 +114,7 @@ pub mod deployment {
 pub mod etcd {
     pub use crate::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
-        SortField, Txn, can_start_at, imported, key_value, lease_id, leases, oldest_start, read,
-        session_of_lease, with_raised_revision,
+        SortField, Txn, can_start_at, imported, key_value, lease_id, leases, oldest_start,
+        oldest_start_in, read, session_of_lease, with_raised_revision,
     };
 }

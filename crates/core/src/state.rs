@@ -16,11 +16,11 @@ use crate::{
     event::{Change, Event},
     expiry::Deadlines,
     hash,
-    history::{self, History},
+    history::{self, History, gaps},
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
     internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
-    level::{Level, WITH_DELETIONS},
+    level::{Level, WITH_DELETIONS, WITH_GAPS},
     name::Name,
     pool::{Allocation, Pool},
     quota::Quotas,
@@ -151,7 +151,7 @@ impl State {
                 ]
                 .into_iter()
                 .fold(self.sum, u64::wrapping_add),
-                self.history.oldest().0,
+                self.history.first().0,
                 self.history.sum(),
             ],
         );
@@ -352,15 +352,21 @@ impl State {
         event
     }
 
-    /// Commits changes that are too large for a checkpoint's block or a watcher's message. The history
-    /// restarts after them, so a watcher that they concern finds its position compacted.
+    /// Commits changes that are too large for a checkpoint's block or a watcher's message. They leave
+    /// a gap, so a watcher that they concern finds its position compacted. Below feature level 10, the
+    /// history restarts after them.
     pub(crate) fn commit_compacted(&mut self, changes: Vec<Change>, origin: Origin) -> Arc<Event> {
         changes.iter().for_each(|change| self.replace(change.clone()));
         let revision = self.revision.next();
         self.revision = revision;
         let event = Arc::new(Event { revision, time_ms: self.time_ms, changes, origin });
-        let older = std::mem::replace(&mut self.history, History::starting_at(revision.next()));
-        older.from(older.oldest()).chain([&event]).for_each(|it| self.summarize(it));
+        if self.level >= WITH_GAPS {
+            let placeholder = gaps::placeholder(&event, revision);
+            self.history.push(Arc::clone(&placeholder), history::event_hash(&placeholder));
+        } else {
+            let older = std::mem::replace(&mut self.history, History::starting_at(revision.next()));
+            older.from(older.first()).chain([&event]).for_each(|it| self.summarize(it));
+        }
         event
     }
 
@@ -368,7 +374,9 @@ impl State {
     pub(crate) fn trim_history(&mut self) {
         let born_ms = self.time_ms.saturating_sub(self.settings.history_age_ms_max);
         let bytes_max = self.history_bytes_max();
-        while let Some(event) = self.history.pop_expired(born_ms, bytes_max) {
+        loop {
+            let limit = self.bound_large_events(bytes_max);
+            let Some(event) = self.history.pop_expired(born_ms, limit) else { return };
             if self.level >= WITH_DELETIONS {
                 self.summarize(&event);
             }

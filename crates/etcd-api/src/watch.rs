@@ -14,7 +14,8 @@ use prost::Message as _;
 use quorate_core::{
     Change, KeyRange, Revision, State,
     internal::{
-        etcd::{can_start_at, key_value, oldest_start},
+        etcd::{can_start_at, key_value, oldest_start_in},
+        gaps::first_retained,
         watch::{Candidates, Topic, missed_nothing},
     },
 };
@@ -90,8 +91,8 @@ fn notice(watch_id: i64, revision: Revision) -> pb::WatchResponse {
     pb::WatchResponse { header, watch_id, ..Default::default() }
 }
 
-fn compacted(id: i64, state: &State) -> pb::WatchResponse {
-    let compact_revision = number(oldest_start(state));
+fn compacted(id: i64, keys: &KeyRange, state: &State) -> pb::WatchResponse {
+    let compact_revision = number(oldest_start_in(state, keys));
     pb::WatchResponse { canceled: true, compact_revision, ..notice(id, state.revision()) }
 }
 
@@ -150,9 +151,9 @@ impl<P: Subscription> Watches<P> {
             start => Revision(u64::try_from(start).unwrap_or(0)),
         };
         if !can_start_at(state, &keys, next) {
-            return self.ready.push_back(compacted(id, state));
+            return self.ready.push_back(compacted(id, &keys, state));
         }
-        let next = next.max(state.history().oldest());
+        let next = next.max(first_retained(state));
         let subscription = subscribe(Topic::Ranges(vec![keys.clone()]), id);
         if next <= subscription.candidates().through {
             self.awake.insert(id);
@@ -237,15 +238,18 @@ impl<P: Subscription> Watches<P> {
                 return progress.map_or(Step::Idle, Step::Send);
             };
             let (watch, subscription) = self.watches.get_mut(&id).expect("an awake watch exists");
-            let (candidates, oldest) = (subscription.candidates(), state.history().oldest());
+            let (candidates, first) = (subscription.candidates(), first_retained(state));
             watch.skip(&candidates, through);
-            if watch.next <= through && watch.next < oldest {
+            if watch.next <= through && watch.next < state.history().oldest() {
                 if !missed_nothing(state, [watch.keys.clone()], watch.next) {
+                    let response = compacted(id, &watch.keys, state);
                     self.remove(id);
-                    return Step::Send(compacted(id, state));
+                    return Step::Send(response);
                 }
-                watch.next = oldest;
-                return Step::Again;
+                if watch.next < first {
+                    watch.next = first;
+                    return Step::Again;
+                }
             }
             let before = (watch.next, watch.is_quiet);
             let ready = watch.advance(id, state, (&candidates, through), &mut scanned);

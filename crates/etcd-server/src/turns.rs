@@ -101,8 +101,8 @@ fn first(queue: &KeyRange, revision: Option<Revision>) -> Txn {
     Txn::new(vec![], vec![Op::Range(queue.clone(), selection)], vec![])
 }
 
-fn is_compacted(state: &State, revision: Revision) -> bool {
-    revision < etcd::oldest_start(state).min(state.revision())
+fn is_compacted(state: &State, keys: &KeyRange, revision: Revision) -> bool {
+    revision < etcd::oldest_start_in(state, keys).min(state.revision())
 }
 
 /// Returns the key-value pair found by the transaction's first read.
@@ -198,7 +198,8 @@ impl Etcd {
             caller.identity.check(state, &[Need::read(queue.clone())])?;
             // After a compaction, or for a slow reader, skip to the current revision.
             let now = state.revision();
-            let oldest = etcd::oldest_start(state).max(Revision(now.get().saturating_sub(LAG_MAX)));
+            let oldest = etcd::oldest_start_in(state, queue)
+                .max(Revision(now.get().saturating_sub(LAG_MAX)));
             let changed = || {
                 let mut events = state.history().from(*next);
                 events
@@ -216,7 +217,9 @@ impl Etcd {
             let caller = Caller { deadline, ..caller.clone() };
             let (header, reply) =
                 match self.run(first(queue, Some(at)), Freshness::Local, &caller).await {
-                    Err(_) if is_compacted(&self.context.coordinator.view().state, at) => continue,
+                    Err(_) if is_compacted(&self.context.coordinator.view().state, queue, at) => {
+                        continue;
+                    }
                     read => read?,
                 };
             *next = at.next().max(*next);

@@ -18,7 +18,7 @@ use tonic::{
 };
 
 use crate::{
-    Api, eventually, start,
+    Api, eventually, revision, start,
     watches::{Watches, everything},
 };
 
@@ -189,6 +189,44 @@ async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_o
     let written = api.put("quiet/b", "1", 0).await?;
     let events = stream.finish().await?.remove(&quiet).context("the watch exists")?;
     assert_eq!(Vec::from_iter(events.into_iter().map(|it| it.kv.unwrap().mod_revision)), [written]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_large_delete_ends_only_the_watches_of_its_keys() -> Result<()> {
+    let (mut cluster, id, api) = start(1, "").await?;
+    quorate(&cluster, &["settings", "set", "command_changes_max", "20"])?.json()?;
+    for number in 0..30 {
+        api.put(&format!("large/{number}"), "1", 0).await?;
+    }
+    let start_revision = api.put("other/a", "1", 0).await?;
+    let (key, range_end) = ("large/".into(), "large0".into());
+    let all = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+    let deleted = revision(api.kv().delete_range(all).await?.into_inner().header);
+    let written = [start_revision, api.put("other/a", "2", 0).await?];
+    cluster.kill(id)?;
+    cluster.spawn(id)?;
+    cluster.wait_healthy().await?;
+
+    let request = |prefix: &str| {
+        let (key, range_end) = (format!("{prefix}/").into(), format!("{prefix}0").into());
+        pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
+    };
+    let mut stream = Watches::open(&api).await?;
+    stream.create(request("large")).await?;
+    assert_eq!(stream.notice().await?.compact_revision, deleted + 1);
+    let other = stream.create(request("other")).await?.watch_id;
+    let events = stream.finish().await?.remove(&other).context("the watch exists")?;
+    assert_eq!(Vec::from_iter(events.into_iter().map(|it| it.kv.unwrap().mod_revision)), written);
+    let past =
+        pb::RangeRequest { key: "other/a".into(), revision: start_revision, ..Default::default() };
+    assert_eq!(api.kv().range(past).await?.get_ref().kvs[0].value, "1");
+
+    let history = |prefix| quorate(&cluster, &["history", "--prefix", prefix])?.json();
+    assert_eq!((history("other/")?.len(), history("large/")?.len()), (2, 0));
+    let from = start_revision.to_string();
+    let refused = quorate(&cluster, &["history", "--prefix", "large/", "--from", &from])?;
+    assert!(refused.stderr.contains("COMPACTED"), "{refused:?}");
     Ok(())
 }
 

@@ -21,7 +21,7 @@ pub(crate) use self::{
 };
 pub use self::{
     lease::{lease_id, leases, session_of_lease},
-    range::{can_start_at, key_value, oldest_start},
+    range::{can_start_at, key_value, oldest_start, oldest_start_in},
     transfer::{imported, with_raised_revision},
 };
 pub use crate::apply::etcd::read;

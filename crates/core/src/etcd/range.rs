@@ -4,6 +4,7 @@ use std::{cmp::Ordering, sync::Arc};
 
 use super::{EtcdReply, Fault, KeyValue, Selection, SortField, lease_id};
 use crate::{
+    history::gaps::oldest_in,
     id::Revision,
     key::{Key, KeyRange},
     record::{Record, Versioned},
@@ -80,10 +81,16 @@ pub fn key_value(state: &State, key: &Key, record: &Versioned<Record>) -> KeyVal
     KeyValue { key: key.bytes.clone(), value, created, modified, version, lease }
 }
 
-/// The oldest revision at which a watch can start.
+/// The oldest revision at which a watch of any keys can start.
 #[must_use]
 pub fn oldest_start(state: &State) -> Revision {
     state.history.oldest().max(state.floor())
+}
+
+/// The oldest revision from which the history serves a watch of `keys`.
+#[must_use]
+pub fn oldest_start_in(state: &State, keys: &KeyRange) -> Revision {
+    oldest_in(state, [keys.clone()]).max(state.floor())
 }
 
 /// Returns whether a watch of `keys` can start at a revision without missing a change. An explicit

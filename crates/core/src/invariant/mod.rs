@@ -28,9 +28,10 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use crate::{
     event::Event,
     hash,
+    history::gaps::is_gap,
     id::Revision,
     key::{Key, Kind},
-    level::Level,
+    level::{Level, WITH_GAPS},
     record::{PartitionState, Record, Versioned},
     setting::{self, table::SettingTable},
     state::State,
@@ -162,15 +163,17 @@ fn is_canonical(key: &Key) -> bool {
 
 fn check_history(state: &State, report: &mut Report) {
     let history = state.history();
-    let oldest = history.oldest();
+    let oldest = history.first();
     let mut require = |holds: bool, detail: fmt::Arguments<'_>| {
         report.require(holds, &"history", detail);
     };
     let last = oldest.0.saturating_add(history.len() as u64).saturating_sub(1);
     require(last == state.revision.0, format_args!("ends at the revision, not at {last}"));
     let limit = state.settings().history_bytes_max;
+    let spared =
+        history.large(0).map(|(bytes, _)| bytes).max().filter(|_| state.level >= WITH_GAPS);
     require(
-        history.len() <= 1 || history.bytes() <= limit,
+        history.len() <= 1 || history.bytes() - spared.unwrap_or(0) <= limit,
         format_args!("{} bytes are within {limit}", history.bytes()),
     );
     let age_max = state.settings().history_age_ms_max;
@@ -186,7 +189,10 @@ fn check_history(state: &State, report: &mut Report) {
     // Above the first release's level the clock can be set back, so times need not be sorted.
     let ordered = times.is_sorted() || state.level > Level::RELEASED;
     require(ordered, format_args!("its times are in order, up to the clock"));
-    history.from(oldest).for_each(|event| check_event(event, report));
+    history
+        .from(oldest)
+        .filter(|event| !is_gap(event))
+        .for_each(|event| check_event(event, report));
     check_newest_changes(state, report);
 }
 

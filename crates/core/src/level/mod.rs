@@ -129,6 +129,9 @@ pub(crate) const WITH_EXPIRY: Level = Level(9);
 /// From this level, deletions through etcd's API do not count against the limits of a command.
 pub(crate) const WITH_LARGE_DELETES: Level = Level(9);
 
+/// From this level, a large change leaves a gap in the history instead of displacing the other changes.
+pub(crate) const WITH_GAPS: Level = Level(10);
+
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its
     /// level.

@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use super::past::records_at;
 use crate::{
-    event::Event,
+    event::{Change, Event},
+    history::gaps::is_gap,
     id::Revision,
     key::{Key, KeyRange, Kind},
     kind::RecordValue as _,
@@ -45,43 +46,67 @@ pub struct Deletions {
     revision: Revision,
 }
 
-/// Returns whether it is certain that no key in `ranges` changed at or after `from` and before the
-/// oldest revision of the history.
+/// Returns whether it is certain that the history has every change in `ranges` from revision `from` on.
 pub fn missed_nothing(
     state: &State,
     ranges: impl IntoIterator<Item = KeyRange>,
     from: Revision,
 ) -> bool {
-    let oldest = state.history.oldest();
-    if from >= oldest {
-        return true;
+    let (history, mut ranges) = (&state.history, ranges.into_iter());
+    if from >= history.first() {
+        return from >= history.oldest() || ranges.all(|it| history.last_gap(&it, from).is_none());
     }
     let horizon = state.deletions.get(&HORIZON).and_then(Deletions::of);
-    let mut budget = 0..RECORDS_MAX;
+    let (before_history, mut budget) = (Revision(history.first().0 - 1), 0..RECORDS_MAX);
     let is_unchanged = |range: KeyRange| {
-        let Some(records) = records_at(state, &range, Revision(oldest.0 - 1)) else { return false };
+        let Some(records) = records_at(state, &range, before_history) else { return false };
         let mut records = records.peekable();
         // A key that is as it was needs no summary.
         let is_present = matches!(range, KeyRange::Single(_)) && records.peek().is_some();
         (is_present || !may_have_deletions(state, &range, from))
             && records.all(|(_, record)| record.modified < from && budget.next().is_some())
     };
-    horizon.is_some_and(|it| it.revision <= from) && ranges.into_iter().all(is_unchanged)
+    horizon.is_some_and(|it| it.revision <= from) && ranges.all(is_unchanged)
+}
+
+/// Returns at most [`RUNS_MAX`] intervals that cover all keys of an event, as keys and records.
+pub(crate) fn intervals_of(event: &Event) -> impl Iterator<Item = (Key, Record)> {
+    let keys = event.changes.iter().map(|it| &it.key).collect();
+    runs(keys, RUNS_MAX).into_iter().map(|(first, last)| {
+        let interval = Deletions { last: point(last).bytes, revision: event.revision };
+        (point(first), Record::Deletions(Arc::new(interval)))
+    })
+}
+
+/// Returns whether the intervals of a placeholder may contain a key of `range`.
+pub(crate) fn overlaps<'a>(intervals: impl Iterator<Item = &'a Change>, range: &KeyRange) -> bool {
+    let first = point(&range.first());
+    intervals.filter_map(interval_in).any(|(start, it)| {
+        it.last >= first.bytes && (*start <= first || is_within(start, range, &first))
+    })
+}
+
+fn interval_in(change: &Change) -> Option<Interval<'_>> {
+    Some((&change.key, Deletions::of(&change.current.as_ref()?.value)?))
 }
 
 fn may_have_deletions(state: &State, range: &KeyRange, from: Revision) -> bool {
     let first = point(&range.first());
-    let is_within = |start: &Key| match range {
+    let (before, after) = around(state, &first);
+    let covering = before.take(1).filter(|(_, it)| it.last >= first.bytes);
+    let within = after.take_while(|(start, _)| is_within(start, range, &first));
+    covering.chain(within).any(|(_, it)| it.revision >= from)
+}
+
+/// Returns whether a point after the range's `first` one may belong to it.
+fn is_within(start: &Key, range: &KeyRange, first: &Key) -> bool {
+    match range {
         KeyRange::Single(_) => false,
         KeyRange::Prefix(..) => start.bytes.starts_with(&first.bytes),
         KeyRange::Bounds { end, .. } => {
             start.bytes[0] == first.bytes[0] && (end.is_empty() || start.bytes[1..] < end[..])
         }
-    };
-    let (before, after) = around(state, &first);
-    let covering = before.take(1).filter(|(_, it)| it.last >= first.bytes);
-    let mut overlapping = covering.chain(after.take_while(|(start, _)| is_within(start)));
-    overlapping.any(|(_, it)| it.revision >= from)
+    }
 }
 
 /// Maps the keys of all kinds into one ordered space.
@@ -90,10 +115,10 @@ fn point(key: &Key) -> Key {
     Key { kind: Kind::Deletions, bytes: [&[key.kind as u8], cut].concat().into() }
 }
 
-/// Groups the deleted keys of one event, and returns the first and last key of each group. Many keys
-/// are split where neighbors differ most, since adding them one by one would stall apply.
-fn runs(mut keys: Vec<&Key>) -> Vec<(&Key, &Key)> {
-    if keys.len() <= SINGLE_KEYS_MAX {
+/// Groups keys of one event, and returns the first and last key of each group. More than `single_max`
+/// keys are split where neighbors differ most, since adding them one by one would stall apply.
+fn runs(mut keys: Vec<&Key>, single_max: usize) -> Vec<(&Key, &Key)> {
+    if keys.len() <= single_max {
         return keys.into_iter().map(|key| (key, key)).collect();
     }
     keys.sort_unstable();
@@ -126,14 +151,20 @@ fn around<'a>(
 }
 
 impl State {
-    /// Adds the deletions of an event that leaves the history.
+    /// Adds the deletions of an event that leaves the history. Any key of a gap may have been deleted.
     pub(crate) fn summarize(&mut self, event: &Event) {
         let revision = event.revision;
         if self.deletions.count() == 0 {
             self.set_interval(HORIZON.clone(), Deletions { last: Bytes::new(), revision });
         }
+        if is_gap(event) {
+            for (start, it) in event.changes.iter().filter_map(interval_in) {
+                self.add_interval(start, it.last.clone(), revision);
+            }
+            return;
+        }
         let deleted = event.changes.iter().filter(|it| it.current.is_none()).map(|it| &it.key);
-        for (first, last) in runs(deleted.collect()) {
+        for (first, last) in runs(deleted.collect(), SINGLE_KEYS_MAX) {
             self.add_interval(&point(first), point(last).bytes, revision);
         }
     }

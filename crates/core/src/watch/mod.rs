@@ -20,4 +20,8 @@ pub use self::{
     related::{WorkerFilter, worker_keys},
     topic::{Candidates, Topic, for_each_subject},
 };
-pub(crate) use self::{past::records_at, topic::EventIndex};
+pub(crate) use self::{
+    deletions::{intervals_of, overlaps},
+    past::records_at,
+    topic::EventIndex,
+};

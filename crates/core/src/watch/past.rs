@@ -16,14 +16,17 @@ use crate::{
 pub(super) type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
 
 /// Returns the records of a range as of `revision`, in key order. `None` if the history does not
-/// reach back to it, or the state has not reached it.
+/// have every later change of the range, or the state has not reached it.
 #[must_use]
 pub(crate) fn records_at<'a>(
     state: &'a State,
     range: &'a KeyRange,
     revision: Revision,
 ) -> Option<impl Iterator<Item = Found<'a>> + use<'a>> {
-    if revision > state.revision || revision.next() < state.history.oldest() {
+    if revision > state.revision
+        || revision.next() < state.history.first()
+        || state.history.last_gap(range, revision.next()).is_some()
+    {
         return None;
     }
     let mut present = state.range(range).peekable();

@@ -10,6 +10,7 @@ use crate::{
     event::{Change, Event},
     filter::Filter,
     hash,
+    history::gaps::is_gap,
     id::Revision,
     key::{Key, KeyRange, Kind},
     record::{Partition, Record},
@@ -56,13 +57,16 @@ impl Topic {
     }
 
     /// Returns the changes that may belong to this topic, in order. The event must be in the
-    /// state's history.
+    /// state's history. A gap has none.
     pub fn changes<'a>(
         &self,
         state: &State,
         event: &'a Event,
     ) -> impl Iterator<Item = &'a Change> + use<'a> {
-        let found = state.history.index_of(event).and_then(|it| self.positions(state, event, it));
+        let found = match is_gap(event) {
+            true => Some(Vec::new()),
+            false => state.history.index_of(event).and_then(|it| self.positions(state, event, it)),
+        };
         let all = if found.is_some() { &[][..] } else { &event.changes };
         all.iter().chain(found.into_iter().flatten().map(|at| &event.changes[at]))
     }

@@ -12,19 +12,19 @@ use quorate_core::{
 
 use crate::expiry::{run, state};
 
-fn prefix(text: &'static str) -> KeyRange {
+pub(crate) fn prefix(text: &'static str) -> KeyRange {
     KeyRange::Prefix(Kind::Entry, text.into())
 }
 
-fn txn(operations: impl IntoIterator<Item = Op>) -> Command {
+pub(crate) fn txn(operations: impl IntoIterator<Item = Op>) -> Command {
     Command::Etcd(EtcdCommand::Txn(Txn::new(vec![], operations.into_iter().collect(), vec![])))
 }
 
-fn delete(text: &'static str) -> Op {
+pub(crate) fn delete(text: &'static str) -> Op {
     Op::Delete { keys: prefix(text), return_previous: false }
 }
 
-fn fill(state: &mut State, prefix: &str, keys: usize, bytes: usize) {
+pub(crate) fn fill(state: &mut State, prefix: &str, keys: usize, bytes: usize) {
     let value = Bytes::from(vec![0; bytes]);
     for number in 0..keys {
         let key = Key::entry(format!("{prefix}{number}"));
@@ -32,7 +32,7 @@ fn fill(state: &mut State, prefix: &str, keys: usize, bytes: usize) {
     }
 }
 
-fn set(state: &mut State, setting: &str, value: &str) {
+pub(crate) fn set(state: &mut State, setting: &str, value: &str) {
     accept(state, &fixtures::put(Key::setting(&name(setting)), Record::Setting(value.into())));
 }
 

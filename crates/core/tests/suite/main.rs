@@ -10,6 +10,7 @@ mod exactly_once;
 mod expiry;
 mod filter;
 mod formats;
+mod gaps;
 mod generate;
 mod held;
 mod large_deletes;

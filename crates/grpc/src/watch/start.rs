@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    AccountName, Filter, Identity as ClusterIdentity, Revision, internal::watch::WorkerFilter,
+    AccountName, Filter, Identity as ClusterIdentity, Revision,
+    internal::{gaps::first_retained, watch::WorkerFilter},
 };
 use quorate_proto::{
     ErrorDetails, Reason,
@@ -69,9 +70,9 @@ impl Hub {
             let state = &self.coordinator.view().state;
             if !stream_filter.can_start_at(*from, state) {
                 self.metrics.compacted.inc();
-                return Err(compacted(state.history().oldest()));
+                return Err(compacted(stream_filter.oldest(state)));
             }
-            *from = state.history().oldest().max(*from);
+            *from = first_retained(state).max(*from);
         }
         let group_handle = self.groups.join(stream_filter);
         Ok(match place {

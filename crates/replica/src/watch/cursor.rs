@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     Revision,
-    internal::watch::Candidates,
+    internal::{gaps::first_retained, watch::Candidates},
     mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -107,25 +107,24 @@ impl Cursor {
         if let Phase::Follow { next } = &mut self.phase {
             *next = candidates.first_from(*next);
         }
-        let oldest = view.state.history().oldest();
+        let (stream_filter, first) =
+            (self.group_handle.stream_filter(), first_retained(&view.state));
         match &mut self.phase {
-            Phase::Walk(walk) => {
-                match walk.next(self.group_handle.stream_filter(), self.group_handle.member()) {
-                    Chunk::Part(frame) => Step::Send(frame),
-                    Chunk::Nothing => Step::Again,
-                    Chunk::Released => self.lose(view, candidates),
-                    Chunk::Last(frame, revision) => {
-                        self.phase = Phase::Follow { next: revision.next() };
-                        Step::Send(frame)
-                    }
+            Phase::Walk(walk) => match walk.next(stream_filter, self.group_handle.member()) {
+                Chunk::Part(frame) => Step::Send(frame),
+                Chunk::Nothing => Step::Again,
+                Chunk::Released => self.lose(view, candidates),
+                Chunk::Last(frame, revision) => {
+                    self.phase = Phase::Follow { next: revision.next() };
+                    Step::Send(frame)
                 }
-            }
+            },
             Phase::Follow { next } if *next > candidates.through => Step::Idle,
-            Phase::Follow { next } if *next < oldest => {
-                if !self.group_handle.stream_filter().can_start_at(*next, &view.state) {
-                    return self.lose(view, candidates);
-                }
-                *next = oldest;
+            Phase::Follow { next } if !stream_filter.can_start_at(*next, &view.state) => {
+                self.lose(view, candidates)
+            }
+            Phase::Follow { next } if *next < first => {
+                *next = first;
                 Step::Again
             }
             Phase::Follow { next } => {
@@ -149,7 +148,9 @@ impl Cursor {
 
     fn lose(&mut self, view: &Arc<View>, candidates: &Candidates) -> Step {
         match self.on_loss {
-            OnLoss::End => Step::Lost { oldest: view.state.history().oldest() },
+            OnLoss::End => {
+                Step::Lost { oldest: self.group_handle.stream_filter().oldest(&view.state) }
+            }
             OnLoss::Resync => {
                 let pin = self.group_handle.pin(Arc::clone(view));
                 self.phase = Phase::Walk(Walk::new(pin, self.group_handle.stream_filter(), true));

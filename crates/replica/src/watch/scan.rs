@@ -4,7 +4,7 @@ use quorate_core::{
     AccountName, Change, Event, Filter, Holder, Key, KeyRange, Kind, MemberId, Record, Revision,
     State,
     internal::{
-        is_visible,
+        gaps, is_visible,
         watch::{Candidates, Topic, WorkerFilter, missed_nothing},
     },
     mutation::{Mutation, planted},
@@ -58,6 +58,17 @@ impl StreamFilter {
     /// Whether the history has every matching change from this revision on.
     #[must_use]
     pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
+        missed_nothing(state, self.ranges(), from)
+    }
+
+    /// Returns the oldest revision from which the history itself has every matching change.
+    #[must_use]
+    pub fn oldest(&self, state: &State) -> Revision {
+        gaps::oldest_in(state, self.ranges())
+    }
+
+    /// Returns the ranges of all records on which the subscriber's events depend.
+    fn ranges(&self) -> impl Iterator<Item = KeyRange> {
         let related = self.related.iter().flat_map(WorkerFilter::ranges);
         let own =
             self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
@@ -65,7 +76,7 @@ impl StreamFilter {
                 (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
                 _ => None,
             });
-        missed_nothing(state, own.chain(related), from)
+        own.chain(related)
     }
 
     fn may_read(&self, change: &Change, state: &State) -> bool {

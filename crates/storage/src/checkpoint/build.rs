@@ -3,8 +3,8 @@
 //! Records: each old block that holds a changed key is re-encoded from the new state, together with
 //! adjacent changed blocks, and split at the target size. A remainder below 25% of the target is
 //! merged into the next block, which may then exceed the target: otherwise remainders would cascade
-//! through all later blocks. Events: whole blocks are reused, the front is trimmed, and the end
-//! grows.
+//! through all later blocks. Events: whole blocks are reused unless one of their events has become a
+//! gap, the front is trimmed, and the end grows.
 //!
 //! Changes are detected from the records' revisions. That scans all records, but needs no older
 //! state in memory for comparison. The state is freed as it is read, starting with the history.
@@ -12,7 +12,7 @@
 use std::{hint::black_box, iter};
 
 use bytes::Bytes;
-use quorate_core::{Key, Level, Record, Revision, State};
+use quorate_core::{Key, Level, Record, Revision, State, internal::gaps};
 
 use super::{
     block::{Encoder, Item, Kind},
@@ -169,15 +169,17 @@ fn events<E>(
     block_bytes: usize,
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
-    let history = state.history();
-    let mut all = history.from(history.oldest()).peekable();
+    let mut all = state.history().from(gaps::first_retained(state)).peekable();
     let Some(first) = all.peek().map(|event| event.revision) else { return Ok(()) };
     let blocks = base.map_or(&[][..], |base| &base.blocks).iter().enumerate();
+    let changed: Vec<_> =
+        base.into_iter().flat_map(|base| gaps::gaps_since(state, base.summary.revision)).collect();
     let mut kept: Vec<(usize, Revision, Revision)> = blocks
         .filter_map(|(number, block)| revisions(block).map(|(from, to)| (number, block, from, to)))
         // Re-encode small blocks, so that the newest one grows until it is large enough.
         .filter(|(_, block, from, _)| *from >= first && block.bytes as usize >= block_bytes / 2)
         .map(|(number, _, from, to)| (number, from, to))
+        .filter(|(_, from, to)| !changed.iter().any(|gap| (from..=to).contains(&gap)))
         .collect();
     kept.reverse();
     let mut open: Option<(Revision, Revision, Encoder)> = None;

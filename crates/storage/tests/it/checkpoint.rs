@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_core::{
-    Batch, Call, Command, Key, KeyRange, Operation, Request, Serial, State, Transaction,
+    Batch, Call, Command, Key, KeyRange, Kind, Level, Name, Operation, Record, Request, Serial,
+    State, Transaction,
 };
 use quorate_storage::{
     Checkpoint, CheckpointError, Disk, Entry, Executor, MemoryDisk, Options, Proposal, Snapshot,
@@ -157,6 +158,42 @@ async fn deletions_and_replies_reach_the_next_checkpoint() {
         same(&other.published.load().state, &store.published.load().state);
         assert!(other.published.load().state.kept_reply(&call).is_some());
     }
+}
+
+/// A gap changes an event in the middle of the history, whose block an earlier checkpoint has.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_in_the_history_reaches_the_next_checkpoint() {
+    let (_, mut store) = memory();
+    let at = |time_ms, command: Command| {
+        Proposal::new(&Batch { time_ms, requests: vec![command.into()] })
+    };
+    let run =
+        |it| Command::Transaction(Transaction { success: vec![it], ..Transaction::default() });
+    let (key, record) =
+        (Key::setting(&Name::new("history_bytes_max").unwrap()), Record::Setting("200000".into()));
+    let limit = run(Operation::Put { key, record, return_previous: false });
+    let range = KeyRange::Prefix(Kind::Entry, "a/".into());
+    let mut proposals = vec![at(0, Command::RaiseLevel { to: Level::NEWEST }), at(0, limit)];
+    proposals.extend((0..40).map(|number| put(format!("a/{number}"), vec![1; 4_000])));
+    proposals.extend([
+        at(0, run(Operation::Delete { range, return_previous: false })),
+        put("b", vec![1]),
+    ]);
+    store.apply_entries((1..).zip(proposals).map(|(index, it)| logged(index, it)).collect()).await;
+    for index in 45..48 {
+        let (_, mut other) = memory();
+        transfer(&store.checkpoint().await, &mut other).await.unwrap();
+        same(&other.published.load().state, &store.published.load().state);
+        // Time passes without a revision.
+        store
+            .apply_entries(vec![logged(
+                index,
+                at(60_000, Command::RaiseLevel { to: Level::NEWEST }),
+            )])
+            .await;
+    }
+    let state = &store.published.load().state;
+    assert!(state.summary().oldest < state.history().oldest(), "there is no gap");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,9 +29,9 @@ impl HistoryShort {
     /// Reports only if the history was compacted since the last run. A new history is short too,
     /// but loses nothing.
     fn find(&self, state: &State) -> Option<Finding> {
-        let oldest = state.history().oldest();
+        let oldest = quorate_core::internal::gaps::first_retained(state);
         self.0.lock().replace(oldest).filter(|before| *before < oldest)?;
-        let value = state.time_ms().saturating_sub(state.history().get(oldest)?.time_ms);
+        let value = state.time_ms().saturating_sub(state.history().from(oldest).next()?.time_ms);
         // Compaction by age leaves gaps of any length, so also require a large history.
         let is_full =
             state.history().bytes() * 2 >= state.settings().history_bytes_max.min(8 << 20);
