@@ -21,6 +21,7 @@ mod attempts;
 pub(crate) mod direct;
 pub(crate) mod pages;
 mod probe;
+mod snapshot_read;
 
 use std::{
     future::{Future, IntoFuture},

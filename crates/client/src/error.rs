@@ -216,6 +216,11 @@ impl Error {
         Self::of(ErrorKind::Unavailable, ErrorDetails::new(Reason::NoQuorum, message))
     }
 
+    /// A read that needs a revision for longer than the cluster keeps it.
+    pub(crate) fn compacted(message: &str) -> Self {
+        Self::of(ErrorKind::Rejected, ErrorDetails::new(Reason::Compacted, message))
+    }
+
     /// A response from a different cluster than earlier responses.
     pub(crate) fn wrong_cluster(effect: Effect, message: String) -> Self {
         let details = ErrorDetails::new(Reason::WrongCluster, message);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    Allocation, AllocationId, Epoch, Holder, Key, KeyedRecord, Kind, Name, Pool, Record,
+    Allocation, AllocationId, Epoch, Holder, Key, KeyRange, KeyedRecord, Kind, Name, Pool, Record,
     RequestAllocation, Resources, Versioned,
 };
 use quorate_proto::{
@@ -359,6 +359,15 @@ impl Continued for ListAllocations {
 
     fn continue_after(&mut self, last: &Self::Item) {
         self.after = Some(last.id.clone());
+    }
+
+    fn range(&self) -> KeyRange {
+        self.pool.as_ref().map_or(KeyRange::all(Kind::Allocation), KeyRange::of_pool)
+    }
+
+    fn item(&self, (key, record): KeyedRecord) -> Option<Self::Item> {
+        let is_later = self.after.as_ref().is_none_or(|after| key > Key::allocation(after));
+        allocation_of(&key, &record).filter(|_| is_later)
     }
 }
 

@@ -286,6 +286,14 @@ impl Continued for Range {
         (page.records, page.more)
     }
 
+    fn range(&self) -> KeyRange {
+        self.range.clone()
+    }
+
+    fn item(&self, record: KeyedRecord) -> Option<Self::Item> {
+        Some(record)
+    }
+
     fn continue_after(&mut self, last: &Self::Item) {
         self.range = rest(&self.range, &last.0);
     }
@@ -308,11 +316,12 @@ impl Call<Range> {
     /// Reads all records in the range, or the first [`Self::limit`], in pages at one revision. The
     /// timeout applies to each page.
     ///
-    /// It reads like [`Self::pages`] if the coordinator is too old for that, or, with a warning in
-    /// the log, if the revision expires three times.
+    /// If the revision keeps expiring, or the coordinator is too old for such pages, the records
+    /// come from the snapshot of a watch.
     ///
     /// # Errors
-    /// Fails if a page cannot be read.
+    /// Fails if a page cannot be read, and with reason `COMPACTED` if no snapshot can be finished
+    /// either.
     pub async fn all(self) -> Result<Response<Vec<KeyedRecord>>, Error> {
         if let Some(Response { header, value }) = direct::try_read(&self).await {
             return Ok(Response { header, value: value.records });
@@ -373,7 +382,7 @@ fn rest(range: &KeyRange, last: &Key) -> KeyRange {
 }
 
 /// Returns the first key after all keys with `prefix`, or empty bytes if there is none.
-fn prefix_end(prefix: &[u8]) -> Bytes {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |at| at + 1);
     let mut end = prefix[..kept].to_vec();
     if let Some(last) = end.last_mut() {
@@ -408,19 +417,13 @@ impl DirectRead for Keys {
     fn read_state(&self, state: &State) -> Option<Self::Output> {
         let records = direct::entries(state, &self.range, self.limit)?;
         let count = self.count.unwrap_or(records.len() as u64);
-        let keys = records.into_iter().map(|(key, it)| {
-            (
-                key,
-                Versioned {
-                    value: (),
-                    created: it.created,
-                    modified: it.modified,
-                    version: it.version,
-                },
-            )
-        });
-        Some(KeyPage { keys: keys.collect(), more: false, count })
+        Some(KeyPage { keys: records.into_iter().map(without_value).collect(), more: false, count })
     }
+}
+
+fn without_value((key, record): KeyedRecord) -> (Key, Versioned<()>) {
+    let Versioned { created, modified, version, .. } = *record;
+    (key, Versioned { created, modified, version, value: () })
 }
 
 impl Operation for Keys {
@@ -445,6 +448,14 @@ impl Continued for Keys {
 
     fn items(page: KeyPage) -> (Vec<Self::Item>, bool) {
         (page.keys, page.more)
+    }
+
+    fn range(&self) -> KeyRange {
+        self.range.clone()
+    }
+
+    fn item(&self, record: KeyedRecord) -> Option<Self::Item> {
+        Some(without_value(record))
     }
 
     fn continue_after(&mut self, last: &Self::Item) {

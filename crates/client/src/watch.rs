@@ -106,6 +106,10 @@ pub struct Watch {
     position: watch::Sender<Revision>,
     attempts: Attempts,
     ended: Option<Error>,
+    /// The only endpoint to connect to.
+    only: Option<EndpointIndex>,
+    /// The header of the last message.
+    header: Option<Header>,
 }
 
 #[derive(Debug)]
@@ -141,7 +145,19 @@ impl Watch {
             position: watch::Sender::new(Revision(0)),
             attempts: Attempts::new(),
             ended: None,
+            only: None,
+            header: None,
         }
+    }
+
+    /// Restricts the watch to one endpoint, if there is one.
+    pub(crate) fn only_on(self, only: Option<EndpointIndex>) -> Self {
+        Self { only, ..self }
+    }
+
+    /// Returns the header of the message that had the last event.
+    pub(crate) fn header(&self) -> Option<Header> {
+        self.header
     }
 
     /// Waits for the next event. Cancel safe.
@@ -231,10 +247,11 @@ impl Watch {
 
     async fn connect(&mut self) -> Result<(), Error> {
         let pool = self.client.pool();
-        let index = pool.pick(&mut self.attempts.tried).unwrap_or_else(|| {
-            self.attempts.tried = TriedEndpoints::default();
-            pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
-        });
+        let index =
+            self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
+                self.attempts.tried = TriedEndpoints::default();
+                pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
+            });
         let config = self.client.config();
         let spec = WatchSpec {
             start: self.cursor.start(),
@@ -282,6 +299,7 @@ impl Watch {
             self.advance_to(self.cursor.token());
         }
         self.ready.extend(steps);
+        self.header = Some(header);
         Ok(())
     }
 
@@ -328,7 +346,7 @@ impl Watch {
             return Err(error);
         }
         let mut wait = Duration::ZERO;
-        if self.attempts.tried.len() >= pool.len() {
+        if self.only.is_some() || self.attempts.tried.len() >= pool.len() {
             wait = delay(self.client.config().backoff, self.attempts.rounds);
             self.attempts.rounds += 1;
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use quorate_client::{Client, Error, OwnedPartition, Reason, TransactionBuilder, entries};
 use quorate_core::{
-    Record, Revision, SessionId,
+    KeyedRecord, Record, Revision, SessionId,
     internal::{Shard, logical_id},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -56,7 +56,7 @@ pub(crate) enum Fence {
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     pub(crate) entries: Vec<StoredEntry>,
-    /// The revision of the first page. Later pages may be newer.
+    /// The revision of the first page.
     pub(crate) revision: Revision,
 }
 
@@ -115,10 +115,12 @@ impl ProcessStore {
         }
     }
 
-    /// Lists the entries below `networks/NETWORK/AREA/PROCESS/`.
+    /// Lists the entries below `networks/NETWORK/AREA/PROCESS/`, which only its owners write. The pages
+    /// need no common revision, which would be costly when many partitions load at once: the state's loader
+    /// detects a predecessor's late commit.
     pub(crate) async fn list(&self, area: &str) -> Listing {
         let prefix = self.key(area) + "/";
-        self.read(&prefix, || read_prefix(&self.client, &prefix)).await
+        self.read(&prefix, || scan_prefix(&self.client, &prefix)).await
     }
 
     /// Commits an idempotent transaction. Waits while a quota is exceeded. Never returns once the
@@ -241,18 +243,32 @@ pub(crate) fn is_denied(error: &Error) -> bool {
     error.code() == Code::PermissionDenied
 }
 
+/// Reads the entries below a prefix at one revision.
 pub(crate) async fn read_prefix(client: &Client, prefix: &str) -> Result<Listing, Error> {
+    let found = client.range(entries(prefix.to_owned())).all().await?;
+    Ok(Listing {
+        revision: found.revision(),
+        entries: stored_entries(prefix, found.value).collect(),
+    })
+}
+
+/// Like [`read_prefix`], but later pages may be newer than the listing's revision.
+async fn scan_prefix(client: &Client, prefix: &str) -> Result<Listing, Error> {
     let mut pages = pin!(client.range(entries(prefix.to_owned())).pages());
     let (mut found, mut revision) = (Vec::new(), None);
     while let Some(page) = pages.try_next().await? {
         revision.get_or_insert(page.revision());
-        found.extend(page.value.records.into_iter().filter_map(|(key, record)| {
-            let Record::Entry(entry) = &record.value else { return None };
-            let (suffix, value) = (key.bytes.slice(prefix.len()..), entry.value.clone());
-            Some(StoredEntry { suffix, value, created: record.created, modified: record.modified })
-        }));
+        found.extend(stored_entries(prefix, page.value.records));
     }
     Ok(Listing { entries: found, revision: revision.unwrap_or_default() })
+}
+
+fn stored_entries(prefix: &str, records: Vec<KeyedRecord>) -> impl Iterator<Item = StoredEntry> {
+    records.into_iter().filter_map(move |(key, record)| {
+        let Record::Entry(entry) = &record.value else { return None };
+        let (suffix, value) = (key.bytes.slice(prefix.len()..), entry.value.clone());
+        Some(StoredEntry { suffix, value, created: record.created, modified: record.modified })
+    })
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, entries, security::Security};
-use quorate_core::{MemberId, Name};
+use quorate_core::{KeyRange, Kind, MemberId, Name};
 use quorate_node::config::SecurityMode;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -255,6 +255,48 @@ async fn the_client_joins_pages_of_limited_size_while_it_writes() {
     assert_eq!(all.value.len(), 6);
     assert!(all.value.iter().all(|(_, record)| record.modified <= all.revision()));
     assert_eq!(client.range(entries("k/")).limit(3).all().await.unwrap().value.len(), 3);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_has_one_revision_although_its_page_tokens_expire() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "reader"]).await;
+    let admin = client(&cluster, of_client(dir.path(), "alice"));
+    grant(&admin, "reader", &["read keys:k/*"]).await;
+    let reader = client(&cluster, of_client(dir.path(), "reader"));
+    for (setting, value) in [("history_bytes_max", "0"), ("range_records_max", "1")] {
+        admin.put_setting(&Name::new(setting).unwrap(), value).await.unwrap();
+    }
+    let write = async || {
+        let all = (10..70).fold(admin.transaction(), |it, at| it.put(format!("k/{at}"), "v"));
+        all.commit().await.unwrap();
+    };
+    // Other listings take all the states that the coordinator retains.
+    let address = cluster.node(1).client_address().to_string();
+    let others = channel(address, files_of(dir.path(), "reader")).await;
+    for _ in 0..32 {
+        write().await;
+        must(&others, "list/page", json!({ "range": keys() })).await;
+    }
+    let writing = async {
+        loop {
+            write().await;
+        }
+    };
+    let reading = async {
+        let all = reader.range(entries("k/")).all().await.unwrap();
+        assert_eq!(all.value.len(), 60);
+        assert!(all.value.iter().all(|(_, it)| it.modified == all.revision()), "{all:?}");
+        let rest = KeyRange::Bounds { kind: Kind::Entry, start: "k/15".into(), end: "k0".into() };
+        let some = reader.keys(rest).limit(50).all().await.unwrap();
+        assert!(some.value.iter().map(|it| it.0.text()).eq((15..65).map(|at| format!("k/{at}"))));
+        assert!(some.value.iter().all(|(_, it)| it.modified == some.revision()), "{some:?}");
+    };
+    tokio::select! {
+        () = reading => {}
+        never = writing => never,
+    }
     cluster.shutdown().await;
 }
 

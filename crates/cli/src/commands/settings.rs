@@ -38,9 +38,10 @@ pub(super) async fn maintenance(context: &Context, switch: Switch) -> Result<()>
 
 async fn list(context: &Context) -> Result<()> {
     let all = KeyRange::all(Kind::Setting);
-    let page = context.client()?.range(all).await.map_err(|error| context.explain(&error))?.value;
+    let found = context.client()?.range(all).all().await;
+    let records = found.map_err(|error| context.explain(&error))?.value;
     let stored = |wanted: &SettingDefinition| {
-        page.records.iter().find_map(|(key, record)| match &record.value {
+        records.iter().find_map(|(key, record)| match &record.value {
             Record::Setting(text) if key.bytes == wanted.name.as_bytes() => text.parse().ok(),
             _ => None,
         })

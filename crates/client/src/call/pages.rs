@@ -2,9 +2,12 @@
 //!
 //! Each page is a call with its own retries, so a listing continues on another coordinator. If its
 //! revision expires, it restarts. The list's own RPC is the fallback for an older coordinator, and
-//! for a listing that keeps expiring.
+//! for a listing that keeps expiring. If that RPC needs several calls and the store changes between
+//! them, the list comes from the snapshot of a watch (`snapshot_read`).
+//!
+//! Invariant: a result never has items of two revisions.
 
-use quorate_core::Key;
+use quorate_core::{Key, KeyRange, KeyedRecord};
 use quorate_proto::{
     ConvertError, Reason, sort_by_id,
     v1::{self, list_page_request, list_page_response, list_service_client::ListServiceClient},
@@ -12,7 +15,7 @@ use quorate_proto::{
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Call, Carried, Operation, Response, Safety, attempts::Attempts};
+use super::{Call, Carried, Operation, Response, Safety, attempts::Attempts, snapshot_read};
 use crate::{
     error::{Effect, Error},
     sent_mark::MarkingChannel,
@@ -75,11 +78,15 @@ lists! {
 
 /// A list whose own RPC returns a limited part, and continues after a key.
 pub(crate) trait Continued: Operation<Answer: Paged<Self::Request>> {
-    type Item;
+    type Item: Send;
 
     /// Returns the items, and whether more follow.
     fn items(output: Self::Output) -> (Vec<Self::Item>, bool);
     fn continue_after(&mut self, last: &Self::Item);
+    /// Returns the records that the items are made from.
+    fn range(&self) -> KeyRange;
+    /// Returns the item for one of those records, unless the list omits it.
+    fn item(&self, record: KeyedRecord) -> Option<Self::Item>;
 }
 
 /// Reads one page. Its result has the token of the next.
@@ -140,7 +147,7 @@ pub(crate) async fn whole<O: Operation<Answer: Paged<O::Request>>>(
 
 /// Reads up to `limit` items, or all if it is 0. The call's timeout applies to each page.
 pub(crate) async fn all<O: Continued>(
-    mut call: Call<O>,
+    call: Call<O>,
     limit: u32,
 ) -> Result<Response<Vec<O::Item>>, Error> {
     let items_max = if limit == 0 { usize::MAX } else { limit as usize };
@@ -148,10 +155,15 @@ pub(crate) async fn all<O: Continued>(
         Some(response) => response,
         None => call.clone().await?,
     };
-    let (mut items, mut more) = O::items(value);
+    let ((mut items, mut more), mut rest) = (O::items(value), call.clone());
     while let Some(last) = items.last().filter(|_| more && items.len() < items_max) {
-        call.operation.continue_after(last);
-        let (page, has_more) = O::items(call.clone().await?.value);
+        rest.operation.continue_after(last);
+        let page = rest.clone().await?;
+        if page.revision() != header.revision {
+            drop((items, page));
+            return Box::pin(snapshot_read::read(&call, items_max)).await;
+        }
+        let (page, has_more) = O::items(page.value);
         more = has_more && !page.is_empty();
         items.extend(page);
     }
@@ -171,7 +183,7 @@ async fn at_one_revision<O: Operation<Answer: Paged<O::Request>>>(
             result => return result.map(Some),
         }
     }
-    tracing::warn!("a listing's revision expired repeatedly; reading without page tokens");
+    tracing::debug!("a listing's revision expired repeatedly; reading without page tokens");
     Ok(None)
 }
 

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{TryFutureExt as _, TryStreamExt as _};
+use futures::TryFutureExt as _;
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
@@ -24,15 +24,13 @@ use tokio::{sync::watch, task::JoinHandle};
 
 use super::{KIND, LockError, LockLoss};
 use crate::{
+    call::Response,
     client::Client,
     error::{Error, ErrorKind},
     session::Session,
     transaction::entries,
     watch::WatchOptions,
 };
-
-/// The page size for listing queue entries.
-const PAGE: u32 = 1_000;
 
 /// An entry in a wait queue. Dropping it leaves the queue.
 #[derive(Debug)]
@@ -55,16 +53,10 @@ pub(super) struct QueueListing {
 /// Lists the entries of a queue.
 pub(super) async fn list(client: &Client, name: &str) -> Result<QueueListing, Error> {
     let prefix = format!("{name}/");
-    let mut pages =
-        std::pin::pin!(client.range(entries(prefix.clone())).without_count().limit(PAGE).pages());
-    let (mut first, mut places) = (None, Vec::new());
-    while let Some(page) = pages.try_next().await? {
-        first.get_or_insert(page.header);
-        let records = page.value.records.into_iter();
-        places.extend(records.filter(|(key, _)| is_place(key, &prefix)));
-    }
+    let Response { header, value: mut places } =
+        client.range(entries(prefix.clone())).all().await?;
+    places.retain(|(key, _)| is_place(key, &prefix));
     places.sort_by_key(|(_, record)| record.created);
-    let header = first.ok_or_else(|| Error::deadline_exceeded("no response"))?;
     Ok(QueueListing { revision: header.revision, restore: header.restore_epoch, places })
 }
 

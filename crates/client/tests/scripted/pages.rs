@@ -17,7 +17,7 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-use crate::server::{Coordinator, Step, header};
+use crate::server::{Coordinator, End, Step, client, header};
 
 /// The expected tokens, each with its response.
 struct Pages(Mutex<VecDeque<(&'static str, Result<v1::ListPageResponse, Status>)>>);
@@ -40,6 +40,7 @@ fn range(revision: u64, keys: &[&'static str], more: bool) -> v1::RangeResponse 
         created: 1,
         modified: 1,
         version: 1,
+        value: Some(v1::record::Value::Entry("v".into())),
         ..Default::default()
     };
     let records = keys.iter().map(record).collect();
@@ -80,7 +81,45 @@ async fn an_expired_listing_restarts_and_an_empty_page_does_not_end_it() {
 
 #[tokio::test]
 async fn an_older_coordinator_is_read_by_key() {
-    let steps = [range(1, &["a"], true), range(2, &["b"], false)].map(Step::Range);
+    let steps = [range(1, &["a"], true), range(1, &["b"], false)].map(Step::Range);
     let coordinator = Coordinator::start(steps).await;
     assert_eq!(all_keys(coordinator.endpoint()).await, (1, "ab".to_owned()));
+}
+
+/// Pages of two revisions, and then these streams.
+fn changing(streams: impl IntoIterator<Item = Step>) -> impl Iterator<Item = Step> {
+    [range(1, &["a"], true), range(2, &["b"], false)].map(Step::Range).into_iter().chain(streams)
+}
+
+/// A snapshot that is cut off with `failure`, if there is one.
+fn snapshot(revision: u64, keys: &[&'static str], failure: Option<Reason>) -> Step {
+    let event =
+        |kind: v1::EventType| v1::Event { r#type: kind.into(), revision, ..Default::default() };
+    let records = range(revision, keys, false).records;
+    let mut events = vec![v1::Event { records, ..event(v1::EventType::Snapshot) }];
+    events.extend(failure.is_none().then(|| event(v1::EventType::SnapshotEnd)));
+    let message =
+        v1::WatchResponse { header: Some(header(revision)), events, ..Default::default() };
+    let end = failure.map_or(End::Hang, |it| End::Fail(ErrorDetails::new(it, "cut off").into()));
+    Step::Stream(vec![message], end)
+}
+
+#[tokio::test]
+async fn pages_of_two_revisions_give_way_to_one_whole_snapshot() {
+    let streams = [
+        snapshot(3, &["c"], Some(Reason::Compacted)),
+        snapshot(4, &["d"], Some(Reason::NoQuorum)),
+        snapshot(5, &["e"], None),
+        snapshot(5, &["e"], None),
+    ];
+    let coordinator = Coordinator::start(changing(streams)).await;
+    assert_eq!(all_keys(coordinator.endpoint()).await, (5, "e".to_owned()));
+}
+
+#[tokio::test]
+async fn a_list_fails_if_no_snapshot_is_finished() {
+    let streams = (0..8).map(|_| snapshot(3, &["c"], Some(Reason::Compacted)));
+    let coordinator = Coordinator::start(changing(streams)).await;
+    let error = client(&[coordinator.endpoint()]).keys(entries("")).all().await.unwrap_err();
+    assert!(error.message().contains("history_bytes_max"), "{error}");
 }

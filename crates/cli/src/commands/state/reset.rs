@@ -1,10 +1,9 @@
 //! `network reset` and `network rewind`. Resetting a source rewinds it to its beginning.
 
-use std::{collections::BTreeMap, pin::pin};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use bytes::Bytes;
-use futures::TryStreamExt as _;
 use quorate_client::{Client, Error, definition::NetworkDefinition, entries};
 use quorate_core::Name;
 use quorate_worker::internal::Rewind;
@@ -180,13 +179,10 @@ impl Request {
 
 /// Lists the processes that have a stored offset.
 async fn sources(client: &Client, network: &Name) -> Result<Vec<Name>, Error> {
-    let (prefix, mut names) = (format!("networks/{network}/{}/", OFFSET[0]), Vec::new());
-    let mut pages = pin!(client.range(entries(prefix.clone())).pages());
-    while let Some(page) = pages.try_next().await? {
-        let suffixes = page.value.records.iter().map(|(key, _)| &key.bytes[prefix.len()..]);
-        names.extend(suffixes.filter_map(|it| Name::new(std::str::from_utf8(it).ok()?).ok()));
-    }
-    Ok(names)
+    let prefix = format!("networks/{network}/{}/", OFFSET[0]);
+    let keys = client.keys(entries(prefix.clone())).all().await?.value;
+    let suffixes = keys.iter().map(|(key, _)| &key.bytes[prefix.len()..]);
+    Ok(suffixes.filter_map(|it| Name::new(std::str::from_utf8(it).ok()?).ok()).collect())
 }
 
 fn report(context: &Context, request: &Request, plan: &Plan, revision: Option<u64>) -> Result<()> {

@@ -1,9 +1,8 @@
 //! The command's side of the network suspension protocol, which `worker/src/suspension` describes.
 
-use std::{cell::Cell, collections::BTreeSet, pin::pin, time::Duration};
+use std::{cell::Cell, collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result};
-use futures::TryStreamExt as _;
 use quorate_client::{
     Client, Error, SessionOptions, TransactionBuilder, WriteOutcome,
     definition::NetworkDefinition,
@@ -271,21 +270,15 @@ impl Lock<'_> {
     /// they read the lock before starting anything.
     async fn late_workers(&self, order: Revision) -> Result<Vec<Name>, Error> {
         let Job { client, network, .. } = self.job;
-        let mut owners = BTreeSet::new();
-        let mut pages = pin!(client.range(KeyRange::in_network(Kind::Partition, network)).pages());
-        while let Some(page) = pages.try_next().await? {
-            owners.extend(page.value.records.iter().filter_map(|(_, it)| match &it.value {
-                Record::Partition(partition) => Some(partition.owner.as_ref()?.worker.clone()),
-                _ => None,
-            }));
-        }
-        let prefix = confirmations_prefix(network);
-        let mut pages = pin!(client.range(entries(prefix.clone())).pages());
-        while let Some(page) = pages.try_next().await? {
-            for (key, record) in &page.value.records {
-                if matches!(&record.value, Record::Entry(it) if it.value == order.to_string()) {
-                    owners.retain(|it| it.as_str().as_bytes() != &key.bytes[prefix.len()..]);
-                }
+        let partitions = client.range(KeyRange::in_network(Kind::Partition, network)).all().await?;
+        let owners = partitions.value.iter().filter_map(|(_, it)| match &it.value {
+            Record::Partition(partition) => Some(partition.owner.as_ref()?.worker.clone()),
+            _ => None,
+        });
+        let (mut owners, prefix) = (BTreeSet::from_iter(owners), confirmations_prefix(network));
+        for (key, record) in client.range(entries(prefix.clone())).all().await?.value {
+            if matches!(&record.value, Record::Entry(it) if it.value == order.to_string()) {
+                owners.retain(|it| it.as_str().as_bytes() != &key.bytes[prefix.len()..]);
             }
         }
         if owners.is_empty() {

@@ -105,7 +105,10 @@ class Client:
         return found
 
     def entries(self, prefix: Text = "", *, page: int = 1_000) -> Iterator[Record]:
-        """All entries whose keys begin so, in order. Read page by page: what changes meanwhile shows as it is then.
+        """Streams the entries with this prefix, in key order and in pages.
+
+        Each page may be newer than the one before, so a transaction can appear in part, and a `watch` that starts afterwards
+        misses the changes between the pages. To read all entries at one revision, use `follow`.
 
         >>> for name in ("ann", "bob"):
         ...     revision = client.put(f"users/{name}", "here")
