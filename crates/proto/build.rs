@@ -5,11 +5,12 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 11] = [
+const EXTENSIBLE: [&str; 12] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/expiry.proto",
+    "quorate/v1/lineage.proto",
     "quorate/v1/list.proto",
     "quorate/v1/ownership.proto",
     "quorate/v1/quota.proto",

@@ -15,12 +15,13 @@ pub mod upgrade;
 pub mod volume;
 
 /// The services that clients do not call: those of the peer address, and the one that workers serve.
-pub const OTHER_SERVICES: [&str; 6] = [
+pub const OTHER_SERVICES: [&str; 7] = [
     "RaftService",
     "ForwardService",
     "SeedService",
     "DeadlineService",
     "ReadmissionService",
+    "LineageService",
     "LinkService",
 ];
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
-    MemberStatus, Response, quotas::Quota, roster, security::Security, vitals::vitals,
+    MemberStatus, Response, internal::status_with_log, quotas::Quota, roster, security::Security,
+    vitals::vitals,
 };
 use quorate_core::MemberId;
 use quorate_proto::v1::{MemberRole, MemberVitals};
@@ -46,20 +47,20 @@ impl Probe {
         join_all(asked).await
     }
 
-    /// Fetches the status of the coordinator at `endpoint`.
+    /// Fetches the status of the coordinator at `endpoint`, and the term of its last log entry.
     async fn status(
         &self,
         endpoint: &Endpoint,
         timeout: Duration,
-    ) -> Result<Response<MemberStatus>, Error> {
-        self.0.status(endpoint).timeout(timeout).await
+    ) -> Result<Response<(MemberStatus, Option<u64>)>, Error> {
+        status_with_log(&self.0, endpoint).timeout(timeout).await
     }
 
     /// Returns the leader's last contact with each other member, or `None` if it does not respond.
     /// The leader must be the first endpoint.
     pub(crate) async fn contacts(&self, timeout: Duration) -> Option<Vec<MemberContact>> {
         let status = self.status(self.0.endpoints().first()?, timeout).await;
-        Some(status.ok()?.value.contacts)
+        Some(status.ok()?.value.0.contacts)
     }
 
     /// Returns the members that the coordinator at `endpoint` knows of. Needs no quorum.
@@ -114,8 +115,12 @@ fn fill(row: &mut StatusRow, vitals: &MemberVitals) {
     (row.applied_index, row.revision) = (Some(vitals.applied_index), Some(vitals.revision));
 }
 
-fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota>) -> StatusRow {
-    let (header, status) = (answer.header, answer.value);
+fn row(
+    endpoint: &Endpoint,
+    answer: Response<(MemberStatus, Option<u64>)>,
+    store: Option<&Quota>,
+) -> StatusRow {
+    let (header, (status, last_log_term)) = (answer.header, answer.value);
     if !status.waits_for.is_empty() {
         return StatusRow {
             // With seeds, it has no id yet.
@@ -135,6 +140,8 @@ fn row(endpoint: &Endpoint, answer: Response<MemberStatus>, store: Option<&Quota
         term: Some(header.term.get()),
         leader_id: status.leader.map(|leader| leader.get()),
         applied_index: Some(status.applied_index.get()),
+        last_log_term,
+        last_log_index: Some(status.last_log_index.get()),
         revision: Some(header.revision.get()),
         cluster_id: Some(header.cluster_id.to_string()),
         records: Some(status.records),

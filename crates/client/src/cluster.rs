@@ -156,6 +156,30 @@ impl From<v1::MemberContact> for MemberContact {
     }
 }
 
+/// Like [`Client::status`], with the term of the last log entry. Releases before 0.4.0 do not report it.
+pub fn status_with_log(client: &Client, endpoint: &Endpoint) -> Call<GetStatusWithLog> {
+    Call::new(client, GetStatusWithLog).via(endpoint)
+}
+
+/// See [`status_with_log`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct GetStatusWithLog;
+
+impl Operation for GetStatusWithLog {
+    type Output = (MemberStatus, Option<u64>);
+    rpc!(Probe, cluster_service_client::ClusterServiceClient.status(StatusRequest) -> StatusResponse);
+
+    fn request(&self, carried: Carried) -> v1::StatusRequest {
+        GetStatus.request(carried)
+    }
+
+    fn read(&self, answer: v1::StatusResponse) -> Result<Self::Output, ConvertError> {
+        let term = answer.last_log_term;
+        Ok((GetStatus.read(answer)?, term))
+    }
+}
+
 /// Reads a coordinator's own status.
 #[derive(Debug, Clone)]
 pub struct GetStatus;

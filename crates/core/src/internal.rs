@@ -63,6 +63,14 @@ pub mod gaps {
     pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};
 }
 
+/// What a restored or recovered cluster asks of a state.
+pub mod restore {
+    pub use crate::restore::{
+        leases::{Lease, Waits, has_bound_keys, restored_with_keys},
+        writes::last_write,
+    };
+}
+
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::watch::{

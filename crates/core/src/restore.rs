@@ -4,6 +4,12 @@
 //! stay accurate; no grant from before a restore survives it: every session has ended and released
 //! what it held, and the former cluster's members are forgotten. Epochs are unchanged: the next
 //! grant's is larger because it has the new restore epoch.
+//!
+//! The former holders may not know yet that their sessions have ended. So `leases` keeps their keys
+//! until they expire, and says how long the new cluster must delay its grants.
+
+pub(crate) mod leases;
+pub(crate) mod writes;
 
 use std::sync::Arc;
 

@@ -139,7 +139,7 @@ impl Replica {
         let local_identity = Arc::new(LocalIdentity::new(
             config.node.id,
             config.cluster.clone(),
-            (storage.clone(), &*environment.disk),
+            storage.clone(),
             (environment.draw_cluster_id, environment.clock.clone()),
         ));
         let learned = Learned {
@@ -337,6 +337,7 @@ impl Replica {
             direct: self.transport.clone(),
             confirmed: self.learned.confirmed.clone(),
             notices: self.learned.notices.clone(),
+            rivals: parts.rivals.clone(),
             initial: founders.unwrap_or(&self.config.cluster.initial_members).clone(),
             call_timeout: self.config.raft.call_max(),
         };
@@ -376,7 +377,7 @@ impl Replica {
         let (fatal, storage, stop) = (self.fatal.clone(), self.storage.clone(), self.stop.clone());
         let context = self.seeded.as_ref().map(|seeded| seeded.context.clone());
         let (is_seeded, contact) = (context.is_some(), parts.contact.clone());
-        let members = parts.members.clone();
+        let rivals = parts.rivals.clone();
         let noticed = async move {
             let announcing = async {
                 match &context {
@@ -397,7 +398,7 @@ impl Replica {
                 message = removal.noticed() => BootstrapError::Removed { me, message },
                 message = announcing => BootstrapError::Removed { me, message },
                 message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
-                (by, at) = members.successor() => BootstrapError::replaced(me, by, &at),
+                error = rivals.yielded() => error,
                 error = entering => error,
             }
         };
@@ -408,8 +409,9 @@ impl Replica {
                 error = noticed => error,
             };
             let removal = match &error {
-                BootstrapError::Removed { message, .. } => Some(message),
-                BootstrapError::Replaced { message, .. } => Some(message),
+                BootstrapError::Removed { message, .. }
+                | BootstrapError::Replaced { message, .. }
+                | BootstrapError::Contested { message, .. } => Some(message),
                 // The next start then archives the data.
                 BootstrapError::OlderCopy { message, .. } if is_seeded => Some(message),
                 _ => None,
@@ -419,6 +421,10 @@ impl Replica {
             }
             let reason = if is_seeded { seeded::stop_reason(&error) } else { error.to_string() };
             fatal.send_replace(Some(Fatal(reason)));
+            // It may have a quorum, and must not use it until its host reacts.
+            if matches!(error, BootstrapError::Replaced { .. } | BootstrapError::Contested { .. }) {
+                stop.cancel();
+            }
         });
     }
 

@@ -3,7 +3,8 @@
 //! ```text
 //! configurations: of one cluster, ids and directories of their own, without a member's data
 //!   -> backup: read whole and checked
-//!   -> state: new cluster id, larger restore epoch, sessions ended; for etcd's API, a raised revision
+//!   -> running members: none has a quorum or newer data, unless the operator forces it
+//!   -> state: new cluster id, larger restore epoch, sessions ended or expiring; for etcd's API, a raised revision
 //!   -> staged in each directory -> committed in each
 //! ```
 //!
@@ -14,6 +15,7 @@
 
 #[doc(hidden)]
 pub mod internal;
+mod source;
 mod survivor;
 
 use std::{
@@ -27,17 +29,22 @@ use std::{
 use futures::future::BoxFuture;
 use quorate_core::{
     ClusterId, Command, Identity, Kind, MemberId, RestoreEpoch, Revision, Stamp, State,
-    Transaction, apply, internal::etcd::with_raised_revision,
+    Transaction, apply,
+    internal::{
+        etcd::with_raised_revision,
+        restore::{has_bound_keys, restored_with_keys},
+    },
 };
+use quorate_proto::v1::Lineage;
 use quorate_storage::{
-    Backup, BackupError, Executor, MemberAddress, NodeIdentity, Options, RestoreError, SledDisk,
+    Backup, BackupError, Disk, Executor, MemberAddress, NodeIdentity, RestoreError, SledDisk,
     SledOptions, backup,
     internal::{DataDir, is_vacant},
 };
 
-use self::internal::Numbering;
+use self::internal::{Created, Numbering, Options, Prober, Source};
 use crate::{
-    bootstrap::former_clusters,
+    bootstrap::lineage,
     clock::{Clock as _, SystemClock},
     config::Config,
     log,
@@ -90,6 +97,15 @@ pub enum RestoreFailure {
     /// A data directory is not empty. Nothing was written.
     #[error("{} is not empty: a backup can be restored only into an empty data directory", .0.display())]
     NotEmpty(PathBuf),
+    /// Members of the former cluster run, with a quorum or with newer data. Nothing was written.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    ClusterRuns {
+        /// Which members run.
+        reason: String,
+        /// What to do instead.
+        remedy: &'static str,
+    },
     /// A directory cannot be read. Nothing was written.
     #[error("{}: {source}", path.display())]
     Unreadable {
@@ -123,7 +139,8 @@ pub fn read_backup(path: &Path) -> Result<Backup, RestoreFailure> {
 }
 
 /// Restores the members with these configurations, atomically as far as the disks allow. Must run
-/// within a tokio runtime, and blocks at times.
+/// within a tokio runtime, and blocks at times. Contacts no coordinator: the members do that when
+/// they start, and fail if the former cluster still has a quorum.
 ///
 /// # Errors
 /// [`RestoreFailure`].
@@ -132,7 +149,7 @@ pub async fn restore(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
-    internal::restore_members(|| read_backup(path), configs, choice, Numbering::Kept).await
+    restore_file(path, (configs, choice), Numbering::Kept).await
 }
 
 /// Like [`restore`], for a cluster that serves etcd's API: it continues a billion revisions after
@@ -146,7 +163,16 @@ pub async fn restore_raised(
     configs: &[Config],
     choice: Choice,
 ) -> Result<Restored, RestoreFailure> {
-    internal::restore_members(|| read_backup(path), configs, choice, Numbering::Raised).await
+    restore_file(path, (configs, choice), Numbering::Raised).await
+}
+
+async fn restore_file(
+    path: &Path,
+    members: (&[Config], Choice),
+    numbering: Numbering,
+) -> Result<Restored, RestoreFailure> {
+    let (prober, options) = (Prober::default(), Options { numbering, ..Options::default() });
+    Ok(internal::restore_members(|| read_backup(path), members, &prober, options).await?.restored)
 }
 
 /// Moves the state's clock to the restore epoch, a Unix time that all members agree on. With the backup's time, the first write
@@ -163,34 +189,46 @@ struct NewCluster {
     name: String,
     members_hash: u64,
     voters: BTreeMap<MemberId, MemberAddress>,
-    /// The clusters that it replaces.
-    former: Vec<ClusterId>,
+    lineage: Lineage,
     state: State,
+    warnings: Vec<String>,
 }
 
 impl NewCluster {
-    /// A cluster without members that continues from `state`.
-    fn of(state: State, name: String, identity: Identity, numbering: Numbering) -> Self {
-        let former = vec![state.identity().cluster_id];
-        let state = match numbering {
-            Numbering::Kept => state.restored(identity),
-            Numbering::Raised => with_raised_revision(at_restore(state.restored(identity))),
+    /// A cluster without members that continues from `source`.
+    fn of(source: Source, choice: Choice) -> Result<Self, RestoreFailure> {
+        let (identity, keeps_keys) = identity(&source, choice)?;
+        Ok(Self::named(source, identity, keeps_keys))
+    }
+
+    fn named(source: Source, identity: Identity, keeps_keys: bool) -> Self {
+        let Source { state, name, options, mut lineage, warnings } = source;
+        let state = if keeps_keys {
+            restored_with_keys(&state, identity)
+        } else {
+            state.restored(identity)
         };
-        Self { name, members_hash: 0, voters: BTreeMap::new(), former, state }
+        let state = match options.numbering {
+            Numbering::Kept => state,
+            Numbering::Raised => with_raised_revision(at_restore(state)),
+        };
+        (lineage.cluster_id, lineage.first_revision) =
+            (identity.cluster_id.get(), state.revision().get());
+        Self { name, members_hash: 0, voters: BTreeMap::new(), lineage, state, warnings }
     }
 
     /// Writes these members into vacant directories. None is committed before all are staged.
     fn restore<'a>(
         &'a self,
         members: &'a [(MemberId, &Path)],
-    ) -> BoxFuture<'a, Result<Restored, RestoreFailure>> {
+    ) -> BoxFuture<'a, Result<Created, RestoreFailure>> {
         Box::pin(self.write_directories(members))
     }
 
     async fn write_directories(
         &self,
         members: &[(MemberId, &Path)],
-    ) -> Result<Restored, RestoreFailure> {
+    ) -> Result<Created, RestoreFailure> {
         let failed = |&(member, dir): &(MemberId, &Path), source, written: &[PathBuf]| {
             RestoreFailure::Write { member, dir: dir.to_owned(), source, written: written.to_vec() }
         };
@@ -214,6 +252,16 @@ impl NewCluster {
     }
 
     async fn stage(&self, member_id: MemberId, dir: &DataDir) -> Result<(), RestoreError> {
+        let disk = Arc::new(SledDisk::new(dir.staging(), SledOptions::default())?);
+        self.write(member_id, disk, Executor::Threads).await
+    }
+
+    async fn write(
+        &self,
+        member_id: MemberId,
+        disk: Arc<dyn Disk>,
+        executor: Executor,
+    ) -> Result<(), RestoreError> {
         let Identity { cluster_id, restore_epoch } = self.state.identity();
         let identity = NodeIdentity {
             member_id,
@@ -223,23 +271,23 @@ impl NewCluster {
             members_hash: self.members_hash,
             initialized: true,
         };
-        let disk = Arc::new(SledDisk::new(dir.staging(), SledOptions::default())?);
-        former_clusters::write(&*disk, &self.former)?;
-        let (options, state) = (Options::default(), self.state.clone());
-        quorate_storage::restore(disk, options, Executor::Threads, &identity, &self.voters, state)
-            .await
+        lineage::write(&*disk, &self.lineage)?;
+        let (options, state) = (quorate_storage::Options::default(), self.state.clone());
+        quorate_storage::restore(disk, options, executor, &identity, &self.voters, state).await
     }
 
-    fn summary(&self, members: Vec<MemberId>) -> Restored {
+    fn summary(&self, members: Vec<MemberId>) -> Created {
         let state = &self.state;
-        Restored {
+        let restored = Restored {
             identity: state.identity(),
             revision: state.revision(),
             records: state.len(),
             accounts: state.records_of(Kind::Account).count(),
             missing: self.voters.keys().copied().filter(|id| !members.contains(id)).collect(),
             members,
-        }
+        };
+        let Lineage { lock_wait_ms, partition_wait_ms, .. } = self.lineage;
+        Created { restored, lock_wait_ms, partition_wait_ms, warnings: self.warnings.clone() }
     }
 }
 
@@ -283,11 +331,10 @@ fn check_empty(dir: &Path) -> Result<(), RestoreFailure> {
     }
 }
 
-fn identity(
-    state: &State,
-    choice: Choice,
-    numbering: Numbering,
-) -> Result<Identity, RestoreFailure> {
+/// Returns the new cluster's identity, and whether it keeps the keys that are bound to sessions. A chosen id decides
+/// that, since its first member may have been restored with other options, or by a release before 0.4.0.
+fn identity(source: &Source, choice: Choice) -> Result<(Identity, bool), RestoreFailure> {
+    let (state, Options { numbering, lease_wait, .. }) = (&source.state, source.options);
     let before = state.identity();
     let smallest = RestoreEpoch(before.restore_epoch.get().saturating_add(1));
     let seconds = RestoreEpoch(SystemClock.unix_ms() / 1_000);
@@ -298,15 +345,19 @@ fn identity(
             before.restore_epoch
         )));
     }
-    let drawn_for = fingerprint(state, restore_epoch, numbering);
+    let fingerprint = |numbering, keeps| fingerprint(state, restore_epoch, numbering, keeps);
+    let keeps_keys = |id, numbering| {
+        [false, true].into_iter().find(|keeps| is_drawn_for(id, fingerprint(numbering, *keeps)))
+    };
     let (other, first_restore) = match numbering {
         Numbering::Kept => (Numbering::Raised, "raised the revision, but this one would not"),
         Numbering::Raised => (Numbering::Kept, "kept the revision, but this one would raise it"),
     };
+    let keeps = lease_wait.is_none() && has_bound_keys(state);
     let cluster_id = match choice.cluster_id {
-        None => draw(drawn_for, before.cluster_id),
-        Some(id) if is_drawn_for(id, drawn_for) && id != before.cluster_id => id,
-        Some(id) if is_drawn_for(id, fingerprint(state, restore_epoch, other)) => {
+        None => draw(fingerprint(numbering, keeps), before.cluster_id),
+        Some(id) if keeps_keys(id, numbering).is_some() && id != before.cluster_id => id,
+        Some(id) if keeps_keys(id, other).is_some() => {
             return Err(RestoreFailure::Configuration(format!(
                 "the first restore of cluster {id} {first_restore}: listen.etcd and \
                  --raise-revision must be the same for all members"
@@ -319,16 +370,22 @@ fn identity(
             )));
         }
     };
-    Ok(Identity { cluster_id, restore_epoch })
+    Ok((Identity { cluster_id, restore_epoch }, keeps_keys(cluster_id, numbering) == Some(true)))
 }
 
 /// Returns the upper bits of a new cluster id, which identify the restored state. Members that are
 /// restored separately must begin with the same state, or they would diverge permanently.
-fn fingerprint(state: &State, restore_epoch: RestoreEpoch, numbering: Numbering) -> u64 {
+fn fingerprint(
+    state: &State,
+    restore_epoch: RestoreEpoch,
+    numbering: Numbering,
+    keeps_keys: bool,
+) -> u64 {
     // 2^64 / the golden ratio: every bit of both numbers reaches the upper half.
     let mixed = state.hash().0 ^ restore_epoch.get().rotate_left(32);
     fingerprint_of(ClusterId(mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
         ^ u64::from(numbering == Numbering::Raised)
+        ^ (u64::from(keeps_keys) << 1)
 }
 
 /// The bits of a fingerprint that go into a newly generated id.

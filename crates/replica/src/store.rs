@@ -5,6 +5,7 @@
 //! was definitely not applied. It must not depend on who the caller is.
 
 mod membership;
+mod restored;
 
 use std::{
     collections::BTreeMap,
@@ -33,7 +34,7 @@ use crate::{
     consensus::{
         Raft,
         contact::Contact,
-        membership::{Members, is_before_first_raise},
+        membership::{Members, is_before_first_raise, rivals::Rivals},
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
         responses::in_contact,
@@ -69,6 +70,7 @@ pub(crate) struct Parts {
     pub(crate) contact: Contact,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) members: Members,
+    pub(crate) rivals: Arc<Rivals>,
     pub(crate) sessions: Sessions,
     pub(crate) tasks: Tasks,
     /// A member that has not responded for longer than this counts as unreachable.
@@ -156,6 +158,7 @@ impl Store {
         if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() {
             return Ok(self.answer_early(request, deadline));
         }
+        self.await_leases(&request.command, deadline).await?;
         let (proposer, encoded) = (&self.parts.proposer, EncodedRequest::new(&request));
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
@@ -219,6 +222,7 @@ impl Store {
         request: &Request,
         deadline: Instant,
     ) -> Result<Committed, Unanswered> {
+        self.await_leases(&request.command, deadline).await?;
         let waiting =
             self.parts.proposer.submit(EncodedRequest::new(request), Origin::Forwarded)?;
         self.outcome(waiting, deadline).await

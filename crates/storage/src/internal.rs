@@ -10,10 +10,11 @@ use openraft::{
 };
 use quorate_core::{Stamp, State, Term, apply_request};
 
-pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, holds_member, is_vacant};
+pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, LINEAGE, holds_member, is_vacant};
 pub use crate::view_cache::ViewCache;
 use crate::{
-    Executor, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions, Started, Storage,
+    Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions,
+    Started, Storage,
 };
 
 /// The data of a stopped member.
@@ -25,6 +26,8 @@ pub struct Contents {
     /// The state after the last log entry, committed or not. A member learns of commits late, so
     /// entries that it does not know to be committed may have been acknowledged.
     pub state: State,
+    /// The last log entry.
+    pub last: LogId,
     /// The last membership in the log.
     pub membership: Membership,
     /// The recorded reason why the member must not start, if any.
@@ -37,8 +40,18 @@ pub struct Contents {
 /// # Errors
 /// Fails with [`OpenError`] if the directory is locked, corrupt or unreadable.
 pub async fn read_contents(dir: &Path) -> Result<Option<Contents>, OpenError> {
-    let disk = Arc::new(SledDisk::new(dir, SledOptions::default())?);
-    let storage = Storage::open(disk, Options::default(), Executor::Threads)?;
+    read_disk(Arc::new(SledDisk::new(dir, SledOptions::default())?), Executor::Threads).await
+}
+
+/// Like [`read_contents`], for any disk.
+///
+/// # Errors
+/// Fails with [`OpenError`] if the disk is locked, corrupt or unreadable.
+pub async fn read_disk(
+    disk: Arc<dyn Disk>,
+    executor: Executor,
+) -> Result<Option<Contents>, OpenError> {
+    let storage = Storage::open(disk, Options::default(), executor)?;
     let contents = replay(&storage).await;
     storage.close().await;
     contents.map_err(OpenError::unwrapped)
@@ -77,5 +90,5 @@ async fn replay(storage: &Storage) -> Result<Option<Contents>, OpenError> {
             }
         }
     }
-    Ok(last.map(|_| Contents { identity, state, membership, removal: storage.removal() }))
+    Ok(last.map(|last| Contents { identity, state, last, membership, removal: storage.removal() }))
 }

@@ -171,9 +171,8 @@ async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
 
     let clients = Clients::of(cluster.node(3)).await;
     assert_eq!(clients.get("kept", None).await.unwrap(), (Some("value".into()), last));
-    for gone in ["later", "lock"] {
-        assert_eq!(clients.get(gone, None).await.unwrap().0, None, "{gone}");
-    }
+    assert_eq!(clients.get("later", None).await.unwrap().0, None);
+    assert!(clients.get("lock", None).await.unwrap().0.is_some(), "its holder may still act");
     let resume = WatchSpec { start: Start::Resume(token), ..WatchSpec::default() };
     let resumed = clients.watch(resume).await.err().expect("an old token");
     assert_error(&resumed, Code::FailedPrecondition, Reason::WrongCluster);
@@ -182,7 +181,12 @@ async fn line_10_a_restore_refuses_what_belongs_to_the_cluster_that_was() {
     let coordinator = cluster.node(1).coordinator();
     let session = open_session(coordinator).await;
     assert_eq!(session.restore, restored.identity.restore_epoch);
-    assert!(own(coordinator, session).await > held.epoch, "epochs grow over restores");
+    assert!(session.restore > held.epoch.restore, "epochs grow over restores");
+    let grants =
+        vec![Grant { partition: partition(), owner: Owner { worker: name("w"), session } }];
+    let soon = tokio::time::Instant::now() + PATIENCE / 50;
+    let held_back = coordinator.propose(Command::AssignPartitions { grants }, soon).await;
+    assert!(held_back.unwrap_err().to_string().contains("former holders"));
     old_claims_are_refused(&clients, &held).await;
     cluster.shutdown().await;
 }

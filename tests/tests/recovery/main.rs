@@ -3,6 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, helpers too")]
 
 mod backups;
+mod leases;
+mod rivals;
 mod site;
 mod survivor;
 mod workers;

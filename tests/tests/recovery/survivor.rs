@@ -91,22 +91,29 @@ fn former_members_stay_out_until_they_are_wiped() {
 }
 
 #[test]
-fn a_learner_is_recovered_and_a_former_majority_that_already_serves_stops() {
+fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
     let site = Site::with_seeds(3);
-    let (seeds, learner) = (site.form(), site.serve(4));
+    let ([first, second, third], learner) = (site.form(), site.serve(4));
     assert_eq!(site.get(4, "orders"), "7");
-    drop((seeds, learner));
-    site.succeed("quorate recover --data-dir data/4 --yes");
-
-    let former = [site.serve(1), site.serve(2)];
+    drop(learner);
     site.succeed("quorate kv put orders 8");
-    let _recovered = site.serve(4);
-    former.into_iter().for_each(|it| it.fails(1, REPLACED));
-    site.start("quorate recover --config 3.toml --yes").fails(1, "was already replaced");
-    (1..=3).for_each(|machine| site.wipe(machine));
-    let _seeds = [1, 2, 3].map(|machine| site.serve(machine));
-    site.await_voters(4, 3);
-    assert_eq!(site.get(1, "orders"), "7");
+    assert_eq!(site.get(1, "orders"), "8");
+    drop((first, second, third));
+
+    let (_first, learner) = (site.serve(1), site.serve(4));
+    let status = format!("quorate status --endpoints {},{}", site.client(1), site.client(4));
+    eventually("both respond", || {
+        let mut asked = site.start(&status);
+        asked.code() == Some(4) && asked.stderr().contains("recover member")
+    });
+    let rows = site.succeed(&format!("{status} --output json || true"));
+    let rows = rows.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    let rows: Vec<_> = rows.filter(|row| row["last_log_term"].is_u64()).collect();
+    let [voter, behind] = &rows[..] else { panic!("{rows:?}") };
+    assert!(voter["last_log_index"].as_u64() > behind["last_log_index"].as_u64());
+    site.start(&status).fails(4, &format!("recover member {},", voter["member_id"]));
+    drop(learner);
+    site.start("quorate recover --data-dir data/4 --yes").fails(1, "has a newer log");
 }
 
 #[test]

@@ -54,7 +54,7 @@ pub(crate) use self::{
     node::{ConfigCommand, Dev, LogFormat, Serve},
     pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolCreate},
     quota::QuotaCommand,
-    recover::Recover,
+    recover::{Overrides, Recover},
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use quorate_client::Consistency;
 use quorate_core::{ClusterId, RestoreEpoch};
 
-use super::values;
+use super::{Overrides, values};
 
 /// What to do with backups.
 #[derive(Debug, Subcommand)]
@@ -96,11 +96,17 @@ pub(crate) struct SnapshotRestore {
     /// Continue a billion revisions after the backup, for etcd's clients; listen.etcd implies it
     #[arg(long)]
     pub(crate) raise_revision: bool,
+    #[command(flatten)]
+    pub(crate) overrides: Overrides,
 }
 
 const RESTORE_EXAMPLES: &str = "\
 Fills a data directory, which must be missing or empty except for lost+found. Run it as the
 coordinator's user, then start the coordinator as usual.
+
+Stop all members of the former cluster first. The command refuses if they have a quorum or newer
+data, and a restored member that finds such a quorum stops. A single member that has lost its
+disk needs no backup: it rejoins.
 
 With seeds, restore one member only: the others join it when they start with empty data
 directories. An embedded node has no configuration file: give only --data-dir.
@@ -109,7 +115,8 @@ With cluster.initial_members, restore every member. Or restore one with --alone,
 `quorate member rejoin --config FILE` for each of the others.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
-have ended, partitions have no owners, and clients cannot resume watches of the old cluster.
+have ended, and clients cannot resume its watches. Locks and partitions are granted once the
+former holders' leases have expired.
 
 etcd's clients know no restore epoch. So if the configurations have listen.etcd = true, the
 revision is raised: these clients find their old revision compacted, and read their keys again.

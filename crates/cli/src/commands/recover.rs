@@ -11,13 +11,17 @@ use anyhow::{Context as _, Result};
 use quorate_node::{
     config::ServerConfig,
     rejoin,
-    restore::internal::{Numbering, Survivor, SurvivorError},
+    restore::internal::{Numbering, Options, Prober, Survivor, SurvivorError},
     storage::OpenError,
 };
 use serde::Serialize;
 
 use super::{Context, config::load, snapshot::RestoredRow};
-use crate::{args::Recover, failure::Failure, output};
+use crate::{
+    args::{Overrides, Recover},
+    failure::Failure,
+    output,
+};
 
 const AS_OWNER: &str = "run this command as the coordinator's user";
 
@@ -34,27 +38,30 @@ pub(super) async fn run(context: &Context, args: Recover) -> Result<()> {
     let server = configuration(&args)?;
     let config = server.as_ref().map(|server| &server.config);
     let dir = config.map(|config| &config.node.data_dir).or(args.data_dir.as_ref());
-    let dir = dir.expect("the parser requires --config or --data-dir");
+    let dir = &absolute(dir.expect("the parser requires --config or --data-dir"));
     let survivor = open(dir).await?;
     if let Some(server) = &server {
         check_identity(&survivor, server)?;
     }
-    check_peers(&survivor, server.as_ref()).await?;
+    let raises = args.raise_revision || server.as_ref().is_some_and(|server| server.etcd);
+    let options = options(raises, args.overrides);
+    let prober = Prober::of(server.as_slice());
+    let prober = prober.map_err(|error| Failure::usage(format!("security: {error}")))?;
+    let source = survivor.check(&prober, options).await.map_err(|error| explain(dir, &error))?;
+    source.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
     if let Some(removal) = survivor.removal() {
         output::note(&format!(
             "warning: this member was removed, so its data may be old: {removal}"
         ));
     }
     if !args.yes {
-        confirm(&survivor)?;
+        confirm(&survivor, dir)?;
     }
 
-    let raises = args.raise_revision || server.as_ref().is_some_and(|server| server.etcd);
-    let numbering = if raises { Numbering::Raised } else { Numbering::Kept };
     let former_cluster_id = survivor.identity().cluster_id.to_string();
-    let recovered = survivor.recover(config, numbering).await;
-    let (restored, set_aside) = recovered.map_err(|error| explain(dir, &error))?;
-    let cluster = RestoredRow::new(&restored, numbering);
+    let recovered = survivor.recover(source, config).await;
+    let (created, set_aside) = recovered.map_err(|error| explain(dir, &error))?;
+    let cluster = RestoredRow::new(&created, options, vec![dir.clone()]);
     let mut lines = cluster.lines("recovered");
     lines.extend(set_aside.iter().map(|it| format!("its old data is kept in {}", it.display())));
     lines.push(next_steps(server.as_ref()).to_owned());
@@ -92,44 +99,37 @@ fn check_identity(survivor: &Survivor, server: &ServerConfig) -> Result<(), Fail
     )))
 }
 
-/// Refuses if the cluster needs no recovery, and warns of other survivors.
-async fn check_peers(survivor: &Survivor, server: Option<&ServerConfig>) -> Result<(), Failure> {
-    let running = survivor.running_members(server).await;
-    let running = running.map_err(|error| Failure::usage(error.to_string()))?;
-    let cluster = survivor.identity().cluster_id;
-    if let Some(new) = running.iter().find(|member| member.cluster != cluster) {
-        let (id, at) = (new.cluster, &new.address);
-        let line = format!("cluster {cluster} was already replaced by cluster {id}, at {at}");
-        let hint = "empty this data directory and join that cluster, or stop that cluster first";
-        return Err(Failure::rejected(line).hint(hint));
-    }
-    if !running.is_empty() && survivor.has_quorum_with(&running) {
-        let named = running.iter().map(|it| format!("member {} at {}", it.id, it.address));
-        let named = named.collect::<Vec<_>>().join(", ");
-        let line = format!("cluster {cluster} has not lost its quorum; running: {named}");
-        let hint = "start this member instead; to recover anyway, stop the others first";
-        return Err(Failure::rejected(line).hint(hint));
-    }
-    for other in running {
-        let newer = other.revision > survivor.revision();
-        output::note(&format!(
-            "warning: member {} still runs at {}, at revision {}: {}",
-            other.id,
-            other.address,
-            other.revision,
-            if newer { "it has newer data, so recover it instead" } else { "it will stop" }
-        ));
-    }
-    Ok(())
+/// Converts the arguments that `recover` and `snapshot restore` share.
+pub(super) fn options(raises_revision: bool, overrides: Overrides) -> Options {
+    let mut options = Options::default();
+    options.numbering = if raises_revision { Numbering::Raised } else { Numbering::Kept };
+    (options.is_forced, options.lease_wait) = (overrides.force, overrides.lease_wait);
+    options
 }
 
-fn confirm(survivor: &Survivor) -> Result<()> {
-    let identity = survivor.identity();
+/// The failure of a command that running members have made needless or harmful.
+pub(super) fn refused(reason: &str, remedy: &'static str) -> Failure {
+    Failure::rejected(reason.to_owned()).hint(remedy).hint(
+        "nothing was changed; --force replaces that cluster, and loses the writes that only it has",
+    )
+}
+
+/// Resolves a data directory against the working directory, which may not be the coordinator's.
+pub(super) fn absolute(dir: &Path) -> PathBuf {
+    std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned())
+}
+
+fn confirm(survivor: &Survivor, dir: &Path) -> Result<()> {
+    let (identity, (term, index)) = (survivor.identity(), survivor.last_log());
     output::note(&format!(
         "Member {} of cluster {} becomes a new cluster at revision {}, without the other members.",
         identity.member_id,
         identity.cluster_id,
         survivor.revision()
+    ));
+    output::note(&format!(
+        "Its data directory is {}, and its last log entry is {term}/{index} (term/index).",
+        dir.display()
     ));
     output::note(
         "Writes that only they have are lost, and all sessions end. Type yes to continue:",
@@ -196,6 +196,7 @@ fn explain(dir: &Path, error: &SurvivorError) -> Failure {
     let dir = dir.display();
     let failure = Failure::rejected(format!("{dir}: {error}"));
     match error {
+        SurvivorError::Refused(refusal) => refused(&refusal.reason, refusal.remedy),
         // The error's own message advises a rejoin, which needs a quorum.
         SurvivorError::Open(open @ OpenError::Damaged(cause)) => {
             Failure::rejected(format!("{dir} is corrupt: {cause}")).hint(remedy(open))

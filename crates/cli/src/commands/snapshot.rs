@@ -55,7 +55,11 @@ enum Source {
 impl Source {
     async fn open(context: &Context, args: &SnapshotSave) -> Result<Self> {
         if let Some(dir) = &args.data_dir {
-            return Ok(Self::Directory(recover::open(dir).await?.into_backup().into()));
+            let dir = recover::absolute(dir);
+            if !context.output.is_json() {
+                output::note(&format!("reading the data directory {}", dir.display()));
+            }
+            return Ok(Self::Directory(recover::open(&dir).await?.into_backup().into()));
         }
         let call = context.client()?.save_snapshot().consistency(args.consistency);
         Ok(Self::Cluster(call.await.map_err(|error| context.explain(&error))?.value.into()))
@@ -103,7 +107,8 @@ async fn save(context: &Context, args: SnapshotSave) -> Result<()> {
         let write = async |part: &Path, created| save_to(context, part, created, source).await;
         create_atomically(file, args.force, write).await?
     };
-    let row = row(file, &backup);
+    let data_dir = args.data_dir.as_deref().map(recover::absolute);
+    let row = BackupRow { data_dir, ..row(file, &backup) };
     let line = format!(
         "saved revision {} of cluster {} to {}: {} records, {} bytes",
         row.revision, row.cluster_id, row.file, row.records, row.bytes
@@ -267,6 +272,7 @@ fn row(file: &Path, backup: &Backup) -> BackupRow {
     let kinds = count_kinds(state);
     BackupRow {
         file: file.display().to_string(),
+        data_dir: None,
         bytes: backup.bytes,
         cluster_name: backup.origin.cluster_name.clone(),
         cluster_id: identity.cluster_id.to_string(),

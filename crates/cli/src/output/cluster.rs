@@ -25,6 +25,10 @@ pub(crate) struct StatusRow {
     pub(crate) leader_id: Option<u64>,
     /// The index of the last applied log entry.
     pub(crate) applied_index: Option<u64>,
+    /// The term of the last entry in its log. `None` for a release before 0.4.0.
+    pub(crate) last_log_term: Option<u64>,
+    /// The index of that entry, which may be neither applied nor committed.
+    pub(crate) last_log_index: Option<u64>,
     /// Its revision.
     pub(crate) revision: Option<u64>,
     /// Its cluster id, 16 hex digits.
@@ -66,6 +70,12 @@ impl StatusRow {
         self.role != Self::UNREACHABLE
     }
 
+    /// Formats the position of its last log entry, as term/index.
+    pub(crate) fn last_entry(&self) -> Option<String> {
+        let term = self.last_log_term.map_or_else(|| "?".to_owned(), |term| term.to_string());
+        Some(format!("{term}/{}", self.last_log_index?))
+    }
+
     /// Creates the row of a coordinator that did not respond.
     pub(crate) fn unreachable(endpoint: &str, error: String) -> Self {
         Self {
@@ -84,6 +94,7 @@ impl Row for StatusRow {
         Left("ROLE"),
         Right("TERM"),
         Right("LEADER"),
+        Right("LAST ENTRY"),
         Right("APPLIED"),
         Right("REVISION"),
         Right("RECORDS"),
@@ -91,7 +102,7 @@ impl Row for StatusRow {
         Left("VERSION"),
         Right("QUOTA"),
     ];
-    const SPARE: &'static [&'static str] = &["RECORDS", "TERM"];
+    const SPARE: &'static [&'static str] = &["RECORDS", "TERM", "LAST ENTRY"];
 
     fn cells(&self) -> Vec<String> {
         let number = |number: Option<u64>| number.map_or_else(dash, |n| n.to_string());
@@ -101,6 +112,7 @@ impl Row for StatusRow {
             self.role.to_owned(),
             number(self.term),
             number(self.leader_id),
+            self.last_entry().unwrap_or_else(dash),
             number(self.applied_index),
             number(self.revision),
             number(self.records),

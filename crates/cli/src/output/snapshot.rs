@@ -12,6 +12,9 @@ use super::{Column, Table};
 pub(crate) struct BackupRow {
     /// The file.
     pub(crate) file: String,
+    /// The data directory that it was saved from, as an absolute path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) data_dir: Option<std::path::PathBuf>,
     /// How many bytes it has.
     pub(crate) bytes: u64,
     /// The name of the cluster that was saved.

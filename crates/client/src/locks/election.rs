@@ -61,7 +61,8 @@ impl Session {
         election: &str,
         value: impl Into<Bytes>,
     ) -> Result<Leadership, LockError> {
-        let entry = QueueEntry::take(self, election, value.into()).await?;
+        let entry =
+            QueueEntry::take(self, election, value.into(), std::time::Duration::MAX).await?;
         let revision = entry.wait_for_head().await?;
         Ok(Leadership(entry.hold(revision)))
     }

@@ -45,7 +45,7 @@ impl Session {
     /// # Errors
     /// Fails if the session is lost while waiting, or a call fails.
     pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::MAX).await?;
         let revision = entry.wait_for_head().await?;
         Ok(Lock(entry.hold(revision)))
     }
@@ -55,7 +55,7 @@ impl Session {
     /// # Errors
     /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock`].
     pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        let entry = QueueEntry::take(self, name, Bytes::new(), limit).await?;
         within(entry, limit).await.map(Lock)
     }
 
@@ -64,7 +64,7 @@ impl Session {
     /// # Errors
     /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
-        let entry = QueueEntry::take(self, name, Bytes::new()).await?;
+        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::ZERO).await?;
         match entry.predecessor().await? {
             (revision, None) => Ok(Some(Lock(entry.hold(revision)))),
             (_, Some(_)) => {

@@ -78,8 +78,14 @@ pub(super) fn value(record: &Record) -> Bytes {
 }
 
 impl QueueEntry {
-    /// Appends an entry to the queue.
-    pub(super) async fn take(session: &Session, name: &str, value: Bytes) -> Result<Self, Error> {
+    /// Appends an entry to the queue. A cluster that was just restored refuses that until the former holders' leases have
+    /// expired, so there it retries for up to `limit`, while the session is valid.
+    pub(super) async fn take(
+        session: &Session,
+        name: &str,
+        value: Bytes,
+        limit: Duration,
+    ) -> Result<Self, Error> {
         let key = Key::entry(format!("{name}/{}/{}", session.id(), session.next_place()));
         let epoch = Epoch { restore: RestoreEpoch(0), revision: Revision(0) };
         // Constructed before the call, so that `Drop` removes the entry if the call fails or is
@@ -87,9 +93,21 @@ impl QueueEntry {
         let (session, name) = (session.clone(), name.to_owned());
         let mut entry = Self { session, name, key, epoch, left: false };
         let key = &entry.key;
-        let transaction = entry.client().transaction().when_absent(key);
-        let transaction = transaction.put_bound(key, value, &entry.session).or_else().get(key);
-        let taken = transaction.commit().await?;
+        let (session, began) = (&entry.session, tokio::time::Instant::now());
+        let may_retry = |error: &Error| {
+            matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown)
+                && session.id().restore > RestoreEpoch(0)
+                && session.is_valid()
+                && began.elapsed() < limit
+        };
+        let taken = loop {
+            let transaction = entry.client().transaction().when_absent(key);
+            let transaction = transaction.put_bound(key, value.clone(), session).or_else().get(key);
+            match transaction.commit().await {
+                Err(error) if may_retry(&error) => tokio::time::sleep(RETRY).await,
+                taken => break taken?,
+            }
+        };
         let created = match taken.value.results.first() {
             Some(OperationReply::Get { records, .. }) => {
                 records.first().map(|(_, record)| record.created)

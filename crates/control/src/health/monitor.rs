@@ -188,6 +188,7 @@ impl Monitor {
             unheard: self.coordinator.store().unheard(),
             progress: self.coordinator.store().progress(),
             marks: self.marks.clone(),
+            rivals: self.coordinator.store().rivals(),
         }
     }
 

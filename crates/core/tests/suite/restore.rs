@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use quorate_core::{
     Allocation, AllocationState, ClusterId, Holder, Identity, Key, Kind, Load, LoadId, Partition,
     PartitionState, Record, RestoreEpoch, State, Versioned, Worker, WorkerState,
-    internal::setting_table,
+    internal::{is_evicted, restore::restored_with_keys, setting_table},
 };
 
 use crate::generate::{run, steps};
@@ -76,6 +76,28 @@ proptest! {
         let internal = Key { kind: Kind::Window, bytes: Bytes::new() };
         prop_assert_eq!(restored.records_from(&internal).count(), 0);
         // The next change is the first of the new history, and every rule holds on.
+        for step in &after {
+            step.run(&mut restored);
+            prop_assert_eq!(restored.check(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn bound_keys_stay_under_evicted_sessions_of_the_new_epoch(
+        before in steps(40),
+        after in steps(20),
+    ) {
+        let (state, _) = run(&before);
+        let mut restored = restored_with_keys(&state, RESTORED);
+        prop_assert_eq!(restored.check(), Ok(()));
+        for (key, record) in state.records_of(Kind::Entry) {
+            let kept = restored.get(key).unwrap();
+            prop_assert_eq!((kept.created, kept.modified), (record.created, record.modified));
+            let Some(former) = record.value.session() else { continue };
+            let id = kept.value.session().unwrap();
+            prop_assert!(!restored.is_alive(former) && is_evicted(&restored, id));
+            prop_assert_eq!(restored.session(id), state.session(former));
+        }
         for step in &after {
             step.run(&mut restored);
             prop_assert_eq!(restored.check(), Ok(()));

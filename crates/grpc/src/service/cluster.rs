@@ -60,6 +60,7 @@ impl ClusterService for Cluster {
             leader_id: leader_id(status.leader),
             applied_index: view.index.get(),
             last_log_index: status.last_log_index.get(),
+            last_log_term: Some(self.reader.coordinator().store().last_log_term().get()),
             checkpoint_index: status.checkpoint_index.get(),
             oldest_revision: state.history().oldest().get(),
             state_hash: state.hash().0,

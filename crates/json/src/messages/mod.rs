@@ -26,12 +26,13 @@ pub use self::query::from_query;
 
 /// Internal services, which are not exposed: those between coordinators, and those that workers
 /// serve.
-const INTERNAL_SERVICES: [&str; 6] = [
+const INTERNAL_SERVICES: [&str; 7] = [
     "RaftService",
     "ForwardService",
     "SeedService",
     "DeadlineService",
     "ReadmissionService",
+    "LineageService",
     "LinkService",
 ];
 

@@ -1,7 +1,7 @@
 //! The clusters that this member's cluster has replaced, through recoveries and restores.
 //!
-//! A recovered or restored member keeps their ids, so that it can tell their members to stop. So
-//! does every member that joins through seeds.
+//! This is the part of the `lineage` that releases before 0.4.0 know. A member that joins through
+//! seeds gets it with its enrollment.
 
 use std::io;
 

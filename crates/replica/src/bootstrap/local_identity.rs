@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use quorate_core::{ClusterId, MemberId, RestoreEpoch};
 use quorate_proto::v1;
-use quorate_storage::{Disk, Mark, NodeIdentity, Published, Storage};
+use quorate_storage::{Mark, NodeIdentity, Published, Storage};
 use tokio::sync::watch;
 
-use super::{BootstrapError, former_clusters};
+use super::BootstrapError;
 use crate::{
     clock::Clock,
     config::{Cluster, Member},
@@ -23,7 +23,6 @@ pub(crate) struct LocalIdentity {
     me: MemberId,
     cluster: Cluster,
     members_hash: u64,
-    former_clusters: Vec<ClusterId>,
     storage: Storage,
     draw: fn() -> u64,
     clock: Arc<dyn Clock>,
@@ -39,7 +38,7 @@ impl LocalIdentity {
     pub(crate) fn new(
         me: MemberId,
         cluster: Cluster,
-        (storage, disk): (Storage, &dyn Disk),
+        storage: Storage,
         (draw, clock): (fn() -> u64, Arc<dyn Clock>),
     ) -> Self {
         let members_hash = members_hash(&cluster.initial_members);
@@ -49,7 +48,6 @@ impl LocalIdentity {
             me,
             cluster,
             members_hash,
-            former_clusters: former_clusters::read(disk),
             storage,
             draw,
             process: draw(),
@@ -179,13 +177,13 @@ impl LocalIdentity {
         Ok(identity)
     }
 
-    /// Reports this member's identity. `removed_sender` with a cluster id other than the sender's
-    /// means that the sender's cluster was replaced.
+    /// Reports this member's identity. `is_replaced`: this cluster has replaced the sender's, which
+    /// `removed_sender` with another cluster id tells it.
     pub(crate) fn identify(
         &self,
         request: &v1::IdentifyRequest,
+        is_replaced: bool,
     ) -> Result<v1::IdentifyResponse, PeerError> {
-        let is_replaced = self.former_clusters.contains(&ClusterId(request.cluster_id));
         if request.to != 0 && !is_replaced {
             self.meant(request.to)?;
         }

@@ -16,6 +16,7 @@
 
 mod admission;
 pub(crate) mod former_clusters;
+pub(crate) mod lineage;
 mod local_identity;
 
 use std::{sync::Arc, time::Duration};
@@ -106,6 +107,20 @@ pub enum BootstrapError {
         /// Which cluster replaced its own, and where.
         message: String,
     },
+    /// This member's cluster was restored or recovered, but the former one, or another that was
+    /// made from it, still serves.
+    #[error(
+        "member {me} must not serve: {message}. Its data is unchanged. To join that cluster, empty \
+         the data directory and start again; with node.id, run `quorate member rejoin --config \
+         FILE` instead. To replace that cluster with this data, run `quorate recover --force`"
+    )]
+    #[non_exhaustive]
+    Contested {
+        /// This member.
+        me: MemberId,
+        /// Which cluster serves, and where.
+        message: String,
+    },
     /// The cluster that responded is not the one this member is configured for, or requires a
     /// higher feature level.
     #[error("member {me} cannot join the cluster at {at}: {message}")]
@@ -143,6 +158,18 @@ pub enum BootstrapError {
 impl BootstrapError {
     /// The prefix of a removal record's message if the whole cluster was replaced.
     const REPLACED: &str = "its cluster was replaced";
+    /// The prefix of a removal record's message if a new cluster gave way to a live one.
+    const CONTESTED: &str = "another cluster serves";
+
+    /// The error for a member of a new cluster that found a live one at an address.
+    pub(crate) fn contested(me: MemberId, live: ClusterId, address: &str) -> Self {
+        let message = format!(
+            "{} at {address}: this member's data was restored or recovered, but cluster {live} \
+             has a quorum",
+            Self::CONTESTED
+        );
+        Self::Contested { me, message }
+    }
 
     /// The error for a member that found the successor of its cluster at an address.
     pub(crate) fn replaced(me: MemberId, successor: ClusterId, address: &str) -> Self {
@@ -157,6 +184,9 @@ impl BootstrapError {
     pub(crate) fn recorded(me: MemberId, message: String) -> Self {
         if message.starts_with(Self::REPLACED) {
             return Self::Replaced { me, message };
+        }
+        if message.starts_with(Self::CONTESTED) {
+            return Self::Contested { me, message };
         }
         Self::Removed { me, message }
     }

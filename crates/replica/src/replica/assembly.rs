@@ -19,7 +19,10 @@ use crate::{
         forward::Links,
         heartbeat,
         key_expiry::KeyExpiry,
-        membership::{AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts, rivals::{Rivals, RivalsParts}},
+        membership::{
+            AddressKeeper, AddressParts, LevelKeeper, Members, MembersParts,
+            rivals::{Rivals, RivalsParts},
+        },
         mesh,
         peer::Serving,
         proposer::{self, Proposer},

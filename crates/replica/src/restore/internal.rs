@@ -1,25 +1,56 @@
-//! What the `quorate` command needs for restores, recoveries and offline backups. Not part of the released API.
+//! What the `quorate` command and the simulation need for restores, recoveries and offline backups. Not part of the
+//! released API.
 
-use std::path::Path;
+use std::{path::Path, sync::Arc, time::Duration};
 
-use quorate_core::MemberId;
-pub use quorate_storage::internal::DataDir;
-use quorate_storage::{Backup, MemberAddress};
+use quorate_core::{Identity, MemberId};
+pub use quorate_storage::internal::{DataDir, read_disk};
+use quorate_storage::{Backup, Disk, Executor, MemberAddress, RestoreError};
 
-pub use super::survivor::{RunningMember, Survivor, SurvivorError};
 use super::{
-    Choice, NewCluster, RestoreFailure, Restored, check_configs, check_empty, identity,
-    stated_address, voters,
+    Choice, NewCluster, RestoreFailure, Restored, check_configs, check_empty, stated_address,
+    voters,
+};
+pub use super::{
+    source::{Prober, Refusal, Source},
+    survivor::{Survivor, SurvivorError},
 };
 use crate::{bootstrap::members_hash, config::Config};
 
 /// The revision at which the new cluster continues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Numbering {
     /// The saved revision.
+    #[default]
     Kept,
     /// The saved revision plus one billion, for etcd's clients.
     Raised,
+}
+
+/// The operator's choices for a new cluster.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The revision at which it continues.
+    pub numbering: Numbering,
+    /// Whether it replaces the former cluster even if that serves, or has newer data.
+    pub is_forced: bool,
+    /// How long it delays all grants. `None`: as long as the known sessions require.
+    pub lease_wait: Option<Duration>,
+}
+
+/// A cluster that was written.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Created {
+    /// Its summary.
+    pub restored: Restored,
+    /// How long after its start it grants no locks, in milliseconds.
+    pub lock_wait_ms: u64,
+    /// How long after its start it grants no partitions, in milliseconds.
+    pub partition_wait_ms: u64,
+    /// See [`Source::warnings`].
+    pub warnings: Vec<String>,
 }
 
 /// Restores some or all of the initial members, which are the new cluster's voters. Calls `read` after the first checks.
@@ -28,44 +59,63 @@ pub enum Numbering {
 /// [`RestoreFailure`].
 pub async fn restore_members(
     read: impl FnOnce() -> Result<Backup, RestoreFailure>,
-    configs: &[Config],
-    choice: Choice,
-    numbering: Numbering,
-) -> Result<Restored, RestoreFailure> {
+    (configs, choice): (&[Config], Choice),
+    prober: &Prober,
+    options: Options,
+) -> Result<Created, RestoreFailure> {
     check_configs(configs)?;
     configs.iter().try_for_each(|config| check_empty(&config.node.data_dir))?;
-    let (state, first) = (read()?.state, &configs[0].cluster);
-    let identity = identity(&state, choice, numbering)?;
+    let first = &configs[0].cluster;
+    let backup = (read()?.state, first.name.to_string());
+    let source =
+        Source::of_backup(backup, choice.cluster_id, prober, options).await.map_err(refused)?;
     let cluster = NewCluster {
         members_hash: members_hash(&first.initial_members),
         voters: voters(configs),
-        ..NewCluster::of(state, first.name.to_string(), identity, numbering)
+        ..NewCluster::of(source, choice)?
     };
     let members: Vec<_> = configs.iter().map(|it| (it.node.id, &*it.node.data_dir)).collect();
     cluster.restore(&members).await
 }
 
 /// Restores a cluster whose only member is in `dir`. Without a configuration, as for an embedded node, it keeps the backup's
-/// cluster name. The directories of the `joining` members are only checked.
+/// cluster name. The directories of the configurations after the first are only checked.
 ///
 /// # Errors
 /// [`RestoreFailure`].
 pub async fn restore_alone(
     read: impl FnOnce() -> Result<Backup, RestoreFailure>,
-    (dir, config): (&Path, Option<&Config>),
-    joining: &[Config],
-    numbering: Numbering,
-) -> Result<Restored, RestoreFailure> {
+    (dir, configs): (&Path, &[Config]),
+    prober: &Prober,
+    options: Options,
+) -> Result<Created, RestoreFailure> {
     check_empty(dir)?;
-    joining.iter().try_for_each(|config| check_empty(&config.node.data_dir))?;
-    let Backup { state, origin, .. } = read()?;
-    let identity = identity(&state, Choice::default(), numbering)?;
+    configs.iter().try_for_each(|config| check_empty(&config.node.data_dir))?;
+    let (Backup { state, origin, .. }, config) = (read()?, configs.first());
     let name = config.map_or(origin.cluster_name, |config| config.cluster.name.to_string());
+    let source = Source::of_backup((state, name), None, prober, options).await.map_err(refused)?;
     // With seeds, the configuration has id 0.
     let id = MemberId(config.map_or(0, |config| config.node.id.get()).max(1));
     let address = config.map_or_else(MemberAddress::default, stated_address);
     let voters = [(id, address)].into();
-    NewCluster { voters, ..NewCluster::of(state, name, identity, numbering) }
-        .restore(&[(id, dir)])
-        .await
+    NewCluster { voters, ..NewCluster::of(source, Choice::default())? }.restore(&[(id, dir)]).await
+}
+
+/// Writes the only member of a new cluster to an empty simulated disk.
+///
+/// # Errors
+/// Fails if the disk does.
+pub async fn write_simulated(
+    source: Source,
+    identity: Identity,
+    (id, address): (MemberId, MemberAddress),
+    disk: Arc<dyn Disk>,
+) -> Result<(), RestoreError> {
+    let cluster =
+        NewCluster { voters: [(id, address)].into(), ..NewCluster::named(source, identity, true) };
+    cluster.write(id, disk, Executor::Tasks).await
+}
+
+fn refused(Refusal { reason, remedy }: Refusal) -> RestoreFailure {
+    RestoreFailure::ClusterRuns { reason, remedy }
 }

@@ -31,8 +31,10 @@ use crate::error::OpenError;
 
 /// The file with the ids of the clusters that this member's cluster has replaced.
 pub const FORMER_CLUSTERS: &str = "former-clusters";
+/// The file that describes the origin of a restored or recovered cluster.
+pub const LINEAGE: &str = "lineage";
 /// Everything that storage keeps in a data directory, besides the log databases and the lock.
-const ENTRIES: [&str; 10] = [
+const ENTRIES: [&str; 11] = [
     STATE,
     CHECKPOINTS,
     COPIES,
@@ -43,6 +45,7 @@ const ENTRIES: [&str; 10] = [
     "confirmations",
     "removal",
     FORMER_CLUSTERS,
+    LINEAGE,
 ];
 const LOCK: &str = "lock";
 /// The archive that is being filled. While it exists, the data directory is incomplete.

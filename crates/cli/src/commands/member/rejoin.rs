@@ -79,6 +79,7 @@ async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Resu
         Some(note) => (note.clone(), None),
         None => machine.begin(context, &client, (&members, is_restored), args.force).await?,
     };
+    output::note(&format!("its data directory is {}", machine.dir.display()));
     let options = serve::options_of(&args.config, args.data_dir.as_deref());
     output::note(&format!("start the coordinator, if it is not running: quorate serve {options}"));
     let member = until_promoted(context, &client, note.id).await?;
@@ -106,7 +107,7 @@ impl Machine {
         if let Some(dir) = &args.data_dir {
             config.set_data_dir(dir)?;
         }
-        let dir = config.node.data_dir.clone();
+        let dir = recover::absolute(&config.node.data_dir);
         let members = config.cluster.initial_members.iter();
         let others = members.filter(|member| member.id != config.node.id);
         let others = others.map(|member| member.client.clone()).collect();

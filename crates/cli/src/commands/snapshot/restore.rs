@@ -7,8 +7,8 @@ use quorate_core::MemberId;
 use quorate_node::{
     config::ServerConfig,
     restore::{
-        Choice, RestoreFailure, Restored,
-        internal::{Numbering, restore_alone, restore_members},
+        Choice, RestoreFailure,
+        internal::{Created, Numbering, Options, Prober, restore_alone, restore_members},
     },
 };
 use serde::Serialize;
@@ -33,20 +33,32 @@ pub(in crate::commands) struct RestoredRow {
     accounts: usize,
     members: Vec<u64>,
     missing: Vec<u64>,
+    /// Absolute, in the order of `members`.
+    data_dirs: Vec<PathBuf>,
+    lock_wait_ms: u64,
+    partition_wait_ms: u64,
 }
 
 impl RestoredRow {
-    pub(in crate::commands) fn new(restored: &Restored, numbering: Numbering) -> Self {
+    pub(in crate::commands) fn new(
+        created: &Created,
+        options: Options,
+        data_dirs: Vec<PathBuf>,
+    ) -> Self {
+        let restored = &created.restored;
         let ids = |members: &[MemberId]| members.iter().map(|id| id.get()).collect();
         Self {
             cluster_id: restored.identity.cluster_id.to_string(),
             restore_epoch: restored.identity.restore_epoch.get(),
             revision: restored.revision.get(),
-            revision_raised: numbering == Numbering::Raised,
+            revision_raised: options.numbering == Numbering::Raised,
             records: restored.records,
             accounts: restored.accounts,
             members: ids(&restored.members),
             missing: ids(&restored.missing),
+            data_dirs,
+            lock_wait_ms: created.lock_wait_ms,
+            partition_wait_ms: created.partition_wait_ms,
         }
     }
 
@@ -58,6 +70,16 @@ impl RestoredRow {
              restore epoch {restore_epoch}",
             named(&self.members),
         )];
+        for (member, dir) in self.members.iter().zip(&self.data_dirs) {
+            lines.push(format!("the data directory of member {member} is {}", dir.display()));
+        }
+        let [locks, partitions] =
+            [self.lock_wait_ms, self.partition_wait_ms].map(|ms| ms.div_ceil(1_000));
+        if locks + partitions > 0 {
+            lines.push(format!(
+                "former holders may still run: locks are granted {locks}s after the start, and partitions after {partitions}s"
+            ));
+        }
         if self.accounts > 0 {
             let accounts = text::count(self.accounts as u64, "account");
             lines.push(format!("kept with their roles and tokens: {accounts}"));
@@ -72,23 +94,29 @@ impl RestoredRow {
 pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> {
     let servers = configs(&args)?;
     let raises = args.raise_revision || serve_etcd(&servers)?;
-    let numbering = if raises { Numbering::Raised } else { Numbering::Kept };
+    let options = recover::options(raises, args.overrides);
     let is_alone = is_alone(&args, &servers)?;
     let configs: Vec<_> = servers.iter().map(|server| server.config.clone()).collect();
     let dirs: Vec<_> = match &configs[..] {
-        [] => args.data_dir.iter().collect(),
-        _ => configs.iter().map(|config| &config.node.data_dir).collect(),
+        [] => args.data_dir.iter().map(|dir| recover::absolute(dir)).collect(),
+        _ => configs.iter().map(|config| config.node.data_dir.clone()).collect(),
     };
     dirs.iter().for_each(|dir| recover::warn_if_root(dir));
+    // The certificates need not be on the machine that restores.
+    let prober = Prober::of(&servers).unwrap_or_else(|error| {
+        output::note(&format!("warning: cannot check whether the former cluster runs: {error}"));
+        Prober::default()
+    });
     let read = || read(&args.file);
     let restored = if is_alone {
-        let joining = configs.get(1..).unwrap_or_default();
-        restore_alone(read, (dirs[0], configs.first()), joining, numbering).await
+        restore_alone(read, (&dirs[0], &configs), &prober, options).await
     } else {
         let choice = Choice { cluster_id: args.cluster_id, restore_epoch: args.restore_epoch };
-        restore_members(read, &configs, choice, numbering).await
+        restore_members(read, (&configs, choice), &prober, options).await
     };
-    let row = RestoredRow::new(&restored.map_err(|error| explain(&error))?, numbering);
+    let created = restored.map_err(|error| explain(&error))?;
+    created.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
+    let row = RestoredRow::new(&created, options, dirs[..created.restored.members.len()].to_vec());
     if !row.missing.is_empty() {
         output::note(&format!(
             "warning: {} not restored yet. Before you start the cluster, empty the data directory and \
@@ -102,9 +130,6 @@ pub(super) async fn run(context: &Context, args: SnapshotRestore) -> Result<()> 
     }
     let mut lines = row.lines("restored");
     if is_alone {
-        if dirs.len() > 1 {
-            lines.push(format!("its data directory is {}", dirs[0].display()));
-        }
         lines.push(recover::next_steps(servers.first()).to_owned());
     }
     context.output.lines(&lines.join("\n"), &row)
@@ -146,7 +171,7 @@ fn named(members: &[u64]) -> String {
     format!("{} {}", if ids.len() == 1 { "member" } else { "members" }, ids.join(", "))
 }
 
-/// Loads the members' configurations, and applies the `--data-dir` overrides.
+/// Loads the members' configurations, applies the `--data-dir` overrides, and makes the directories absolute.
 fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
     let is_embedded = args.config.is_empty() && args.data_dir.len() == 1;
     if !is_embedded && !args.data_dir.is_empty() && args.data_dir.len() != args.config.len() {
@@ -161,6 +186,15 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
         if let Some(dir) = args.data_dir.get(at) {
             server.config.set_data_dir(dir)?;
         }
+        let dir = &mut server.config.node.data_dir;
+        if dir.is_relative() && args.data_dir.is_empty() {
+            output::note(&format!(
+                "warning: node.data_dir in {} is relative, so the coordinator finds this data only if it starts in the \
+                 same working directory, and without another --data-dir",
+                path.display()
+            ));
+        }
+        *dir = recover::absolute(dir);
         Ok(server)
     };
     args.config.iter().enumerate().map(load_one).collect()
@@ -168,6 +202,7 @@ fn configs(args: &SnapshotRestore) -> Result<Vec<ServerConfig>> {
 
 fn explain(error: &RestoreFailure) -> Failure {
     match error {
+        RestoreFailure::ClusterRuns { reason, remedy, .. } => recover::refused(reason, remedy),
         RestoreFailure::Configuration(_) => Failure::usage(error.to_string()),
         RestoreFailure::Write { written, .. } if !written.is_empty() => {
             let dirs: Vec<_> = written.iter().map(|dir| dir.display().to_string()).collect();

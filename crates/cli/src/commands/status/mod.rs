@@ -82,16 +82,33 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let answering = voters.iter().filter(|id| survey.runs(**id)).count();
     let needed = voters.len() / 2 + 1;
     if answering < needed {
-        return failure(format!(
+        let failure = failure(format!(
             "no leader has a quorum: {answering} of {} voters are reachable, and {needed} are \
              needed",
             voters.len()
         ))
         .hint(format!("start {}", list_unreachable(&survey.rows)));
+        return best_survivor(&survey.rows).into_iter().fold(failure, Failure::hint);
     }
     failure("no leader has a quorum: an election may be in progress".to_owned())
         .hint("`quorate status --wait` waits until there is a leader")
         .hint("if this lasts, each member's log names the peers that it cannot reach, and why")
+}
+
+/// Names the member with the newest log, if several run. Applied revisions lag after a restart, so they cannot tell.
+fn best_survivor(rows: &[StatusRow]) -> Option<String> {
+    let survivors: Vec<_> = rows.iter().filter(|row| row.last_log_index.is_some()).collect();
+    let has_terms = survivors.iter().all(|row| row.last_log_term.is_some());
+    let position =
+        |row: &&&StatusRow| (row.last_log_term.filter(|_| has_terms), row.last_log_index);
+    let best = survivors.iter().rev().max_by_key(position)?;
+    let entries = survivors
+        .iter()
+        .filter_map(|row| Some(format!("{} on member {}", row.last_entry()?, row.member_id?)));
+    let (id, entries) = (best.member_id?, entries.collect::<Vec<_>>().join(", "));
+    (survivors.len() > 1 && survivors.iter().all(|row| row.cluster_id == best.cluster_id)).then(|| {
+        format!("if they are lost for good, recover member {id}, which has the newest log (last entry, as term/index: {entries})")
+    })
 }
 
 /// Lists the unreachable members, such as `member 2 at 127.0.0.1:7102, member 3 at 127.0.0.1:7103`.

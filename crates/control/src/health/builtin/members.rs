@@ -1,7 +1,8 @@
-//! Health checks for membership: unreachable members and fault tolerance.
+//! Health checks for membership: unreachable members, fault tolerance and rival clusters.
 
+use async_trait::async_trait;
 use quorate_core::{
-    Severity,
+    ClusterId, Name, Settings, Severity,
     internal::{Presence, presence},
 };
 use quorate_replica::{
@@ -11,7 +12,7 @@ use quorate_replica::{
 };
 
 use super::age::Ages;
-use crate::health::check::{Finding, Findings, HealthContext};
+use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Pace};
 
 /// Finds members that do not respond, except learners that were stopped gracefully.
 pub(super) fn unheard(context: &HealthContext, _: &mut Ages) -> Findings {
@@ -39,4 +40,34 @@ pub(super) fn fault_tolerance(context: &HealthContext, _: &mut Ages) -> Findings
     let warning = Redundancy::of(members).warning();
     let finding = |message| ("cluster".to_owned(), Finding::new(Severity::Warning, message));
     warning.map(finding).into_iter().collect()
+}
+
+/// Finds other clusters in this one's place, until a member of this one responds at their address.
+pub(super) struct RivalCluster;
+
+#[async_trait]
+impl HealthCheck for RivalCluster {
+    fn name(&self) -> Name {
+        Name::new("rival_cluster").expect("the text is a valid name")
+    }
+
+    fn pace(&self, settings: &Settings) -> Pace {
+        Pace { failures: 1, ..Pace::of(settings) }
+    }
+
+    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+        let is_ours = |address: &String| {
+            let mut there = context.members().iter().filter(|it| it.peer == *address);
+            there.any(|it| takes_part(it) && !context.unheard().contains(&it.id))
+        };
+        let finding = |(cluster, address): &(ClusterId, String)| {
+            let message = format!(
+                "cluster {cluster} was found at {address}, in the place of this one, after a \
+                 restore or recovery: stop it, save any writes that it has accepted, and let its \
+                 machines rejoin with empty data directories"
+            );
+            (cluster.to_string(), Finding::new(Severity::Critical, message))
+        };
+        Ok(context.rivals.iter().filter(|(_, address)| !is_ours(address)).map(finding).collect())
+    }
 }

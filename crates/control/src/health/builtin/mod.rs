@@ -5,6 +5,7 @@
 //! | `member_unheard` | a member does not respond to the leader, except a learner that was stopped gracefully |
 //! | `fault_tolerance` | there are two voters, or the running members could [tolerate more failures](docs/operations/membership.md#fault-tolerance) |
 //! | `member_stands_still` | a voter responds, but acknowledges no new log entries |
+//! | `rival_cluster` | a restored or recovered cluster [runs, or has just tried to run](docs/operations/runbooks.md#two-clusters-meet), in the place of this one |
 //! | `state_differs` | a member's [state has diverged](docs/operations/runbooks.md#replicas-have-diverged) |
 //! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
@@ -66,6 +67,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
     let mut all: Vec<Arc<dyn HealthCheck>> = vec![
         Arc::new(OfState::new("member_unheard", members::unheard)),
         Arc::new(OfState::new(Redundancy::CHECK, members::fault_tolerance)),
+        Arc::new(members::RivalCluster),
         Arc::new(machine::StalledVoter::default()),
         Arc::new(machine::DiskSpace { data_dir: data_dir.to_owned() }),
         Arc::new(OfState::new("worker_down", worker::down)),

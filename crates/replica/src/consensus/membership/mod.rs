@@ -7,7 +7,8 @@
 //!
 //! The leader also raises the feature level to what all members support (level.rs). Members whose
 //! addresses changed are found, and the new addresses recorded (addresses). With seeds, the leader
-//! assigns ids (enrollment.rs), and promotes and removes members (autopilot).
+//! assigns ids (enrollment.rs), and promotes and removes members (autopilot). After a restore or
+//! recovery, the members of both clusters decide which one continues (rivals).
 //!
 //! Invariants: a leader makes one change at a time, and Raft itself rejects a change while another
 //! is uncommitted. Each step is one committed change, and the remaining steps are derived from
@@ -20,7 +21,7 @@ mod conditions;
 mod enrollment;
 mod leadership;
 mod level;
-mod replaced;
+pub(crate) mod rivals;
 mod steps;
 
 use std::{ops::Deref, sync::Arc, time::Duration};

@@ -1,0 +1,36 @@
+//! The methods of [`Store`] that concern restores and recoveries.
+
+use quorate_core::{ClusterId, Command, Term, internal::restore::Lease};
+use tokio::time::Instant;
+
+use super::{Store, Unanswered};
+
+impl Store {
+    /// Returns the clusters that were lately seen in this one's place, each with a peer address.
+    pub fn rivals(&self) -> Vec<(ClusterId, String)> {
+        self.parts.rivals.sightings()
+    }
+
+    /// Returns the term of the last log entry, committed or not.
+    pub fn last_log_term(&self) -> Term {
+        Term(self.parts.rivals.last_log().map_or(0, |it| it.committed_leader_id().term))
+    }
+
+    /// Fails if `command` would grant what a holder from before a restore may still have. Waits for
+    /// up to half of the time until the deadline, so that the caller gets the reason.
+    pub(super) async fn await_leases(
+        &self,
+        command: &Command,
+        deadline: Instant,
+    ) -> Result<(), Unanswered> {
+        let wait = || self.parts.rivals.lease_wait(Lease::granted_by(command)?);
+        let Some(left) = wait() else { return Ok(()) };
+        tokio::time::sleep(left.min(deadline.saturating_duration_since(Instant::now()) / 2)).await;
+        let Some(left) = wait() else { return Ok(()) };
+        Err(self.no_leader(&format!(
+            "the cluster was restored or recovered, and grants no locks or leased keys until the \
+             former holders' leases have expired: retry in {} s",
+            left.as_secs() + 1
+        )))
+    }
+}
