@@ -10,7 +10,7 @@
 //! One deploy follows the other at once. The exception is a copy that was killed with no start after it: that is a
 //! failure, and the operator waits until the cluster tolerates the next.
 //!
-//! `QUORATE_SEEDS=FROM..TO` selects the seeds.
+//! `mistakes` continues a deploy with restores and recoveries. `QUORATE_SEEDS=FROM..TO` selects the seeds.
 
 use std::time::Duration;
 
@@ -64,11 +64,11 @@ struct Operator<'a> {
     has_killed: bool,
 }
 
-fn pick<T: Copy>(choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(choices: &[T]) -> T {
     choices[usize::try_from(draw()).unwrap() % choices.len()]
 }
 
-fn up_to(ms: u64) -> Duration {
+pub(super) fn up_to(ms: u64) -> Duration {
     Duration::from_millis(draw() % ms)
 }
 
@@ -247,35 +247,65 @@ impl Operator<'_> {
     }
 }
 
+/// Starts `seeds` seeds and up to two learners, and runs the deploys. Returns the machines, the seeds first, and
+/// the number of seeds.
+async fn operate(
+    world: &mut World,
+    (seeds, has_faults): (u64, bool),
+    deploys: impl AsyncFnOnce(&mut Operator<'_>),
+) -> (Vec<u64>, usize) {
+    let last_machine = seeds + pick(&[0, 0, 1, 2]);
+    let fleet: Vec<u64> = (1..=last_machine).collect();
+    world.start(&fleet);
+    let is_ready = |world: &World, it: &u64| world.coordinator(*it).is_some_and(is_serving);
+    world.until("the cluster", |world| fleet.iter().all(|it| is_ready(world, it))).await;
+    let seeds = usize::try_from(seeds).unwrap();
+    let mut operator =
+        Operator { world, fleet, seeds, last_machine, has_faults, has_killed: false };
+    operator.world.write(1).await;
+    deploys(&mut operator).await;
+    operator.check().await;
+    (operator.fleet, operator.seeds)
+}
+
+/// Forms a cluster, and sometimes deploys it once. Returns its machines, which all have the present list of seeds,
+/// and the number of seeds.
+pub(super) async fn deployed(world: &mut World, seeds: u64) -> (Vec<u64>, usize) {
+    operate(world, (seeds, false), async |operator| {
+        if draw().is_multiple_of(4) {
+            operator.deploy(pick(&[Deploy::Wiped, Deploy::Surge, Deploy::Moved])).await;
+        }
+        operator.fleet.clone().into_iter().for_each(|it| operator.configure(it, None));
+    })
+    .await
+}
+
 fn run(seed: u64) {
     let seeds = [3, 3, 5, 3, 1, 3, 2, 5][usize::try_from(seed % 8).unwrap()];
     scenario(seed, seeds, async |world| {
-        let last_machine = seeds + pick(&[0, 0, 1, 2]);
-        let fleet: Vec<u64> = (1..=last_machine).collect();
-        world.start(&fleet);
-        let is_ready = |world: &World, it: &u64| world.coordinator(*it).is_some_and(is_serving);
-        world.until("the cluster", |world| fleet.iter().all(|it| is_ready(world, it))).await;
-        let (seeds, has_faults) =
-            (usize::try_from(seeds).unwrap(), seeds >= 3 && !seed.is_multiple_of(5));
-        let mut operator =
-            Operator { world, fleet, seeds, last_machine, has_faults, has_killed: false };
-        operator.world.write(1).await;
-        operator.deploy(DEPLOYS[usize::try_from((seed + seed / 8) % 8).unwrap()]).await;
-        operator.deploy(pick(&DEPLOYS)).await;
-        operator.check().await;
-        assert_eq!(operator.world.clusters.len(), 1, "seed {seed}");
+        operate(world, (seeds, seeds >= 3 && !seed.is_multiple_of(5)), async |operator| {
+            operator.deploy(DEPLOYS[usize::try_from((seed + seed / 8) % 8).unwrap()]).await;
+            operator.deploy(pick(&DEPLOYS)).await;
+        })
+        .await;
+        assert_eq!(world.clusters.len(), 1, "seed {seed}");
     });
 }
 
-#[test]
-fn no_deploy_loses_the_quorum() {
-    let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..28".to_owned());
+/// Runs the seeds that `QUORATE_SEEDS` selects, or else the `usual` ones.
+pub(super) fn run_seeds(name: &str, usual: &str, run: fn(u64)) {
+    let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
     let seeds = from.parse::<u64>().unwrap()..to.parse().unwrap();
     let failed: Vec<u64> =
         seeds.clone().filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err()).collect();
-    println!("deploys: seeds={} failed={}", seeds.count(), failed.len());
+    println!("{name}: seeds={} failed={}", seeds.count(), failed.len());
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
+#[test]
+fn no_deploy_loses_the_quorum() {
+    run_seeds("deploys", "0..28", run);
 }
 
 #[test]

@@ -4,6 +4,9 @@
 
 mod deploys;
 mod founding;
+mod leases;
 mod membership;
+mod mistakes;
+mod offline;
 mod transport;
 mod world;

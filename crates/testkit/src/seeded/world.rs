@@ -1,6 +1,6 @@
 //! Machines that run one configuration under a supervisor, and the invariants that always hold:
 //!
-//! - running members with a leader all belong to one cluster;
+//! - running members with a leader all belong to one cluster, unless the operator has made another;
 //! - a member id of a cluster is used by one disk only;
 //! - the number of failures that a member's voters tolerate never falls, unless an operator removes voters.
 
@@ -65,9 +65,14 @@ pub(super) struct World {
     disks: BTreeMap<(ClusterId, MemberId), u64>,
     /// Every cluster that has had a leader.
     pub(super) clusters: BTreeSet<ClusterId>,
-    acknowledged: Vec<String>,
+    pub(super) acknowledged: Vec<String>,
     /// An operator has removed voters.
     pub(super) has_shrunk: bool,
+    /// An operator has restored or recovered a cluster.
+    pub(super) has_replaced: bool,
+    /// Machines whose coordinator has given way to another cluster. A restart would fail again.
+    pub(super) halted: BTreeSet<u64>,
+    pub(super) clock: SimClock,
     /// Faults and their ends, by the time at which they are due.
     agenda: Vec<(Instant, Event)>,
 }
@@ -90,9 +95,18 @@ struct Machine {
     life: Option<Life>,
 }
 
+/// Why a coordinator has ended.
+#[derive(PartialEq, Eq)]
+enum Exit {
+    Stopped,
+    /// Its data must be set aside.
+    Removed,
+    /// It has given way to another cluster.
+    Halted,
+}
+
 struct Life {
-    /// Returns whether the member was removed, so that its data must be set aside.
-    task: JoinHandle<bool>,
+    task: JoinHandle<Exit>,
     stop: CancellationToken,
     /// Begins a graceful stop.
     leave: CancellationToken,
@@ -121,6 +135,9 @@ impl World {
             clusters: BTreeSet::new(),
             acknowledged: Vec::new(),
             has_shrunk: false,
+            has_replaced: false,
+            halted: BTreeSet::new(),
+            clock: SimClock::new(),
             agenda: Vec::new(),
         }
     }
@@ -141,7 +158,9 @@ impl World {
         for number in machines {
             let machine = self.machines.get_mut(number).unwrap();
             if machine.life.is_none() {
-                machine.life = Some(machine.boot(*number, &self.network, &self.services));
+                self.halted.remove(number);
+                let clock = self.clock.clone();
+                machine.life = Some(machine.boot(*number, &self.network, &self.services, clock));
             }
         }
     }
@@ -226,6 +245,17 @@ impl World {
         let empty = (draw(), MemoryDisk::new());
         let disk = std::mem::replace(&mut self.machines.get_mut(&from).unwrap().disk, empty);
         self.machines.get_mut(&to).unwrap().disk = disk;
+    }
+
+    /// The disk of a stopped machine, and the transport of a command that runs there.
+    pub(super) fn offline(&self, machine: u64) -> (MemoryDisk, MachineTransport) {
+        let transport = MachineTransport::new(&self.network, &self.services, machine);
+        (self.machines[&machine].disk.1.clone(), transport)
+    }
+
+    /// Gives a stopped machine another disk.
+    pub(super) fn replace_disk(&mut self, machine: u64, disk: MemoryDisk) {
+        self.machines.get_mut(&machine).unwrap().disk = (draw(), disk);
     }
 
     /// Cuts these machines off from all others.
@@ -335,10 +365,12 @@ impl World {
             let machine = self.machines.get_mut(&number).unwrap();
             let Some(life) = &mut machine.life else { continue };
             if life.task.is_finished() {
-                let (was_removed, has_left) =
-                    ((&mut life.task).await.unwrap(), life.leave.is_cancelled());
+                let (exit, has_left) = ((&mut life.task).await.unwrap(), life.leave.is_cancelled());
                 self.crash(&[number]);
-                if was_removed && !has_left {
+                if exit == Exit::Halted {
+                    assert!(self.has_replaced, "seed {seed}: m{number} has given way to nothing");
+                    self.halted.insert(number);
+                } else if exit == Exit::Removed && !has_left {
                     self.revert(number);
                 } else if !has_left {
                     self.start(&[number]);
@@ -357,7 +389,7 @@ impl World {
             let holds = life.tolerance >= before || self.has_shrunk;
             assert!(holds, "seed {seed}: {member:?} has only {voters} voters");
         }
-        assert!(led.len() <= 1, "two clusters: {}", self.describe());
+        assert!(led.len() <= 1 || self.has_replaced, "two clusters: {}", self.describe());
         self.clusters.extend(led);
     }
 
@@ -366,7 +398,8 @@ impl World {
         let lines = running.map(|(number, _)| match self.coordinator(*number) {
             Some(it) => {
                 let (id, members) = (it.member_id(), members::list(&it.view()));
-                format!("\nm{number} is member {id}, {:?}, of {members:?}", it.status())
+                let (cluster, status) = (it.cluster_id(), it.status());
+                format!("\nm{number} is member {id} of {cluster}, {status:?}, of {members:?}")
             }
             None => format!("\nm{number} waits for {}", self.waits_for(*number)),
         });
@@ -374,8 +407,18 @@ impl World {
     }
 }
 
+fn gives_way(error: &str) -> bool {
+    ["its cluster was replaced", "another cluster serves"].iter().any(|it| error.contains(it))
+}
+
 impl Machine {
-    fn boot(&self, number: u64, network: &SimNetwork, services: &Services) -> Life {
+    fn boot(
+        &self,
+        number: u64,
+        network: &SimNetwork,
+        services: &Services,
+        clock: SimClock,
+    ) -> Life {
         self.server.validate().unwrap();
         let disk = LifeDisk::new(Arc::new(self.disk.1.clone()));
         let simulated_barrier = SimulatedBarrier::default();
@@ -385,7 +428,7 @@ impl Machine {
             executor: Executor::Tasks,
             simulated_barrier,
             transport: Arc::new(MachineTransport::new(network, services, number)),
-            clock: Arc::new(SimClock::new()),
+            clock: Arc::new(clock),
             draw_cluster_id: draw,
             strategies: Strategies::builtin(),
             checks: Checks::none(),
@@ -403,9 +446,12 @@ impl Machine {
         let task = tokio::spawn(async move {
             let replica = match leaving.run_until_cancelled(applicant.discover(&report)).await {
                 Some(Ok(replica)) if !stopped.is_cancelled() => replica,
-                Some(Err(StartError::Bootstrap(BootstrapError::Removed { .. }))) => return true,
+                Some(Err(StartError::Bootstrap(BootstrapError::Removed { .. }))) => {
+                    return Exit::Removed;
+                }
+                Some(Err(error)) if gives_way(&error.to_string()) => return Exit::Halted,
                 Some(Err(error)) if !stopped.is_cancelled() => panic!("m{number}: {error}"),
-                _ => return false,
+                _ => return Exit::Stopped,
             };
             network.serve(MemberId(number), replica.peer());
             let running = async {
@@ -414,15 +460,18 @@ impl Machine {
                 let fatal = replica.fatal().wait_for(Option::is_some).await.unwrap().clone();
                 Err::<(), _>(fatal.unwrap().to_string())
             };
-            if let Some(Err(error)) = leaving.run_until_cancelled(running).await {
-                assert!(
+            let mut exit = Exit::Stopped;
+            match leaving.run_until_cancelled(running).await {
+                Some(Err(error)) if gives_way(&error) => exit = Exit::Halted,
+                Some(Err(error)) => assert!(
                     stopped.is_cancelled() || error.contains("Restart it"),
                     "m{number}: {error}"
-                );
+                ),
+                _ => {}
             }
             stopped.run_until_cancelled(internal::leave(&replica)).await;
             replica.shutdown().await;
-            false
+            exit
         });
         Life { task, stop, leave, disk, waits_for, coordinator, tolerance: 0 }
     }

@@ -1,0 +1,60 @@
+//! `snapshot restore` and `recover` on a simulated machine, with the checks of the real commands.
+
+use std::sync::Arc;
+
+use quorate_node::{
+    clock::Clock as _,
+    core::{ClusterId, Identity, MemberId, RestoreEpoch, State},
+    restore::internal::{self as restore, Options, Prober, read_disk, write_simulated},
+    storage::{Executor, MemberAddress, MemoryDisk},
+};
+
+use super::{
+    transport::address,
+    world::{World, draw},
+};
+use crate::disk::LifeDisk;
+
+/// What a new cluster is made from.
+pub(super) enum Source {
+    /// The machine's disk.
+    Survivor,
+    Backup(Box<State>),
+}
+
+/// Makes a stopped machine the only member of a new cluster, or returns the command's refusal.
+pub(super) async fn replace(
+    world: &mut World,
+    machine: u64,
+    source: Source,
+    is_forced: bool,
+) -> Result<ClusterId, String> {
+    let (old, transport) = world.offline(machine);
+    let seeds = world.config(machine).seeds.clone().unwrap().addresses;
+    let (prober, mut options) = (Prober::new(Arc::new(transport), seeds), Options::default());
+    options.is_forced = is_forced;
+    let (id, checked) = match source {
+        Source::Backup(state) => {
+            let backup = (*state, "shop".to_owned());
+            (MemberId(1), restore::Source::of_backup(backup, None, &prober, options).await)
+        }
+        Source::Survivor => {
+            let contents = read_disk(mounted(&old), Executor::Tasks).await.unwrap().unwrap();
+            let checked = restore::Source::of_survivor((&contents, &old), &prober, options).await;
+            (contents.identity.member_id, checked)
+        }
+    };
+    let source = checked.map_err(|refusal| refusal.reason)?;
+    let restore_epoch = RestoreEpoch(world.clock.unix_ms() / 1_000);
+    let identity = Identity { cluster_id: ClusterId(draw() >> 11), restore_epoch };
+    let address = MemberAddress { peer: address(machine), client: String::new() };
+    let disk = MemoryDisk::new();
+    write_simulated(source, identity, (id, address), mounted(&disk)).await.unwrap();
+    world.replace_disk(machine, disk);
+    Ok(identity.cluster_id)
+}
+
+/// The disk as a simulated coordinator uses it, which determines its layout.
+fn mounted(disk: &MemoryDisk) -> Arc<LifeDisk> {
+    Arc::new(LifeDisk::new(Arc::new(disk.clone())))
+}
