@@ -4,6 +4,8 @@ kind: ConfigMap
 metadata:
   name: quorate
 data:
+  # For the coordinators and the recovery pod. It is passed as a variable, because the image sets one that overrides the file.
+  data-dir: /var/lib/quorate/data
   # One file for all members. The seeds contain the namespace, so they are set in the StatefulSet.
   node.toml: |
     [listen]
@@ -103,9 +105,11 @@ spec:
       containers:
         - name: coordinator
           # Build config/container/Containerfile and push it to your registry.
-          image: localhost/quorate:0.3.0
-          args: [serve, --config, /etc/quorate/config/node.toml, --data-dir, /var/lib/quorate/data]
+          image: localhost/quorate:0.4.0
+          args: [serve, --config, /etc/quorate/config/node.toml]
           env:
+            - name: QUORATE_DATA_DIR
+              valueFrom: { configMapKeyRef: { name: quorate, key: data-dir } }
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE

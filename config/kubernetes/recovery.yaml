@@ -29,7 +29,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: recovery
-      image: localhost/quorate:0.3.0
+      image: localhost/quorate:0.4.0
       command: [sleep]
       args: [infinity]
       env:
@@ -40,7 +40,7 @@ spec:
         - name: QUORATE_CLUSTER_SEEDS
           value: quorate-0.$(DOMAIN):7201,quorate-1.$(DOMAIN):7201,quorate-2.$(DOMAIN):7201
         - name: QUORATE_DATA_DIR
-          value: /var/lib/quorate/data
+          valueFrom: { configMapKeyRef: { name: quorate, key: data-dir } }
       # Both commands hold the whole state in memory.
       resources:
         requests: { cpu: 500m, memory: 2Gi }

@@ -100,7 +100,12 @@ class Pod:
         self.variables = IMAGE_VARIABLES | {"PATH": "/image:/usr/bin:/bin"}
         fields = {"metadata.name": name, "metadata.namespace": NAMESPACE}
         for it in self.container["env"]:
-            value = self.expand(it["value"]) if "value" in it else fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
+            if "value" in it:
+                value = self.expand(it["value"])
+            elif shared := it["valueFrom"].get("configMapKeyRef"):
+                value = node.objects["ConfigMap", shared["name"]]["data"][shared["key"]]
+            else:
+                value = fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
             self.variables[it["name"]] = value
         self.connect()
         self.mount_image()

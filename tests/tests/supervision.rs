@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use quorate_core::MemberId;
-use quorate_node::config::Config;
+use quorate_node::config::{Config, ServerConfig};
 use quorate_tests::{cluster::Cluster, command::finish};
 
 fn read(name: &str) -> Result<String> {
@@ -34,13 +34,23 @@ async fn the_unit_starts_a_coordinator_and_stops_it() -> Result<()> {
     let text = |path: &Path| path.display().to_string();
     let command = value(&unit, "ExecStart=")?
         .replace("/usr/local/bin/quorate", &text(cluster.binary()))
-        .replace("/etc/quorate/node.toml", &text(cluster.config(id)))
-        .replace("/var/lib/quorate", &text(cluster.data_dir(id)));
-    cluster.spawn_under(id, &["sh", "-c", &format!("exec {command}")])?;
+        .replace("/etc/quorate/node.toml", &text(cluster.config(id)));
+    let data_dir = format!("QUORATE_DATA_DIR={}", text(cluster.data_dir(id)));
+    cluster.spawn_under(id, &["sh", "-c", &format!("{data_dir} exec {command}")])?;
     cluster.wait_healthy().await?;
     let patience = value(&unit, "TimeoutStopSec=")?.trim_end_matches('s').parse()?;
     let status = cluster.stop(id, Duration::from_secs(patience))?;
     ensure!(status.success(), "{status}: {}", cluster.log(id));
+    Ok(())
+}
+
+#[test]
+fn offline_commands_find_the_data_directory_of_the_unit() -> Result<()> {
+    let unit = read("systemd/quorate.service")?;
+    ensure!(!unit.contains("--data-dir") && !unit.contains("QUORATE_DATA_DIR"));
+    ensure!(value(&unit, "#   install -D -m 644 ")?.starts_with("config/systemd/node.toml "));
+    let config = ServerConfig::from_toml_with(&read("systemd/node.toml")?, [])?.config;
+    ensure!(config.node.data_dir == Path::new("/var/lib").join(value(&unit, "StateDirectory=")?));
     Ok(())
 }
 
