@@ -24,6 +24,7 @@ const VARIABLE: &[&str] = &[
     "description",
     "endpoint",
     "file",
+    "left_ms",
     "level_known",
     "message",
     "pid",
@@ -62,6 +63,9 @@ pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Ve
         if line == "settings list" {
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));
+        } else if line.starts_with("network top") {
+            // The order follows the loads, which arrive after a few seconds.
+            today.sort_by_key(|now| shown.iter().position(|was| was["process"] == now["process"]));
         } else if line == "status" {
             // These change when the feature level is raised. `store::compare_state` checks them.
             for (status, was) in today.iter_mut().zip(&shown) {

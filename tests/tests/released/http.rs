@@ -26,7 +26,8 @@ pub(crate) const LIST: &str = "http.txt";
 #[test]
 fn http_routes_stay() -> Result<()> {
     for release in Release::WITH_WORKERS {
-        let broken = replay(&store::open(*release)?, &release.read(LIST)?, Compare::Types)?;
+        let member = store::open_as_recorded(*release)?;
+        let broken = replay(&member, &release.read(LIST)?, Compare::Types)?;
         check(*release, "HTTP routes", "restore the route, its status and its fields.", broken);
     }
     Ok(())

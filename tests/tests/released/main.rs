@@ -5,6 +5,7 @@
 //! the compiler says what is missing. `record` adds a release.
 
 mod answers;
+mod dated;
 mod exceptions;
 mod flags;
 mod http;
@@ -13,6 +14,7 @@ mod job;
 mod lines;
 mod member;
 mod metrics;
+mod policies;
 #[expect(deprecated, reason = "written before anything was")]
 mod program;
 mod record;
@@ -45,19 +47,24 @@ struct Release {
     commit: &'static str,
     /// The feature level of its stored data.
     level: u8,
+    /// A time shortly after its data was recorded, in milliseconds since 1970.
+    recorded_ms: u64,
 }
 
 impl Release {
     /// Oldest first.
-    const ALL: [Self; 3] = [
-        Self { commit: "380bb4d", level: 5 },
-        Self { commit: "0006497", level: 7 },
-        Self { commit: "d95f194", level: 8 },
+    const ALL: [Self; 4] = [
+        Self { commit: "380bb4d", level: 5, recorded_ms: 1_797_618_800_000 },
+        Self { commit: "0006497", level: 7, recorded_ms: 1_798_192_600_000 },
+        Self { commit: "d95f194", level: 8, recorded_ms: 1_798_321_600_000 },
+        Self { commit: "69d5f38e", level: 9, recorded_ms: 1_798_622_880_000 },
     ];
     /// The first release had neither `worker run` nor calls over HTTP.
     const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;
     /// 0.2.0 added seeds, quotas, etcd's API, shards, timers and packed deduplication records.
     const WITH_SEEDS: &[Self] = Self::ALL.split_at(2).1;
+    /// 0.3.0 added keys with a time to live, ownership policies and deployments.
+    const WITH_POLICIES: &[Self] = Self::ALL.split_at(3).1;
 
     fn is_version_0_1(self) -> bool {
         self.level < 8

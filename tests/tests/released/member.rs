@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_node::config::ServerConfig;
 use quorate_tests::{
     cluster::{HEALTHY_WITHIN, POLL, binary},
     command::{Ran, finish},
@@ -21,7 +22,7 @@ use quorate_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{data_dir, http};
+use crate::{data_dir, dated::DatedNode, http};
 
 /// The configuration with which the data was made, without where the member listens.
 pub(crate) const CONFIG: &str = "member.toml";
@@ -41,6 +42,8 @@ pub(crate) struct Member {
     peer: SocketAddr,
     metrics: SocketAddr,
     process: Option<Child>,
+    /// Runs instead of the process after [`Member::start_at`].
+    dated: Option<DatedNode>,
     first_status: Value,
 }
 
@@ -65,8 +68,15 @@ impl Member {
         let own = Ipv4Addr::new(127, 1 + a % 250, b, c);
         let port = 7400 + 10 * COUNT.fetch_add(1, Ordering::Relaxed);
         let [client, peer, metrics] = [port, port + 1, port + 2].map(|port| (own, port).into());
-        let member =
-            Self { folder, client, peer, metrics, process: None, first_status: Value::Null };
+        let member = Self {
+            folder,
+            client,
+            peer,
+            metrics,
+            process: None,
+            dated: None,
+            first_status: Value::Null,
+        };
         for (key, address) in [("client", client), ("peer", peer), ("metrics", metrics)] {
             member.configure("listen", key, address.to_string())?;
         }
@@ -111,6 +121,20 @@ impl Member {
         command.env("QUORATE_NODE_MEMORY_BYTES", MEMORY_BYTES.to_string());
         command.args(["serve", "--config", CONFIG, "--data-dir", "data"]).stderr(log);
         self.process = Some(command.spawn()?);
+        self.wait_serving()
+    }
+
+    /// The same in this process, with a clock that shows `unix_ms`.
+    pub(crate) fn start_at(&mut self, unix_ms: u64) -> Result<()> {
+        let config = fs::read_to_string(self.folder().join(CONFIG))?;
+        let mut server = ServerConfig::from_toml_with(&config, [])?;
+        server.config.node.data_dir = self.folder().join("data");
+        server.memory_bytes = Some(MEMORY_BYTES);
+        self.dated = Some(DatedNode::start(server, unix_ms)?);
+        self.wait_serving()
+    }
+
+    fn wait_serving(&mut self) -> Result<()> {
         let until = Instant::now() + HEALTHY_WITHIN;
         // A linearizable read.
         while !self.run("GET /v1/store/range?selector=any").is_ok_and(|read| read.code == 200) {
@@ -120,20 +144,21 @@ impl Member {
             ensure!(Instant::now() < until, "no leader in {HEALTHY_WITHIN:?}:\n{}", log());
             std::thread::sleep(POLL);
         }
-        self.first_status = self.get("/v1/cluster/status")?;
+        self.first_status = self.call("GET /v1/cluster/status")?;
         // A restored member first reports its memory, which gives the store a quota.
         if self.first_status["level"].as_u64() >= Some(QUOTAS_LEVEL) {
-            while self.get("/v1/quota/list")?["quotas"][0]["bytes_max"] == 0 {
+            while self.call("GET /v1/quota/list")?["quotas"][0]["bytes_max"] == 0 {
                 ensure!(Instant::now() < until, "the store has no quota in {HEALTHY_WITHIN:?}");
                 std::thread::sleep(POLL);
             }
-            self.first_status = self.get("/v1/cluster/status")?;
+            self.first_status = self.call("GET /v1/cluster/status")?;
         }
         Ok(())
     }
 
-    fn get(&self, path: &str) -> Result<Value> {
-        let response = self.run(&format!("GET {path}"))?.stdout;
+    /// Sends an HTTP request, and returns the JSON of its response.
+    pub(crate) fn call(&self, line: &str) -> Result<Value> {
+        let response = self.run(line)?.stdout;
         Ok(serde_json::from_str(response.lines().last().context("no response")?)?)
     }
 
@@ -163,8 +188,11 @@ impl Member {
         Ok(ran)
     }
 
-    /// Ends the coordinator as a crash does.
+    /// Ends the coordinator: a process as a crash does.
     pub(crate) fn kill(&mut self) {
+        if let Some(node) = self.dated.take() {
+            node.stop();
+        }
         if let Some(mut process) = self.process.take() {
             // Nothing can be done about a child that has ended already.
             let _ = process.kill();

@@ -4,8 +4,8 @@
 //! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --test released -- --ignored
 //! ```
 //!
-//! The lists of commands keep their commands and get the answers of that binary. docs/internals/testing.md has
-//! the steps for a new release.
+//! The lists of commands keep their commands and get the answers of that binary. Afterwards, set the release's
+//! `recorded_ms` to the present time. docs/internals/testing.md has the steps for a new release.
 
 use std::{fs, time::Instant};
 
@@ -24,7 +24,7 @@ use quorate_tests::{
 use crate::{
     Release, answers, flags, http, interface, job, lines,
     member::{CONFIG, Member},
-    metrics, seeded,
+    metrics, policies, seeded,
     store::{self, BACKUP, COMMANDS, DATA, RESTORED, STORED},
 };
 
@@ -78,6 +78,12 @@ async fn record_the_workers() -> Result<()> {
 #[ignore = "makes the data of a release, see the module"]
 async fn record_the_seeded_cluster() -> Result<()> {
     seeded::record(RELEASE).await
+}
+
+#[test]
+#[ignore = "makes the data of a release, see the module"]
+fn record_the_policies() -> Result<()> {
+    policies::record(RELEASE)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::{
     Release,
     answers::{Compare, replay},
-    data_dir,
+    data_dir, dated,
     exceptions::{Broken, check},
     member::{CONFIG, Member},
 };
@@ -50,7 +50,8 @@ pub(crate) const REMEDY: &str = "an old shape on disk must still be read, and me
 fn a_released_data_directory_opens_whole() -> Result<()> {
     for release in Release::ALL {
         let stored = release.read(STORED)?;
-        let mut broken = replay(&open(release).context(REMEDY)?, &stored, Compare::Values)?;
+        let mut broken =
+            replay(&open_as_recorded(release).context(REMEDY)?, &stored, Compare::Values)?;
         let stopped = Member::prepare()?;
         unpack_data(release, &stopped)?;
         broken.extend(compare_state(release, &stopped, &stored)?);
@@ -77,7 +78,7 @@ async fn a_released_session_goes_on() -> Result<()> {
 #[test]
 fn released_commands_do_what_they_did() -> Result<()> {
     for release in Release::ALL {
-        let mut member = open(release)?;
+        let mut member = open_as_recorded(release)?;
         let broken = replay(&member, &release.read(COMMANDS)?, Compare::Types)?;
         let remedy = "scripts read the exit code and the JSON fields: put them back; a better name is \
         one more field.";
@@ -122,7 +123,7 @@ pub(crate) fn compare_state(release: Release, member: &Member, list: &str) -> Re
     config.node.data_dir = member.folder().join(DATA);
     let level = Level::told(Some(release.level.into()));
     let view = tokio::runtime::Runtime::new()?.block_on(async {
-        let environment = Environment::of_machine(&config)?;
+        let environment = dated::at(release.recorded_ms, Environment::of_machine(&config)?);
         let replica = Replica::open_at(level, config, environment).context(REMEDY)?;
         let coordinator = replica.join().await?;
         let deadline = Instant::now() + HEALTHY_WITHIN;
@@ -156,6 +157,14 @@ pub(crate) fn open(release: Release) -> Result<Member> {
     let mut member = Member::prepare()?;
     unpack_data(release, &member)?;
     member.start()?;
+    Ok(member)
+}
+
+/// The same at the time of the recording, when none of its history has expired.
+pub(crate) fn open_as_recorded(release: Release) -> Result<Member> {
+    let mut member = Member::prepare()?;
+    unpack_data(release, &member)?;
+    member.start_at(release.recorded_ms)?;
     Ok(member)
 }
 
