@@ -103,6 +103,7 @@ pub(crate) struct RunArgs {
     #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
     pub(crate) op_timeout_ms: u64,
     /// Use mutual TLS on all connections, between coordinators too, with generated certificates.
+    /// The class `cpu` implies it, except with --python.
     #[arg(long)]
     pub(crate) tls: bool,
     /// Run the workers of the workload `messages` in Python: the interpreter, with the package
@@ -120,15 +121,15 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) keep_data: bool,
     /// Minimum number of completed operations for a conclusive run [default: five per second (lock,
-    /// ownership, connection and allocation: one), or 5% of the rate if that is less].
+    /// ownership, connection and allocation: one), or 5% of the rate if that is less; cpu: a fifth].
     #[arg(long)]
     pub(crate) min_ops: Option<u64>,
     /// Minimum number of faults for a conclusive run [default: one in 12 s, or in 30 s for classes
-    /// that take long, and one of each class].
+    /// that take long (cpu: 150 s), and one of each class].
     #[arg(long)]
     pub(crate) min_faults: Option<u64>,
     /// Minimum number of leader changes for a conclusive run [default: one in 30 s, at least one;
-    /// membership, compact and links: one; none for classes that leave the leader in
+    /// membership, compact, links and dns: one; none for classes that leave the leader in
     /// place]. Unless it is 0, each class that should cause elections must cause one.
     #[arg(long)]
     pub(crate) min_leader_changes: Option<u64>,
@@ -223,6 +224,11 @@ impl RunArgs {
         Duration::from_secs(self.time)
     }
 
+    /// Whether connections use TLS. Its handshakes are what `cpu` tests, but Python workers have none.
+    pub(crate) fn has_tls(&self) -> bool {
+        self.tls || (self.classes().contains(&FaultClass::Cpu) && self.python.is_none())
+    }
+
     /// How many clients.
     pub(crate) fn clients(&self) -> u64 {
         // A paused owner must have requests in flight, or its fencing is not tested.
@@ -249,11 +255,13 @@ impl RunArgs {
         let is_service = self.workload.program() == Program::Service;
         let seconds =
             if is_service || classes.iter().any(|class| class.takes_long()) { 30 } else { 12 };
+        // `cpu` suspends the workload for most of a run, and one of its faults can outlast the run.
+        let thinned = if classes.contains(&FaultClass::Cpu) { 5 } else { 1 };
         // A run too short for a turn of every class must still meet a fault.
         let faults = match self.time {
             _ if classes.is_empty() => 0,
             0..15 => 1,
-            time => (time / seconds).max(classes.len() as u64),
+            time => (time / seconds / thinned).max(classes.len() as u64),
         };
         let changes = classes.iter().map(|class| class.leader_changes(self.time)).max();
         let changes = changes.map(|changes| if is_service { changes.min(1) } else { changes });
@@ -263,7 +271,7 @@ impl RunArgs {
         Minimum {
             ops: self
                 .min_ops
-                .unwrap_or(self.time * self.rate.min(self.workload.rate_expected()) / 20),
+                .unwrap_or(self.time * self.rate.min(self.workload.rate_expected()) / 20 / thinned),
             faults: self.min_faults.unwrap_or(faults),
             leader_changes: self.min_leader_changes.unwrap_or(leader_changes),
         }

@@ -32,7 +32,7 @@ use crate::{
         schedule::Schedule,
         world::World,
     },
-    net::{namespace, nft::Firewall, secured},
+    net::{dns::NameServer, namespace, nft::Firewall, secured},
     progress::Progress,
     report,
     workload::{
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
     let binary = args.binary()?;
     eprintln!("seed {seed}, results in {}", store.display());
 
-    if args.tls {
+    if args.has_tls() {
         secured::secure(&store)?;
     }
     let recorder = Recorder::create(&store.join("history.jsonl"))?;
@@ -316,6 +316,10 @@ async fn make_nemesis(
     let hosts: Vec<MemberId> = nodes.iter().copied().chain(spare).collect();
     namespace::build(&hosts).await.context("build the hosts")?;
     let firewall = Firewall::install().await.context("install the filter")?;
+    let mut names = None;
+    if classes.contains(&FaultClass::Dns) {
+        names = Some(NameServer::start().await.context("start the name server")?);
+    }
     let plan = Plan {
         binary: binary.to_owned(),
         program,
@@ -329,7 +333,7 @@ async fn make_nemesis(
     let cluster = Cluster::prepare(&plan).await?;
     let monitor = Monitor::start(&hosts, recorder)?;
     Ok(Nemesis {
-        world: Arc::new(World::new(cluster, firewall, monitor, recorder.clone(), probes)),
+        world: Arc::new(World::new(cluster, firewall, names, monitor, recorder.clone(), probes)),
         schedule: Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
             .outlasting_sessions(program == Program::Service),
         at_once: if mixed { MIXED_AT_ONCE } else { 1 },

@@ -13,7 +13,7 @@ use quorate_proto::v1::{
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::net::{Port, endpoint, secured};
+use crate::net::{Port, dns, endpoint, secured};
 
 /// How long an answer may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -49,8 +49,8 @@ async fn send(host: MemberId, what: Ask) -> Result<(), String> {
         Ask::Add(member, at) => {
             let request = AddMemberRequest {
                 id: member.get(),
-                peer_address: endpoint(at, Port::Peer),
-                client_address: endpoint(at, Port::Client),
+                peer_address: dns::address(at, Port::Peer),
+                client_address: dns::address(at, Port::Client),
                 context: None,
             };
             client.add_member(request).await.map(drop)

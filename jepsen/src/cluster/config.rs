@@ -8,7 +8,7 @@ use std::path::Path;
 
 use quorate_core::MemberId;
 
-use crate::net::{Port, endpoint, secured};
+use crate::net::{Port, dns, endpoint, secured};
 
 /// What differs from the defaults in one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,8 +47,8 @@ pub(crate) fn founder(
         .map(|member| {
             format!(
                 "  {{ id = {member}, peer = \"{}\", client = \"{}\" }},\n",
-                endpoint(*member, Port::Peer),
-                endpoint(*member, Port::Client)
+                dns::address(*member, Port::Peer),
+                dns::address(*member, Port::Client)
             )
         })
         .collect();
@@ -64,7 +64,7 @@ pub(crate) fn joiner(
     tuning: Tuning,
 ) -> String {
     let peers: Vec<String> =
-        through.iter().map(|host| format!("{:?}", endpoint(*host, Port::Peer))).collect();
+        through.iter().map(|host| format!("{:?}", dns::address(*host, Port::Peer))).collect();
     render(member, host, data, tuning, &format!("join = [{}]", peers.join(", ")))
 }
 

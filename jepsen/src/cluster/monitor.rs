@@ -42,6 +42,7 @@ type Leader = Option<(Term, MemberId)>;
 /// The handle. The tasks end with it.
 pub(crate) struct Monitor {
     leader: watch::Receiver<Leader>,
+    is_suspended: watch::Sender<bool>,
     stop: CancellationToken,
     _tasks: JoinSet<()>,
 }
@@ -51,10 +52,12 @@ impl Monitor {
     pub(crate) fn start(nodes: &[MemberId], recorder: &Recorder) -> anyhow::Result<Self> {
         let (sender, leader) = watch::channel(None);
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let (is_suspended, suspended) = watch::channel(false);
         for node in nodes {
             let channel = secured::connect_lazily(&endpoint(*node, Port::Client))?;
-            let follow = follow(*node, channel, sender.clone(), recorder.clone());
-            let count = count_installs(*node, recorder.clone());
+            let follow =
+                follow(*node, channel, sender.clone(), recorder.clone(), suspended.clone());
+            let count = count_installs(*node, recorder.clone(), suspended.clone());
             let stop = stop.clone();
             tasks.spawn(async move {
                 tokio::select! {
@@ -64,7 +67,12 @@ impl Monitor {
                 }
             });
         }
-        Ok(Self { leader, stop, _tasks: tasks })
+        Ok(Self { leader, is_suspended, stop, _tasks: tasks })
+    }
+
+    /// Suspends or resumes polling, which would take much of a starved coordinator's CPU.
+    pub(crate) fn suspend(&self, is_suspended: bool) {
+        self.is_suspended.send_replace(is_suspended);
     }
 
     /// Asks no more: what comes now is the end of the coordinators, not what they agree on.
@@ -83,12 +91,16 @@ async fn follow(
     channel: Channel,
     leader: watch::Sender<Leader>,
     recorder: Recorder,
+    is_suspended: watch::Receiver<bool>,
 ) {
     let mut client = ClusterServiceClient::new(channel);
     let mut ticks = interval(ASK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        if *is_suspended.borrow() {
+            continue;
+        }
         let Ok(Ok(response)) = timeout(ANSWER_WITHIN, client.status(StatusRequest {})).await else {
             continue;
         };
@@ -98,12 +110,15 @@ async fn follow(
     }
 }
 
-async fn count_installs(node: MemberId, recorder: Recorder) {
+async fn count_installs(node: MemberId, recorder: Recorder, is_suspended: watch::Receiver<bool>) {
     let mut ticks = interval(COUNT_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = 0;
     loop {
         ticks.tick().await;
+        if *is_suspended.borrow() {
+            continue;
+        }
         let read = timeout(ANSWER_WITHIN, metrics::value(node, INSTALLS)).await;
         let Some(now) = read.ok().flatten() else { continue };
         // The counter begins anew with every process.

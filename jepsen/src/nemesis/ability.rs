@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use super::fault::FaultClass;
 use crate::{
     cluster::{config::Raft, volume::VolumeKind, wall},
-    net::tool,
+    net::{dns, tool},
 };
 
 /// Drops packets by lot.
@@ -30,6 +30,9 @@ const TRACE: &str = "sleep 5 & s=$!; timeout -s INT 0.4 strace -f -o /dev/null -
 const POWER: &str = "d=$(mktemp -d) && mount -t tmpfs tmpfs $d && truncate -s 8M $d/i && \
     mkfs.ext4 -q -F $d/i && mkdir $d/m && mount -t ext4 -o loop $d/i $d/m && umount $d/m && \
     umount $d && rmdir $d";
+
+/// Mounts a `/proc` that shows the run's own process ids.
+const CPU_TIME: &str = "unshare -p --fork --mount-proc true";
 
 /// The class's tools and where they come from.
 const fn tools(class: FaultClass) -> &'static [(&'static str, &'static str)] {
@@ -58,6 +61,12 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
         FaultClass::SlowDisk | FaultClass::HungDisk => {
             attempt(TRACE, "processes cannot be traced here").await
         }
+        FaultClass::Dns => {
+            let run = "mount -t tmpfs tmpfs /run && touch /run/resolv.conf";
+            let script = format!("{run} && {}", dns::REPLACE_RESOLVER);
+            attempt(&script, "cannot mount over /etc/resolv.conf").await
+        }
+        FaultClass::Cpu => attempt(CPU_TIME, "cannot mount /proc").await,
         FaultClass::Power => attempt(POWER, "needs root and loop devices with ext4").await,
         FaultClass::Clock if wall::library().is_none() => {
             Err("libfaketime not found (apt-get install libfaketime)".to_owned())
@@ -70,8 +79,13 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
 pub(crate) async fn all_here() -> Vec<FaultClass> {
     let mut can = Vec::new();
     for class in FaultClass::ALL {
-        let real = !matches!(class, FaultClass::None | FaultClass::Mixed);
-        if real && find(class).await.is_ok() {
+        // `dns` and `cpu` restart members themselves, and what they require of the cluster would
+        // not be fair under other faults.
+        let mixes = !matches!(
+            class,
+            FaultClass::None | FaultClass::Mixed | FaultClass::Dns | FaultClass::Cpu
+        );
+        if mixes && find(class).await.is_ok() {
             can.push(class);
         }
     }

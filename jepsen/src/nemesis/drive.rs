@@ -6,12 +6,13 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use anyhow::Context;
 use futures::future::try_join_all;
 use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    hold,
+    cpu, hold,
     schedule::{Effect, Injection},
     world::{LOOK_EVERY, Span, World},
 };
@@ -26,6 +27,7 @@ use crate::{
     net::{
         bandwidth,
         delay::Delay,
+        dns::Lookups,
         nft::{Disturbance, Filter},
     },
 };
@@ -47,6 +49,9 @@ const TRANSFER_EVERY: Duration = Duration::from_millis(200);
 
 /// How long one that is killed again and again may run. Long enough for some checkpoints.
 const LIVE_FOR: Duration = Duration::from_millis(900);
+
+/// How long lookups are disturbed before a member is killed, so that short-lived caches expire.
+const KILL_AFTER: Duration = Duration::from_secs(2);
 
 /// One fault at work.
 pub(super) struct Fault {
@@ -106,6 +111,10 @@ impl Fault {
             }
             Effect::Limit(kbit) => self.limit(*kbit).await,
             Effect::Links { filter, down } => self.filter(filter, down).await,
+            Effect::Lookups { lookups, down_for } => self.lookups(*lookups, *down_for).await,
+            Effect::Starve { restarted } => {
+                cpu::starve(&self.world, self.id, &self.span, self.hosts(), restarted).await
+            }
         }
     }
 
@@ -128,6 +137,25 @@ impl Fault {
         self.world.kill(down).await?;
         self.disturb(Disturbance::Filter(filter.clone())).await?;
         self.world.cluster.on(down).try_for_each(|node| node.let_up(self.id))
+    }
+
+    async fn lookups(&self, lookups: Lookups, down_for: Duration) -> anyhow::Result<()> {
+        let names = self.world.names.as_ref().context("the run has no name server")?;
+        // A member that the previous fault has just restarted could not know its peers' addresses.
+        for node in self.world.cluster.on(self.world.cluster.founders()) {
+            self.world.serves(node, SERVE_WITHIN).await;
+        }
+        names.set(lookups);
+        self.span.halt.run_until_cancelled(sleep(KILL_AFTER)).await;
+        // The whole duration follows the kill, so that it outlasts the liveness bound.
+        let span = Span { until: Instant::now() + self.injection.stays, ..self.span.clone() };
+        self.nodes().for_each(|node| node.hold_down(self.id));
+        self.world.kill(self.hosts()).await?;
+        span.wait(down_for).await;
+        self.let_up()?;
+        span.pass().await;
+        names.set(Lookups::HEALTHY);
+        Ok(())
     }
 
     async fn limit(&self, kbit: u32) -> anyhow::Result<()> {

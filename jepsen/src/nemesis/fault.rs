@@ -72,7 +72,11 @@ pub(crate) enum FaultClass {
     Links,
     /// The fsync of one coordinator hangs.
     HungDisk,
-    /// All that this machine can do, several at once.
+    /// Name lookups fail, hang or are slow, while a coordinator is killed and restarted.
+    Dns,
+    /// Coordinators get 3% of a core each, also across restarts.
+    Cpu,
+    /// All that this machine can do except dns and cpu, several at once.
     Mixed,
 }
 
@@ -116,6 +120,36 @@ pub(crate) enum FaultKind {
     Links(Reach),
     /// An fsync hangs.
     HungDisk(Target),
+    /// Name lookups are disturbed.
+    Dns(Outage),
+    /// CPU is scarce.
+    Cpu(Starvation),
+}
+
+names! {
+    /// What happens to name lookups.
+    Outage {
+        /// They fail with SERVFAIL, and the leader is killed.
+        Fail = "fail",
+        /// They take 1 to 2 s, and any one member is restarted.
+        Slow = "slow",
+        /// They get no response, and the leader is killed.
+        Hang = "hang",
+        /// They fail with NXDOMAIN, and the leader is killed.
+        Missing = "missing",
+    }
+}
+
+names! {
+    /// What happens while all coordinators are short of CPU.
+    Starvation {
+        /// All are killed and restarted.
+        RestartAll = "restart_all",
+        /// The leader is killed and restarted.
+        RestartLeader = "restart_leader",
+        /// The workload continues.
+        Loaded = "loaded",
+    }
 }
 
 names! {
@@ -287,7 +321,7 @@ const MIXED_MIN: usize = 3;
 
 impl FaultClass {
     /// All classes.
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 22] = [
         Self::None,
         Self::Partition,
         Self::Kill,
@@ -307,6 +341,8 @@ impl FaultClass {
         Self::Bandwidth,
         Self::Links,
         Self::HungDisk,
+        Self::Dns,
+        Self::Cpu,
         Self::Mixed,
     ];
 
@@ -335,6 +371,8 @@ impl FaultClass {
             Self::Bandwidth => "bandwidth",
             Self::Links => "links",
             Self::HungDisk => "hung_disk",
+            Self::Dns => "dns",
+            Self::Cpu => "cpu",
             Self::Mixed => "mixed",
         }
     }
@@ -361,7 +399,9 @@ impl FaultClass {
             Self::Bandwidth => "links carry 128 kbit/s to 8 Mbit/s (tc)",
             Self::Links => "asymmetric connectivity and blocked peer ports (nftables)",
             Self::HungDisk => "fsync hangs on one coordinator (strace)",
-            Self::Mixed => "all that this machine can do, several at once",
+            Self::Dns => "name lookups fail, hang or are slow, while a coordinator restarts",
+            Self::Cpu => "coordinators get 3% of a core each, with TLS and restarts",
+            Self::Mixed => "all that this machine can do except dns and cpu, several at once",
         }
     }
 
@@ -396,6 +436,8 @@ impl FaultClass {
             Self::Bandwidth => all(Target::ALL, FaultKind::Bandwidth),
             Self::Links => all(Reach::ALL, FaultKind::Links),
             Self::HungDisk => all(&[Target::Leader, Target::One], FaultKind::HungDisk),
+            Self::Dns => all(Outage::ALL, FaultKind::Dns),
+            Self::Cpu => all(Starvation::ALL, FaultKind::Cpu),
         }
     }
 
@@ -405,7 +447,7 @@ impl FaultClass {
             Self::None | Self::Mixed => 0,
             // The leader's place is taken, the cluster grows, it shrinks: each is something else.
             Self::Membership => 3,
-            Self::Links => 2,
+            Self::Links | Self::Dns => 2,
             _ => 1,
         }
     }
@@ -418,8 +460,10 @@ impl FaultClass {
             Self::HungDisk => 0,
             // A leader can outlast the fault on its reserve.
             Self::Disk => 0,
-            // Only the first of its kinds is sure to hit the leader.
-            Self::Membership | Self::Compact | Self::Links => 1,
+            // Not every kind is sure to hit the leader.
+            Self::Membership | Self::Compact | Self::Links | Self::Dns => 1,
+            // A leader that restarts immediately can resume its term.
+            Self::Cpu => 0,
             _ => (seconds / 30).max(1),
         }
     }
@@ -427,7 +471,7 @@ impl FaultClass {
     /// Whether one of its faults takes long, whatever the schedule says.
     pub(crate) const fn takes_long(self) -> bool {
         matches!(self, Self::Disk | Self::SlowDisk | Self::Restart | Self::Membership | Self::Power)
-            || matches!(self, Self::Hold | Self::Links | Self::HungDisk)
+            || matches!(self, Self::Hold | Self::Links | Self::HungDisk | Self::Dns | Self::Cpu)
     }
 
     /// Whether its faults must not meet this class's: at most one at a time does something to the
@@ -482,6 +526,8 @@ impl FaultKind {
             Self::Bandwidth(_) => FaultClass::Bandwidth,
             Self::Links(_) => FaultClass::Links,
             Self::HungDisk(_) => FaultClass::HungDisk,
+            Self::Dns(_) => FaultClass::Dns,
+            Self::Cpu(_) => FaultClass::Cpu,
         }
     }
 
@@ -497,6 +543,8 @@ impl FaultKind {
             | Self::Wipe(target) => target.name(),
             Self::Hold(stall) => stall.name(),
             Self::Links(reach) => reach.name(),
+            Self::Dns(outage) => outage.name(),
+            Self::Cpu(starvation) => starvation.name(),
             Self::Loss(rate) => rate.name(),
             Self::Delay(lag) => lag.name(),
             Self::Clock(motion) => motion.name(),

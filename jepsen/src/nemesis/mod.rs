@@ -5,6 +5,7 @@
 
 pub(crate) mod ability;
 pub(crate) mod bootstrap;
+mod cpu;
 mod drive;
 pub(crate) mod fault;
 mod hold;

@@ -19,7 +19,7 @@ use super::members::Roll;
 use crate::{
     cluster::{Cluster, monitor::Monitor, node::Node, roster},
     history::{CrashEvent, FaultId, What, record::Recorder},
-    net::nft::Firewall,
+    net::{dns::NameServer, nft::Firewall},
     workload::probe::Probes,
 };
 
@@ -35,6 +35,8 @@ pub(crate) struct World {
     pub(crate) cluster: Cluster,
     /// The network.
     pub(crate) firewall: Firewall,
+    /// The name server, in runs with the class `dns`.
+    pub(super) names: Option<NameServer>,
     /// Who leads.
     pub(crate) monitor: Monitor,
     /// Where it is told.
@@ -62,12 +64,22 @@ impl World {
     pub(crate) fn new(
         cluster: Cluster,
         firewall: Firewall,
+        names: Option<NameServer>,
         monitor: Monitor,
         recorder: Recorder,
         probes: Arc<Probes>,
     ) -> Self {
         let roll = Roll::founded(cluster.founders());
-        Self { cluster, firewall, monitor, recorder, probes, roll, faults: AtomicU32::new(0) }
+        Self {
+            cluster,
+            firewall,
+            names,
+            monitor,
+            recorder,
+            probes,
+            roll,
+            faults: AtomicU32::new(0),
+        }
     }
 
     /// The id of a new fault.

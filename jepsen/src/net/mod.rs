@@ -5,6 +5,7 @@
 
 pub(crate) mod bandwidth;
 pub(crate) mod delay;
+pub(crate) mod dns;
 pub(crate) mod isolate;
 pub(crate) mod namespace;
 pub(crate) mod nft;

@@ -14,7 +14,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{HOSTS_MAX, Host};
+use super::{HOSTS_MAX, Host, dns};
 
 /// How long certificates are valid: longer than any run.
 const PERIOD: Duration = Duration::from_secs(30 * 24 * 60 * 60);
@@ -44,8 +44,8 @@ pub(crate) fn secure(dir: &Path) -> anyhow::Result<()> {
     };
     write("ca", authority.issued())?;
     for host in (1..=HOSTS_MAX).map(MemberId) {
-        let address = Host::Node(host).address().to_string();
-        write(&name(host), authority.sign(Purpose::Member, &name(host), &[address], PERIOD)?)?;
+        let addresses = [Host::Node(host).address().to_string(), dns::name(host)];
+        write(&name(host), authority.sign(Purpose::Member, &name(host), &addresses, PERIOD)?)?;
     }
     write(CLIENTS, authority.sign(Purpose::Client, CLIENTS, &[], PERIOD)?)?;
     let file = |end: &str| dir.join(format!("{CLIENTS}.{end}"));

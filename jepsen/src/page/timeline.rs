@@ -166,6 +166,8 @@ pub(crate) fn fault_class(class: &str) -> Class {
         "bandwidth" => "f-bandwidth",
         "links" => "f-links",
         "hung_disk" => "f-hung_disk",
+        "dns" => "f-dns",
+        "cpu" => "f-cpu",
         _ => "f-other",
     }
 }

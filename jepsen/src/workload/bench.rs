@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     history::{Event, Process, Stage, Stamp, Step, Value, What, record::Recorder},
-    net::{Port, endpoint, secured},
+    net::{Port, dns, endpoint, secured},
 };
 
 /// How long a connection may take to come about.
@@ -138,7 +138,7 @@ impl Bench {
 
     /// The client library, with all coordinators.
     pub(crate) fn library(&self) -> Result<quorate_client::Client, quorate_client::Error> {
-        let endpoints = self.nodes.iter().map(|node| endpoint(*node, Port::Client));
+        let endpoints = self.nodes.iter().map(|node| dns::address(*node, Port::Client));
         let config = ClientConfig::new(endpoints).with_first(FirstEndpoint::Random);
         let config = config.with_timeout(LIBRARY_TIMEOUT).with_label("jepsen");
         quorate_client::Client::secured(config, secured::security())

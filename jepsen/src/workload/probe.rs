@@ -7,7 +7,10 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_core::MemberId;
-use tokio::task::JoinSet;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -22,6 +25,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Independent of `--op-timeout-ms`, so that several attempts fit into the liveness bound.
 const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// For coordinators that are short of CPU.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Sends probes. All of them use the same register at a time.
 pub(crate) struct Probes {
@@ -47,6 +53,19 @@ impl Probes {
     /// Sends one write or read through a member, on a new connection.
     pub(crate) async fn send(self: Arc<Self>, node: MemberId, effect: Effect) {
         self.call(&mut Client::impatient(node, TIMEOUT), self.bench.fresh_process(), effect).await;
+    }
+
+    /// Writes through a member until one write succeeds, on one connection. False: `until` came first.
+    pub(crate) async fn write_until(&self, node: MemberId, until: Instant) -> bool {
+        let mut client = Client::new(node, Reads::Linearizable, PATIENT_TIMEOUT);
+        while Instant::now() < until {
+            let step = self.call(&mut client, self.bench.fresh_process(), Effect::Write).await;
+            if matches!(step, Step::Ok { .. }) {
+                return true;
+            }
+            sleep(PERIOD).await;
+        }
+        false
     }
 
     /// Suspends or resumes the workload's clients and the periodic probes.

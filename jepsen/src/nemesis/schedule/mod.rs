@@ -14,13 +14,14 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     fault::{
-        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Stall, Storm, Stress, Target,
+        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Outage, Stall, Starvation,
+        Storm, Stress, Target,
     },
     links, topology,
 };
 use crate::{
     history::impairment::Impairment,
-    net::{CutSet, nft::Filter},
+    net::{CutSet, dns::Lookups, nft::Filter},
 };
 
 /// What to do to whom.
@@ -112,6 +113,18 @@ pub(crate) enum Effect {
         /// Killed, and started when it is over.
         down: Vec<MemberId>,
     },
+    /// All lookups are disturbed. Meanwhile the nodes are killed, and started again.
+    Lookups {
+        /// How the name server responds.
+        lookups: Lookups,
+        /// The time from the kill to the start.
+        down_for: Duration,
+    },
+    /// They get a small share of a core.
+    Starve {
+        /// Killed and started meanwhile.
+        restarted: Vec<MemberId>,
+    },
 }
 
 impl Effect {
@@ -127,6 +140,8 @@ impl Effect {
                 Some(all)
             }
             Self::Delay { .. } | Self::Step(_) | Self::Strobe(_) => Some(Impairment::default()),
+            // Slow lookups are no excuse, even for the member that restarts.
+            Self::Lookups { lookups: Lookups::After(_), .. } => Some(Impairment::default()),
             // The history does not say who votes meanwhile, so no majority is known.
             Self::Members(_) => {
                 Some(Impairment::of_members(&(1..=nodes).map(MemberId).collect::<Vec<_>>()))
@@ -175,6 +190,9 @@ const HOLD_FAULT_MS: Range<u64> = 6_000..8_000;
 
 /// The first fault of a class must cause an election, even if the first votes are split.
 const FIRST_FAULT_MIN: Duration = Duration::from_secs(3);
+
+/// Without lookups, a killed leader stays down long enough for the others to replace it.
+const LEADER_DOWN_FOR: Duration = Duration::from_secs(5);
 
 /// Longer than any fault. The fsync continues when the fault is healed.
 const HANG: Duration = Duration::from_secs(600);
@@ -244,7 +262,7 @@ impl Schedule {
         deck.has_struck = true;
         let stays_ms = match kind.class() {
             _ if is_long => LONG_FAULT_MS,
-            FaultClass::Links | FaultClass::HungDisk => LIVENESS_FAULT_MS,
+            FaultClass::Links | FaultClass::HungDisk | FaultClass::Dns => LIVENESS_FAULT_MS,
             FaultClass::Hold => HOLD_FAULT_MS,
             _ => self.pace.fault_ms.clone(),
         };
@@ -290,6 +308,8 @@ impl Schedule {
                 let (filter, down, detail) = links::draw(reach, &self.nodes, leader, &mut self.rng);
                 (Effect::Links { filter, down }, self.nodes.clone(), Some(detail))
             }
+            FaultKind::Dns(outage) => self.lookups(outage, leader),
+            FaultKind::Cpu(starvation) => self.starve(starvation, leader),
             FaultKind::Delay(lag) => self.delay(lag, leader),
             FaultKind::Clock(motion) => self.clock(motion, leader),
             FaultKind::SlowDisk(barrier) => self.barriers(barrier, leader),
@@ -324,6 +344,43 @@ impl Schedule {
         let kbit = 128 << self.rng.random_range(0..=6_u32);
         let detail = format!("{kbit} kbit/s for {}", topology::names(&nodes));
         (Effect::Limit(kbit), nodes, Some(detail))
+    }
+
+    fn lookups(
+        &mut self,
+        outage: Outage,
+        leader: Option<MemberId>,
+    ) -> (Effect, Vec<MemberId>, Option<String>) {
+        let lookups = match outage {
+            Outage::Fail => Lookups::Fail,
+            Outage::Missing => Lookups::Missing,
+            Outage::Hang => Lookups::Hang,
+            Outage::Slow => {
+                let delay = Duration::from_millis(self.rng.random_range(1_000..=2_000));
+                let nodes = self.pick(Target::One, leader);
+                let detail = format!("by {delay:?}, {} restarts", topology::names(&nodes));
+                let (lookups, down_for) = (Lookups::After(delay), Duration::ZERO);
+                return (Effect::Lookups { lookups, down_for }, nodes, Some(detail));
+            }
+        };
+        let nodes = self.pick(Target::Leader, leader);
+        let detail = format!("{} dies and restarts", topology::names(&nodes));
+        (Effect::Lookups { lookups, down_for: LEADER_DOWN_FOR }, nodes, Some(detail))
+    }
+
+    fn starve(
+        &mut self,
+        starvation: Starvation,
+        leader: Option<MemberId>,
+    ) -> (Effect, Vec<MemberId>, Option<String>) {
+        let restarted = match starvation {
+            Starvation::RestartAll => self.nodes.clone(),
+            Starvation::RestartLeader => self.pick(Target::Leader, leader),
+            Starvation::Loaded => Vec::new(),
+        };
+        let detail = format!("{} restart", topology::names(&restarted));
+        let detail = (!restarted.is_empty()).then_some(detail);
+        (Effect::Starve { restarted }, self.nodes.clone(), detail)
     }
 
     fn delay(

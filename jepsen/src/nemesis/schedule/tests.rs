@@ -189,9 +189,19 @@ fn what_is_full_cut_off_late_or_under_stress_has_its_size() {
 
 #[test]
 fn faults_that_test_liveness_outlast_its_bound() {
-    for fault in play(&mut schedule(1, 5, &[FaultClass::Links, FaultClass::HungDisk]), 20) {
+    let classes = [FaultClass::Links, FaultClass::HungDisk, FaultClass::Dns];
+    for fault in play(&mut schedule(1, 5, &classes), 20) {
         assert!(fault.stays > crate::check::liveness::BOUND, "{}", fault.kind);
     }
+}
+
+#[test]
+fn only_a_member_that_restarts_without_lookups_need_not_serve() {
+    for outage in [Outage::Fail, Outage::Missing, Outage::Hang] {
+        let fault = met(FaultKind::Dns(outage));
+        assert_eq!((fault.effect.impairs(5), fault.nodes), (None, vec![MemberId(2)]));
+    }
+    assert_eq!(met(FaultKind::Dns(Outage::Slow)).effect.impairs(5), Some(Impairment::default()));
 }
 
 #[test]
