@@ -88,7 +88,14 @@ impl Load {
         let (last, _) = any.entries("").await?;
         self.finish.send_replace(Some(last));
         let stories = timeout(PHASE, self.followers.join_all()).await;
-        let stories = stories.with_context(|| format!("no follower end at {last} in {PHASE:?}"))?;
+        let mut stories =
+            stories.with_context(|| format!("no follower end at {last} in {PHASE:?}"))?;
+
+        // The cluster also writes by itself, such as to clear an alert, so a follower may be past `last`.
+        let (now, _) = any.entries("").await?;
+        for story in &mut stories {
+            story.changes.retain(|change| change.revision <= last || change.revision > now);
+        }
 
         let mut replicas = Vec::new();
         for coordinator in coordinators {
