@@ -1,8 +1,9 @@
 //! The rolling upgrade test: coordinators and workers of an older release are replaced one by one, under load.
 //!
 //! 1. Under old coordinators, each worker is upgraded and rolled back.
-//! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back), and each leads at
-//!    every stage. The feature level rises after the last one, and not before.
+//! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back). At every stage,
+//!    leadership is transferred between all pairs, and each member is killed while it leads. The feature
+//!    level rises after the last upgrade, and not before.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
 //! 4. With only new workers, the job's stateful processes are sharded.
 //!
@@ -13,6 +14,7 @@
 //! exact, all replicas are equal, and the old release refuses data of a higher level with a message.
 
 mod job;
+mod leaders;
 mod once;
 mod tls;
 pub mod worker;
@@ -44,6 +46,14 @@ const SESSIONS: u32 = 2;
 const WRITES_PER_STEP: u64 = 300;
 /// How long a member may take to stop, or to find out that it must not run.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
+
+/// Coordinator replacements before the last one, which raises the feature level.
+const COORDINATORS: &[(MemberId, Release)] = &[
+    (MemberId(1), Release::New),
+    (MemberId(1), Release::Old),
+    (MemberId(1), Release::New),
+    (MemberId(2), Release::New),
+];
 
 /// Worker replacements before the coordinators are upgraded. They leave `w3` new.
 const WORKERS_BEFORE: &[Replacement] = &[
@@ -135,13 +145,7 @@ pub async fn replace_one_by_one(
     replace_workers(&mut job, WORKERS_BEFORE, say)?;
     job.apply(Release::New)?;
 
-    for (id, release) in
-        [(1, Release::New), (1, Release::Old), (1, Release::New), (2, Release::New)]
-    {
-        restart(&mut cluster, MemberId(id), binaries.of(release)).await?;
-        let summary = stage(&mut cluster, &load, old_level).await?;
-        say(format!("coordinator {id} is {release}: {summary}; {}", job.progress()?));
-    }
+    mix_coordinators(&mut cluster, (&load, &job), binaries, old_level, say).await?;
     restart(&mut cluster, MemberId(3), new).await?;
     let new_level = wait_raised(&cluster).await?;
     say(format!("coordinator 3 is new: feature level {new_level}; {}", job.progress()?));
@@ -157,7 +161,8 @@ pub async fn replace_one_by_one(
     load.go_on(WRITES_PER_STEP, &cluster).await?;
     same_states(&mut cluster).await?;
     let once = once.end().await?;
-    let report = load.end(&cluster).await?;
+    let mut report = load.end(&cluster).await?;
+    report.kills = u32::try_from(COORDINATORS.len() * cluster.ids().len())?;
     ensure!(report.is_clean(), "{report}\n{}\n{}", report.details.join("\n"), cluster.logs());
     if new_level > old_level {
         too_late(&mut cluster, binaries, new_level, say).await?;
@@ -195,22 +200,32 @@ async fn restart(cluster: &mut Cluster, id: MemberId, binary: &Path) -> Result<(
     cluster.wait_caught_up(id).await
 }
 
-/// Everybody leads for a while, and nothing is raised.
-async fn stage(cluster: &mut Cluster, load: &Load, level: Level) -> Result<String> {
-    for id in cluster.ids() {
-        let until = Instant::now() + HEALTHY_WITHIN;
-        while cluster.wait_leader().await? != id {
-            ensure!(Instant::now() < until, "member {id} does not lead\n{}", cluster.logs());
-            // Refused while another change of leadership is under way.
-            drop(cluster.coordinator(id).lead().await);
+/// Upgrades all coordinators but the last, with one rollback, and changes leaders in every state.
+async fn mix_coordinators(
+    cluster: &mut Cluster,
+    (load, job): (&Load, &Job<'_>),
+    binaries: Binaries<'_>,
+    level: Level,
+    say: &mut impl FnMut(String),
+) -> Result<()> {
+    let mut releases: BTreeMap<_, _> =
+        cluster.ids().into_iter().map(|id| (id, Release::Old)).collect();
+    for &(id, release) in COORDINATORS {
+        restart(cluster, id, binaries.of(release)).await?;
+        releases.insert(id, release);
+        let changes = leaders::change(cluster, load, binaries, &releases).await;
+        let changes = changes.with_context(|| format!("with the coordinators {releases:?}"))?;
+        let index = same_states(cluster).await?;
+        for coordinator in cluster.running() {
+            let status = coordinator.status().await?;
+            ensure!(status.level == level, "raised too early: {status:?}");
         }
-        load.go_on(WRITES_PER_STEP, cluster).await?;
-        let status = cluster.coordinator(id).status().await?;
-        ensure!(status.level == level, "raised too early: {status:?}");
+        let (acked, job) = (load.acknowledged(), job.progress()?);
+        say(format!(
+            "coordinator {id} is {release}: {changes}; same states at {index}, acked={acked}; {job}"
+        ));
     }
-    let index = same_states(cluster).await?;
-    let acked = load.acknowledged();
-    Ok(format!("each member led, same states at {index}, acked={acked}"))
+    Ok(())
 }
 
 /// Waits until all members are at the highest level that they know, and returns it.
