@@ -154,7 +154,7 @@ impl Client {
 
     fn scan(&self, prefix: Text, page: u32) -> PyResult<Scan> {
         let call = self.client.checked()?.range(entries(prefix.0));
-        Ok(Scan::new(self.face, call.limit(page).without_count()))
+        Ok(Scan::new(self.face, call, page))
     }
 
     fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use pyo3::{prelude::*, types::PyString};
-use quorate_client::{Call, Error, Page, Response, ResumeToken, WatchedChange, records::Range};
+use quorate_client::{Call, Error, ResumeToken, WatchedChange, records::Range};
 use quorate_core::{ClusterId, Key, KeyedRecord, RestoreEpoch, Revision, Versioned};
 use tokio::sync::Mutex;
 
@@ -71,9 +71,10 @@ impl Record {
     }
 }
 
-type Pages = BoxStream<'static, Result<Response<Page>, Error>>;
+type Pages = BoxStream<'static, Result<Vec<KeyedRecord>, Error>>;
 
-/// A paginated read of the entries in a range.
+/// The entries of a range at one revision. They are read before the first page is returned, since no revision is
+/// retained for as long as a caller may iterate.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Scan {
     face: CallAdapter,
@@ -81,8 +82,14 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub(crate) fn new(face: CallAdapter, call: Call<Range>) -> Self {
-        Self { face, pages: InRuntime::new(Arc::new(Mutex::new(call.pages().boxed()))) }
+    pub(crate) fn new(face: CallAdapter, call: Call<Range>, page: u32) -> Self {
+        let page = if page == 0 { usize::MAX } else { page as usize };
+        let pages = stream::once(call.all()).map_ok(move |all| {
+            let mut records = all.value.into_iter();
+            let next = move || Some(Ok(records.by_ref().take(page).collect()));
+            stream::iter(std::iter::from_fn(next))
+        });
+        Self { face, pages: InRuntime::new(Arc::new(Mutex::new(pages.try_flatten().boxed()))) }
     }
 }
 
@@ -93,7 +100,7 @@ impl Scan {
         let pages = self.pages.clone();
         self.face.run(py, async move {
             let page = pages.lock().await.try_next().await?;
-            Ok(page.map(|page| Record::all(&page.value.records)).unwrap_or_default())
+            Ok(page.map(|page| Record::all(&page)).unwrap_or_default())
         })
     }
 }

@@ -140,6 +140,15 @@ def test_a_watch_goes_on_after_a_token(client):
         client.watch("x/", since="yesterday")
 
 
+def test_entries_are_of_one_revision(client):
+    for key in ("one/a", "one/b", "one/c"):
+        client.put(key, "old")
+    entries = client.entries("one/", page=1)
+    first = next(entries)
+    client.put("one/c", "new")
+    assert [it.text for it in (first, *entries)] == ["old"] * 3
+
+
 def test_a_mapping_follows_entries(client):
     client.put("c/a", "1")
     states = client.follow("c/")

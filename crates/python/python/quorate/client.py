@@ -104,10 +104,9 @@ class Client:
         return found
 
     async def entries(self, prefix: Text = "", *, page: int = 1_000) -> AsyncIterator[Record]:
-        """Streams the entries with this prefix, in key order and in pages.
+        """Yields the entries with this prefix at one revision, in key order.
 
-        Each page may be newer than the one before, so a transaction can appear in part, and a `watch` that starts afterwards
-        misses the changes between the pages. To read all entries at one revision, use `follow`.
+        All of them are read before the first is yielded. `page` is how many become Python objects at a time.
 
         >>> for name in ("ann", "bob"):
         ...     revision = await client.put(f"users/{name}", "here")
