@@ -7,7 +7,7 @@
 //!
 //! Invariants: a round begins after the reads that it serves arrived, and only responses to
 //! requests sent after that confirm it ([`Acknowledgements`]). One round runs at a time for local
-//! readers, and one for peers.
+//! readers. A peer has already batched its readers, so its round waits for no other.
 
 use std::{
     mem,
@@ -41,7 +41,9 @@ type Index = Result<LogIndex, Unanswered>;
 #[derive(Clone)]
 pub(crate) struct Reads {
     here: Arc<Waiting>,
-    peers: Arc<Waiting>,
+    raft: Raft,
+    acknowledgements: Arc<Acknowledgements>,
+    round_max: Duration,
 }
 
 /// The readers of the next round.
@@ -73,7 +75,7 @@ impl Reads {
     /// Like `index`, but fails if this coordinator does not lead. A peer's request is never
     /// forwarded: two members that each believe the other leads would deadlock.
     pub(crate) async fn index_as_leader(&self) -> Index {
-        self.peers.wait().await
+        within(self.round_max, confirm(&self.raft, &self.acknowledgements)).await
     }
 }
 
@@ -87,31 +89,24 @@ pub(crate) fn start(
     tasks: &Tasks,
     stop: CancellationToken,
 ) -> Reads {
-    let reads = Reads { here: Arc::default(), peers: Arc::default() };
-    for (waiting, asks) in [(&reads.here, true), (&reads.peers, false)] {
-        let (raft, transport) = (raft.clone(), transport.clone());
-        let acknowledgements = acknowledgements.clone();
-        let rounds =
-            Rounds { raft, acknowledgements, transport, cluster, round_max, asks, leader: None };
-        tasks.spawn_critical("read indexes", rounds.run(waiting.clone(), stop.clone()));
-    }
+    let acknowledgements = acknowledgements.clone();
+    let reads = Reads { here: Arc::default(), raft, acknowledgements, round_max };
+    let rounds = Rounds { reads: reads.clone(), transport, cluster, leader: None };
+    tasks.spawn_critical("read indexes", rounds.run(stop));
     reads
 }
 
 struct Rounds {
-    raft: Raft,
-    acknowledgements: Arc<Acknowledgements>,
+    reads: Reads,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
-    round_max: Duration,
-    /// Whether to ask the leader when this coordinator does not lead.
-    asks: bool,
     /// The last leader queried, with its address and connection.
     leader: Option<(MemberId, String, Arc<dyn Peer>)>,
 }
 
 impl Rounds {
-    async fn run(mut self, waiting: Arc<Waiting>, stop: CancellationToken) {
+    async fn run(mut self, stop: CancellationToken) {
+        let waiting = self.reads.here.clone();
         loop {
             tokio::select! {
                 biased;
@@ -138,25 +133,18 @@ impl Rounds {
     }
 
     async fn round(&mut self) -> Index {
-        let limit = self.round_max;
-        let round = async {
-            if self.asks && !self.raft.is_leader() {
-                self.ask().await
-            } else {
-                confirm(&self.raft, &self.acknowledgements).await
-            }
-        };
-        match tokio::time::timeout(limit, round).await {
-            Ok(index) => index,
-            Err(_) => Err(no_quorum(None, format!("no quorum responded within {limit:?}"))),
+        if self.reads.raft.is_leader() {
+            self.reads.index_as_leader().await
+        } else {
+            within(self.reads.round_max, self.ask()).await
         }
     }
 
     async fn ask(&mut self) -> Index {
-        let Some((leader, address)) = leader_of(&self.raft) else {
+        let Some((leader, address)) = leader_of(&self.reads.raft) else {
             return Err(no_quorum(None, "there is no leader".into()));
         };
-        let me = *self.raft.node_id();
+        let me = *self.reads.raft.node_id();
         if leader == MemberId(me) {
             return Err(no_quorum(None, "leadership is changing".into()));
         }
@@ -177,6 +165,11 @@ impl Rounds {
             None => Err(no_quorum(Some(leader), "empty response".into())),
         }
     }
+}
+
+async fn within(limit: Duration, round: impl Future<Output = Index>) -> Index {
+    let late = |_| no_quorum(None, format!("no quorum responded within {limit:?}"));
+    tokio::time::timeout(limit, round).await.map_err(late)?
 }
 
 /// Runs one round on the leader: waits until a quorum has acknowledged requests sent after this
