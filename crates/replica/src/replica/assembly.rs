@@ -57,15 +57,9 @@ impl Replica {
             limit: self.config.raft.contact_max(),
             every: self.config.raft.heartbeat() / 2,
         };
-        let acknowledgements = self.acknowledgements.clone();
-        let contact = Contact::start(
-            raft.clone(),
-            heard.clone(),
-            acknowledgements,
-            timing,
-            tasks,
-            stop.clone(),
-        );
+        let acks = self.acknowledgements.clone();
+        let contact =
+            Contact::start(raft.clone(), heard.clone(), acks, timing, tasks, stop.clone());
         let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
         let reads = self.start_reads(raft.clone(), cluster);
         let members =

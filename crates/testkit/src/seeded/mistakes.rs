@@ -50,6 +50,8 @@ struct Operator<'a> {
     seeds: Vec<u64>,
     backups: Vec<State>,
     is_forcing: bool,
+    /// A backup has no addresses, so two restored machines that are no seeds could never find each other.
+    has_restored_learner: bool,
     /// Whether clients write to the original cluster, and to the others.
     writes: [bool; 2],
     original: ClusterId,
@@ -141,9 +143,11 @@ impl Operator<'_> {
 
     async fn replace(&mut self, machine: u64) {
         let age = usize::try_from(draw() % 3).unwrap();
-        let (source, act) = if chance(2) {
+        let is_seed = self.seeds.contains(&machine);
+        let (source, act) = if chance(2) || !is_seed && self.has_restored_learner {
             (Source::Survivor, "recover".to_owned())
         } else {
+            self.has_restored_learner |= !is_seed;
             self.world.replace_disk(machine, MemoryDisk::new());
             (Source::Backup(Box::new(self.backups[age].clone())), format!("restore backup {age}"))
         };
@@ -268,6 +272,7 @@ fn run(seed: u64) {
             seeds: fleet[..seeds].to_vec(),
             fleet,
             backups: Vec::new(),
+            has_restored_learner: false,
             is_forcing: seed % 10 == 9,
             writes: [chance(2), chance(2)],
             served: BTreeMap::new(),

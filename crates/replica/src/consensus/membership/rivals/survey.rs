@@ -150,7 +150,11 @@ impl Rivals {
                 if own.is_newer(&other) {
                     return Err(BootstrapError::contested(me, *id, &at.address));
                 }
-                if own.is_newcomer() || reports.iter().any(|it| trusted.contains(&it.address)) {
+                let is_sibling = !other.replaces(self.members.cluster);
+                if own.is_newcomer()
+                    || is_sibling
+                    || reports.iter().any(|it| trusted.contains(&it.address))
+                {
                     return Err(BootstrapError::replaced(me, *id, &at.address));
                 }
             }

@@ -197,103 +197,43 @@ mod tests {
         (old, new)
     }
 
+    type Change = fn(&mut Side, &mut Side);
+
+    #[track_caller]
+    fn assert_stops(changes: &[Change], expected: Option<Stops>) {
+        let now = Instant::now();
+        let (mut old, mut new) = sides(now);
+        changes.iter().for_each(|change| change(&mut old, &mut new));
+        let stops = (old.yields_to(&new, now), new.yields_to(&old, now));
+        assert_eq!(stops, (expected == Some(Stops::Old), expected == Some(Stops::New)));
+    }
+
     #[test]
     fn each_situation_stops_at_most_one_cluster() {
-        type Change = fn(&mut Side, &mut Side);
-        fn regain(old: &mut Side) {
+        let regained: Change = |old, _| {
             old.served = Periods::default();
             old.served.note(Instant::now(), Duration::ZERO);
-        }
-        fn lose(side: &mut Side) {
-            (side.has_quorum, side.served) = (false, Periods::default());
-        }
+        };
+        let old_lost: Change = |old, _| (old.has_quorum, old.served) = (false, Periods::default());
+        let new_lost: Change = |_, new| (new.has_quorum, new.served) = (false, Periods::default());
+        let old_wrote: Change = |old, _| old.last_write = 7;
+        let new_wrote: Change = |_, new| new.last_write = 6;
+        let newcomer: Change = |_, new| new.started = None;
         let (old, new) = (Some(Stops::Old), Some(Stops::New));
-        let cases: [(&str, Change, _); 13] = [
-            ("kept", |_, new| new.last_write = 6, new),
-            ("kept, and electing", |old, _| old.has_quorum = false, None),
-            ("forced", |_, new| new.lineage.as_mut().unwrap().is_forced = true, old),
-            ("regained", |old, _| regain(old), old),
-            (
-                "regained, with the only writes",
-                |old, _| {
-                    regain(old);
-                    old.last_write = 6;
-                },
-                new,
-            ),
-            (
-                "regained, and both have writes",
-                |old, new| {
-                    regain(old);
-                    old.last_write = 7;
-                    new.last_write = 6;
-                },
-                old,
-            ),
-            (
-                "regained, and the new one elects",
-                |old, new| {
-                    regain(old);
-                    new.has_quorum = false;
-                },
-                None,
-            ),
-            (
-                "regained, and the new one is gone",
-                |old, new| {
-                    regain(old);
-                    lose(new);
-                },
-                new,
-            ),
-            (
-                "a returning majority",
-                |old, _| {
-                    lose(old);
-                    old.last_write = 6;
-                },
-                old,
-            ),
-            (
-                "a newcomer and a running majority",
-                |old, new| {
-                    lose(old);
-                    new.started = None;
-                },
-                new,
-            ),
-            (
-                "a newcomer and a minority",
-                |old, new| {
-                    lose(old);
-                    old.has_running_quorum = false;
-                    new.started = None;
-                },
-                None,
-            ),
-            (
-                "an older release with a leader",
-                |old, _| {
-                    regain(old);
-                    old.is_legacy = true;
-                },
-                new,
-            ),
-            (
-                "only the name in common",
-                |old, _| {
-                    lose(old);
-                    old.id = 7;
-                },
-                None,
-            ),
-        ];
-        for (name, change, expected) in cases {
-            let now = Instant::now();
-            let (mut one, mut other) = sides(now);
-            change(&mut one, &mut other);
-            let stops = (one.yields_to(&other, now), other.yields_to(&one, now));
-            assert_eq!(stops, (expected == old, expected == new), "{name}");
-        }
+
+        assert_stops(&[new_wrote], new);
+        assert_stops(&[|old, _| old.has_quorum = false], None);
+        assert_stops(&[|_, new| new.lineage.as_mut().unwrap().is_forced = true], old);
+        assert_stops(&[regained], old);
+        assert_stops(&[regained, old_wrote], new);
+        assert_stops(&[regained, old_wrote, new_wrote], old);
+        assert_stops(&[regained, |_, new| new.has_quorum = false], None);
+        assert_stops(&[regained, new_lost], new);
+        assert_stops(&[regained, |old, _| old.is_legacy = true], new);
+        assert_stops(&[old_lost, old_wrote], old);
+        assert_stops(&[old_lost, newcomer], new);
+        assert_stops(&[old_lost, newcomer, |old, _| old.has_running_quorum = false], None);
+        // Only the name is the same.
+        assert_stops(&[old_lost, |old, _| old.id = 7], None);
     }
 }
