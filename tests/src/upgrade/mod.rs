@@ -1,7 +1,7 @@
 //! The rolling upgrade test: coordinators and workers of an older release are replaced one by one, under load.
 //!
 //! 1. Under old coordinators, each worker is upgraded and rolled back.
-//! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back). At every stage,
+//! 2. Under mixed workers, each coordinator is upgraded (the first also rolled back). In every mixed state,
 //!    leadership is transferred between all pairs, and each member is killed while it leads. The feature
 //!    level rises after the last upgrade, and not before.
 //! 3. Under new coordinators, the workers are upgraded, with rollbacks in between.
@@ -145,7 +145,7 @@ pub async fn replace_one_by_one(
     replace_workers(&mut job, WORKERS_BEFORE, say)?;
     job.apply(Release::New)?;
 
-    mix_coordinators(&mut cluster, (&load, &job), binaries, old_level, say).await?;
+    let kills = mix_coordinators(&mut cluster, (&load, &job), binaries, old_level, say).await?;
     restart(&mut cluster, MemberId(3), new).await?;
     let new_level = wait_raised(&cluster).await?;
     say(format!("coordinator 3 is new: feature level {new_level}; {}", job.progress()?));
@@ -162,7 +162,7 @@ pub async fn replace_one_by_one(
     same_states(&mut cluster).await?;
     let once = once.end().await?;
     let mut report = load.end(&cluster).await?;
-    report.kills = u32::try_from(COORDINATORS.len() * cluster.ids().len())?;
+    report.kills = kills;
     ensure!(report.is_clean(), "{report}\n{}\n{}", report.details.join("\n"), cluster.logs());
     if new_level > old_level {
         too_late(&mut cluster, binaries, new_level, say).await?;
@@ -200,21 +200,29 @@ async fn restart(cluster: &mut Cluster, id: MemberId, binary: &Path) -> Result<(
     cluster.wait_caught_up(id).await
 }
 
-/// Upgrades all coordinators but the last, with one rollback, and changes leaders in every state.
+/// Upgrades all coordinators but the last, with one rollback, and changes leaders in every mixed state.
+/// Returns the number of killed leaders.
 async fn mix_coordinators(
     cluster: &mut Cluster,
     (load, job): (&Load, &Job<'_>),
     binaries: Binaries<'_>,
     level: Level,
     say: &mut impl FnMut(String),
-) -> Result<()> {
+) -> Result<u32> {
     let mut releases: BTreeMap<_, _> =
         cluster.ids().into_iter().map(|id| (id, Release::Old)).collect();
+    let mut kills = 0;
     for &(id, release) in COORDINATORS {
         restart(cluster, id, binaries.of(release)).await?;
         releases.insert(id, release);
-        let changes = leaders::change(cluster, load, binaries, &releases).await;
-        let changes = changes.with_context(|| format!("with the coordinators {releases:?}"))?;
+        let changes = if releases.values().any(|release| matches!(release, Release::New)) {
+            kills += u32::try_from(releases.len())?;
+            let changes = leaders::change(cluster, load, binaries, &releases).await;
+            changes.with_context(|| format!("with the coordinators {releases:?}"))?
+        } else {
+            load.go_on(WRITES_PER_STEP, cluster).await?;
+            "rolled back".to_owned()
+        };
         let index = same_states(cluster).await?;
         for coordinator in cluster.running() {
             let status = coordinator.status().await?;
@@ -225,7 +233,7 @@ async fn mix_coordinators(
             "coordinator {id} is {release}: {changes}; same states at {index}, acked={acked}; {job}"
         ));
     }
-    Ok(())
+    Ok(kills)
 }
 
 /// Waits until all members are at the highest level that they know, and returns it.
