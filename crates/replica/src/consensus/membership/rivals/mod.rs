@@ -10,7 +10,7 @@
 //! of its own runs, and none of a rival. From then on it delays its grants, until the leases of the
 //! former cluster have expired.
 //!
-//! Invariants: an established cluster stops for its successor only at an address in its own membership
+//! Invariants: a cluster stops for an unforced successor only at an address in its own membership
 //! or configuration, so a restore drill elsewhere stops no member. A request is recorded before it is
 //! answered, under the lock that a new cluster starts under: either the new cluster counts a former
 //! member as running, or that member learns of the start.

@@ -150,9 +150,9 @@ impl Rivals {
                 if own.is_newer(&other) {
                     return Err(BootstrapError::contested(me, *id, &at.address));
                 }
-                let is_sibling = !other.replaces(self.members.cluster);
+                let may_be_drill = other.replaces(self.members.cluster) && !other.is_forced();
                 if own.is_newcomer()
-                    || is_sibling
+                    || !may_be_drill
                     || reports.iter().any(|it| trusted.contains(&it.address))
                 {
                     return Err(BootstrapError::replaced(me, *id, &at.address));
@@ -184,8 +184,7 @@ impl Rivals {
         }
         let mut reports = self.survey(Reach::Outside, self.members.contact_max / 2).await;
         reports.retain(|it| it.cluster() == former);
-        let is_forced = self.known.lock().lineage.as_ref().is_some_and(|it| it.is_forced);
         let is_reached = reports.iter().any(|it| it.wire.member_id == request.from);
-        is_forced || is_reached && Side::of(&reports).yields_to(&own, Instant::now())
+        own.is_forced() || is_reached && Side::of(&reports).yields_to(&own, Instant::now())
     }
 }

@@ -112,6 +112,10 @@ impl Side {
         rank(self, other) > rank(other, self)
     }
 
+    pub(super) fn is_forced(&self) -> bool {
+        self.lineage.as_ref().is_some_and(|it| it.is_forced)
+    }
+
     /// Whether it was restored or recovered, and has not served yet.
     pub(super) fn is_newcomer(&self) -> bool {
         self.lineage.is_some() && self.started.is_none()
