@@ -13,7 +13,7 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use crate::{
     allowlist::Allowlist,
     certificate::Certificate,
-    error::TlsError,
+    error::{TlsError, ended},
     handshake::{Handshake, Peer},
     monitored::Monitored,
     reload::Certificates,
@@ -214,7 +214,14 @@ impl Acceptor {
             Ok(tls) => Ok((tls, handshake.peer())),
             Err((error, stream)) => {
                 drop(timeout(LINGER_MAX, linger(stream)).await);
-                Err(handshake.explain(&error))
+                Err(match handshake.explain(&error) {
+                    TlsError::Plain(_) if ended(error.kind()) => TlsError::Refused(
+                        "the client left during the TLS handshake: it may have timed out, or not \
+                         trust this server"
+                            .into(),
+                    ),
+                    error => error,
+                })
             }
         }
     }

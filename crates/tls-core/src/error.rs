@@ -56,7 +56,7 @@ impl TlsError {
 }
 
 /// Returns whether the peer closed or reset the connection.
-fn ended(kind: io::ErrorKind) -> bool {
+pub(crate) fn ended(kind: io::ErrorKind) -> bool {
     matches!(kind, io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
 }
 
