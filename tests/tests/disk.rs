@@ -163,6 +163,7 @@ impl Rig {
         self.until("writes resume", async |rig| Ok(rig.put("after", 0).await?.is_none())).await
     }
 
+    /// Waits until they hold only the history, which may take a sixteenth of a 256 MiB disk.
     async fn until_checkpoints_are_small(&mut self) -> Result<()> {
         let are_small = async |rig: &mut Self| {
             let mut largest = 0_f64;
@@ -170,7 +171,7 @@ impl Rig {
                 largest =
                     largest.max(rig.cluster.metric(id, "quorate_storage_checkpoint_bytes").await?);
             }
-            Ok(largest < 4e6)
+            Ok(largest < 17e6)
         };
         self.until("the checkpoints are small", are_small).await
     }

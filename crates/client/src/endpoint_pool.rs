@@ -23,7 +23,7 @@ use tonic::transport::Endpoint as TonicEndpoint;
 use crate::{
     authorized::{AuthorizedChannel, Transport},
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
-    error::Error,
+    error::{Effect, Error},
     internal::Embedding,
     pipeline::Pipeline,
     security::Security,
@@ -75,6 +75,8 @@ pub(crate) struct EndpointPool {
 #[derive(Debug)]
 struct Member {
     endpoint: Endpoint,
+    /// Its host, unless that is an IP address.
+    name: Option<Name>,
     channels: Vec<(AuthorizedChannel, Arc<Pipeline>)>,
     turn: AtomicUsize,
     health: Mutex<Health>,
@@ -184,6 +186,18 @@ impl EndpointPool {
         self.members[index.0].health.lock().failed_at.is_some_and(|at| at >= since)
     }
 
+    /// Returns the error of a call that timed out, which names the endpoints that could not even be dialed.
+    pub(crate) fn timed_out(&self, effect: Effect, after: Duration) -> Error {
+        let names = self.members.iter().filter_map(|it| it.name.as_ref()?.unresolved());
+        let names = names.collect::<Vec<_>>().join(", ");
+        if names.is_empty() || effect == Effect::Write {
+            return Error::timed_out(effect, after);
+        }
+        Error::deadline_exceeded(format!(
+            "no response within {after:.1?}; the name server has not resolved {names}"
+        ))
+    }
+
     /// Acquires the endpoint's probe lock, so that only one call probes it at a time.
     pub(crate) async fn probe_lock(&self, index: EndpointIndex) -> tokio::sync::MutexGuard<'_, ()> {
         self.members[index.0].probe_lock.lock().await
@@ -231,7 +245,7 @@ impl Member {
             .http2_max_local_error_reset_streams(None::<usize>);
         // A failover to this endpoint must not depend on the name server.
         let name = transport.uri().host().and_then(Name::of);
-        if let Some(name) = name.filter(|_| embedding.in_process.is_none()) {
+        if let Some(name) = name.as_ref().filter(|_| embedding.in_process.is_none()) {
             name.refresh();
         }
         let mut tcp = HttpConnector::new();
@@ -256,6 +270,7 @@ impl Member {
         let channels = channels.collect();
         Ok(Self {
             endpoint,
+            name,
             channels,
             turn: AtomicUsize::new(0),
             health: Mutex::default(),

@@ -74,6 +74,12 @@ impl Name {
         self.0.state.borrow().addresses.contains(&address)
     }
 
+    /// Returns the name, if it was looked up and no lookup has succeeded yet.
+    pub fn unresolved(&self) -> Option<&str> {
+        let state = self.0.state.borrow();
+        (state.started_at.is_some() && state.addresses.is_empty()).then_some(&self.0.host)
+    }
+
     /// Looks the name up. Returns the last good addresses if that fails or is slow.
     pub(crate) async fn resolve(&self) -> io::Result<Vec<IpAddr>> {
         self.start(Duration::ZERO);
@@ -175,7 +181,9 @@ mod tests {
         assert_eq!(error.to_string(), "cannot resolve m1.test: no server");
 
         assert!(timeout(2 * FRESH_WAIT_MAX, name.resolve()).await.is_err());
+        assert_eq!(name.unresolved(), Some("m1.test"));
         answer(Ok(vec![old])).await;
+        assert_eq!(name.unresolved(), None);
         assert!(name.has(old), "the lookup outlives its caller");
 
         for _ in 0..3 {

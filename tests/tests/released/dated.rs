@@ -27,7 +27,7 @@ impl Clock for Shifted {
 }
 
 /// Sets an environment's clock to `unix_ms`.
-pub(crate) fn at(unix_ms: u64, mut environment: Environment) -> Environment {
+fn at(unix_ms: u64, mut environment: Environment) -> Environment {
     environment.clock = Arc::new(Shifted(unix_ms, Instant::now()));
     environment
 }

@@ -53,7 +53,7 @@ fn a_data_directory_with_policies_opens_whole() -> Result<()> {
         member.wait_newest_level()?;
         check_as_recorded(&member)?;
         let mut broken = replay(&member, &stored, Compare::Values)?;
-        broken.extend(store::compare_state(release, &unpack(release)?, &stored)?);
+        broken.extend(store::compare_state(&unpack(release)?, &stored)?);
         check(release, "data directories with policies", REMEDY, broken);
     }
     Ok(())

@@ -61,7 +61,7 @@ fn a_seeded_data_directory_opens_whole() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let stored = release.read(STORED)?;
         let mut broken = replay(&open(release).context(REMEDY)?, &stored, Compare::Values)?;
-        broken.extend(store::compare_state(release, &unpack(release)?, &stored)?);
+        broken.extend(store::compare_state(&unpack(release)?, &stored)?);
         check(release, "seeded data directories", REMEDY, broken);
     }
     Ok(())

@@ -10,24 +10,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
-use quorate_core::{Level, MemberId, SessionId};
-use quorate_node::{Environment, Replica, config::Config, coordinator::Freshness};
+use quorate_core::{MemberId, SessionId};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
-use quorate_tests::{
-    calls::{self, Coordinator, timed},
-    cluster::{HEALTHY_WITHIN, POLL},
-};
+use quorate_storage::internal::read_contents;
+use quorate_tests::calls::{self, Coordinator, timed};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use crate::{
     Release,
     answers::{Compare, replay},
-    data_dir, dated,
     exceptions::{Broken, check},
-    member::{CONFIG, Member},
+    member::Member,
 };
 
 /// The data directory, a `.gz` for each file.
@@ -54,7 +49,7 @@ fn a_released_data_directory_opens_whole() -> Result<()> {
             replay(&open_as_recorded(release).context(REMEDY)?, &stored, Compare::Values)?;
         let stopped = Member::prepare()?;
         unpack_data(release, &stopped)?;
-        broken.extend(compare_state(release, &stopped, &stored)?);
+        broken.extend(compare_state(&stopped, &stored)?);
         check(release, "data directories", REMEDY, broken);
     }
     Ok(())
@@ -105,7 +100,7 @@ fn a_released_backup_is_restored() -> Result<()> {
         broken.extend(replay(&member, online, Compare::Values)?);
         // Later releases recorded the hash after a memory report, whose time is part of it.
         if release.is_version_0_1() {
-            broken.extend(compare_state(release, &stopped, online)?);
+            broken.extend(compare_state(&stopped, online)?);
         }
         check(release, "backups", REMEDY, broken);
     }
@@ -114,33 +109,16 @@ fn a_released_backup_is_restored() -> Result<()> {
 
 /// Compares the feature level and the state hash of a member's data with the `status` in `list`.
 ///
-/// A process raises the level soon after its start, which changes the hash. So the data is opened
-/// here, by a coordinator that supports no higher level than the release did.
-pub(crate) fn compare_state(release: Release, member: &Member, list: &str) -> Result<Vec<Broken>> {
+/// A coordinator raises the level and writes by itself soon after its start, which changes the hash. So
+/// the checkpoint is loaded and the log applied here, without one.
+pub(crate) fn compare_state(member: &Member, list: &str) -> Result<Vec<Broken>> {
     let (_, status) = list.split_once("$ status\n").context("the list has a status")?;
     let was: Value = serde_json::from_str(status.lines().next().unwrap_or_default())?;
-    let mut config = Config::from_toml(&fs::read_to_string(data_dir().join(CONFIG))?)?;
-    config.node.data_dir = member.folder().join(DATA);
-    let level = Level::told(Some(release.level.into()));
-    let view = tokio::runtime::Runtime::new()?.block_on(async {
-        let environment = dated::at(release.recorded_ms, Environment::of_machine(&config)?);
-        let replica = Replica::open_at(level, config, environment).context(REMEDY)?;
-        let coordinator = replica.join().await?;
-        let deadline = Instant::now() + HEALTHY_WITHIN;
-        let view = loop {
-            match coordinator.read(Freshness::Linearizable, deadline).await {
-                Ok(view) => break view,
-                Err(error) => ensure!(Instant::now() < deadline, "no leader: {error}"),
-            }
-            tokio::time::sleep(POLL).await;
-        };
-        replica.shutdown().await;
-        Ok(view)
-    })?;
-    let is = [
-        ("level", json!(view.state.level().get())),
-        ("state_hash", json!(view.state.hash().to_string())),
-    ];
+    let dir = member.folder().join(DATA);
+    let contents = tokio::runtime::Runtime::new()?.block_on(read_contents(&dir)).context(REMEDY)?;
+    let state = contents.context("the directory has no member")?.state;
+    let is =
+        [("level", json!(state.level().get())), ("state_hash", json!(state.hash().to_string()))];
     let changed = is.iter().filter(|(field, is)| was.get(field).is_some_and(|was| was != is));
     let found = changed.map(|(field, is)| format!("[0].{field} is {is}, was {}", was[field]));
     Ok(found.map(|found| Broken::new("answer status", found)).collect())

@@ -25,10 +25,6 @@ pub(crate) struct StatusRow {
     pub(crate) leader_id: Option<u64>,
     /// The index of the last applied log entry.
     pub(crate) applied_index: Option<u64>,
-    /// The term of the last entry in its log. `None` for a release before 0.4.0.
-    pub(crate) last_log_term: Option<u64>,
-    /// The index of that entry, which may be neither applied nor committed.
-    pub(crate) last_log_index: Option<u64>,
     /// Its revision.
     pub(crate) revision: Option<u64>,
     /// Its cluster id, 16 hex digits.
@@ -51,6 +47,10 @@ pub(crate) struct StatusRow {
     pub(crate) level_known: Option<u8>,
     /// How many more voters of the cluster may fail. `None` if there is no quorum.
     pub(crate) failures_tolerated: Option<usize>,
+    /// The term of the last entry in its log. `None` for a release before 0.4.0.
+    pub(crate) last_log_term: Option<u64>,
+    /// The index of that entry, which may be neither applied nor committed.
+    pub(crate) last_log_index: Option<u64>,
     /// What it waits for while the cluster is forming.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<String>,

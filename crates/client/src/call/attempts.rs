@@ -271,7 +271,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let answer = match result {
-            None => return Err(Error::timed_out(effect, self.started.elapsed())),
+            None => return Err(client.pool().timed_out(effect, self.started.elapsed())),
             Some(Err(status)) => return Err(Error::from_status(&status, effect)),
             Some(Ok(answer)) => answer.into_inner(),
         };

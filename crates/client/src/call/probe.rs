@@ -62,7 +62,7 @@ pub(super) async fn find(
             },
             () = sleep(stagger), if more => {}
             () = sleep_until(deadline) => {
-                let late = || Error::timed_out(Effect::None, started.elapsed());
+                let late = || pool.timed_out(Effect::None, started.elapsed());
                 return Err(failure.unwrap_or_else(late));
             }
         }

@@ -112,7 +112,8 @@ pub enum BootstrapError {
     #[error(
         "member {me} must not serve: {message}. Its data is unchanged. To join that cluster, empty \
          the data directory and start again; with node.id, run `quorate member rejoin --config \
-         FILE` instead. To replace that cluster with this data, run `quorate recover --force`"
+         FILE` instead. To replace that cluster with this data, run `quorate recover --config \
+         FILE --force`"
     )]
     #[non_exhaustive]
     Contested {

@@ -76,8 +76,14 @@ impl Prober {
         })
     }
 
-    /// Asks the configured addresses and `more`, then the members that these know.
-    async fn probe(&self, cluster: ClusterId, more: &[String]) -> Vec<Report> {
+    /// Asks the configured addresses and `more`, then the members that these know. Adds a warning
+    /// for each that may run, but cannot be asked.
+    async fn probe(
+        &self,
+        cluster: ClusterId,
+        more: &[String],
+        warnings: &mut Vec<String>,
+    ) -> Vec<Report> {
         let Some(transport) = &self.transport else { return Vec::new() };
         let (mut reports, mut asked) = (Vec::<Report>::new(), BTreeSet::from([String::new()]));
         for _ in 0..2 {
@@ -88,7 +94,16 @@ impl Prober {
                 let peer = transport.peer(MemberId(0), address, Lane::Control);
                 Report::ask((peer.as_ref(), address), (cluster, None), self.timeout).await
             });
-            reports.extend(join_all(asking).await.into_iter().flatten());
+            for (address, result) in new.iter().zip(join_all(asking).await) {
+                match result {
+                    Ok(report) => reports.extend(report),
+                    Err(_) if self.own.contains(address) => {}
+                    Err(cause) => warnings.push(format!(
+                        "cannot check whether a member runs at {address}: {cause}; with TLS, \
+                         members respond only to the certificate in --config"
+                    )),
+                }
+            }
         }
         reports
     }
@@ -117,8 +132,9 @@ impl Source {
         options: Options,
     ) -> Result<Self, Refusal> {
         let (former, revision) = (state.identity().cluster_id, state.revision().get());
-        let (waits, mut reports) = (Waits::of_stale(&state), prober.probe(former, &[]).await);
+        let waits = Waits::of_stale(&state);
         let mut source = Self::new(state, name, options, waits);
+        let mut reports = prober.probe(former, &[], &mut source.warnings).await;
         reports.retain(|it| Some(it.cluster()) != joined);
         // Such a directory cannot be used while that coordinator runs: it is a drill, or a preparation.
         let is_taken = |own: &String| reports.iter().any(|it| it.address == *own);
@@ -130,8 +146,8 @@ impl Source {
             };
             let (reason, remedy) = if side.has_running_quorum {
                 let remedy = "to bring back one member, start it with an empty data directory (with \
-                              node.id, run `quorate member rejoin`); to replace the cluster, stop all \
-                              its members first";
+                              node.id, run `quorate member rejoin --config FILE`); to replace \
+                              the cluster, stop all its members first";
                 (has_quorum(cluster, &members), remedy)
             } else if members.iter().any(is_newer) {
                 let running = named(&members);
@@ -140,7 +156,8 @@ impl Source {
                 );
                 (
                     reason,
-                    "run `quorate recover` on one of those members instead, or stop them first",
+                    "run `quorate recover --config FILE` on one of those members instead, or stop \
+                     them first",
                 )
             } else {
                 source.warn_of(&members);
@@ -180,7 +197,8 @@ impl Source {
         }
         let others = membership.nodes().filter(|(id, _)| **id != me.get());
         source.lineage.former_addresses.extend(others.map(|(_, node)| node.peer.clone()));
-        let reports = prober.probe(own, &source.lineage.former_addresses).await;
+        let reports =
+            prober.probe(own, &source.lineage.former_addresses, &mut source.warnings).await;
         for (cluster, side, members) in source.rivals(reports) {
             if cluster == own {
                 source.compare_survivors(contents, members)?;

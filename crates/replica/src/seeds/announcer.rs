@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use quorate_core::ClusterId;
+
 use super::Context;
 use crate::{consensus::contact::Contact, log};
 
@@ -39,8 +41,8 @@ async fn announce_to(seed: &str, context: &Context, contact: &Contact) -> String
                 foreign = there.cluster_id;
                 log::error!(
                     seed,
-                    its_cluster = foreign,
-                    this_cluster = me.cluster_id,
+                    its_cluster = %ClusterId(foreign),
+                    this_cluster = %ClusterId(me.cluster_id),
                     "a seed belongs to another cluster of the same name: stop the coordinators of \
                      the wrong one and empty their data directories"
                 );

@@ -292,3 +292,23 @@ fn run(seed: u64) {
 fn no_restore_or_recovery_ends_a_live_cluster() {
     run_seeds("mistakes", "0..8", run);
 }
+
+#[test]
+fn a_restored_member_yields_to_a_majority_that_starts_with_it() {
+    scenario(1, 3, async |world| {
+        let (fleet, _) = deployed(world, 3).await;
+        world.has_replaced = true;
+        let backup = Box::new(world.coordinator(fleet[0]).unwrap().view().state.clone());
+        world.check_data(&fleet).await;
+        world.crash(&fleet);
+        world.pass(SECOND).await;
+        world.replace_disk(fleet[0], MemoryDisk::new());
+        offline::replace(world, fleet[0], Source::Backup(backup), false).await.unwrap();
+        world.start(&fleet[..1]);
+        world.pass(SECOND).await;
+        world.start(&fleet[1..]);
+        world.pass(10 * SECOND).await;
+        assert_eq!(Vec::from_iter(world.halted.clone()), fleet[..1]);
+        world.check_data(&fleet[1..]).await;
+    });
+}

@@ -77,6 +77,16 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
             .hint(format!("tried {}", endpoints.join(", ")))
             .hint(hint);
     }
+    let mut clusters = survey.rows.iter().filter_map(|row| row.cluster_id.as_deref());
+    if clusters.next().is_some_and(|first| clusters.any(|id| id != first)) {
+        return failure(
+            "no leader has a quorum: the coordinators are of different clusters".into(),
+        )
+        .hint(
+            "if they were restored one by one, stop them, empty their data directories, and \
+                 restore them with one --cluster-id and --restore-epoch",
+        );
+    }
     let voters = survey.members.iter().filter(|member| member.state == MemberState::Voter);
     let voters: Vec<_> = voters.map(|member| member.id).collect();
     let answering = voters.iter().filter(|id| survey.runs(**id)).count();

@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
 use quorate_storage::MemberAddress;
+use quorate_tls_core::internal::Name;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -292,6 +293,12 @@ impl AddressKeeper {
         let (peer, client) = listens.filter(|_| peer.is_none() && !self.reached)?;
         let listens = Some(MemberAddress { peer, client }).filter(|listens| listens != recorded)?;
         let answers = self.search.process(self.members.me, &recorded.peer).await;
+        // A name server that is down is no reason to give up a name that the configuration still has.
+        let name = recorded.peer.rsplit_once(':').and_then(|(host, _)| Name::of(host));
+        let is_configured = self.parts.configured.iter().any(|(_, it)| *it == recorded.peer);
+        if is_configured && name.is_some_and(|name| name.unresolved().is_some()) {
+            return None;
+        }
         self.reached = answers == Some(self.parts.process);
         (!self.reached).then_some(listens)
     }

@@ -199,7 +199,8 @@ impl Rivals {
             return;
         }
         let mut known = self.known.lock();
-        if other.is_newer(&own) {
+        // A former member that stops may have writes that this cluster lacks.
+        if other.is_newer(&own) || known.started.is_some() {
             known.sight(&sender);
         }
         let key = (sender.cluster(), MemberId(sender.wire.member_id));

@@ -57,25 +57,37 @@ impl Report {
     }
 
     /// Asks the coordinator at `address`, on behalf of `cluster`. A command has no `sender`. `None`:
-    /// no member of a cluster responds in time.
+    /// no member of a cluster runs there.
+    ///
+    /// # Errors
+    /// Returns the cause if it is unknown whether one does.
     pub(crate) async fn ask(
         (peer, address): (&dyn Peer, &str),
         (cluster, sender): (ClusterId, Option<&v1::ClusterReport>),
         timeout: Duration,
-    ) -> Option<Self> {
+    ) -> Result<Option<Self>, String> {
         let mut request = v1::CompareRequest::default();
         request.sender = sender.cloned();
         let asking = async {
             // A call alone would not wait for a slow lookup.
-            peer.connect().await.ok()?;
+            peer.connect().await?;
             match peer.compare(request).await {
-                Ok(response) => response.receiver.map(Self::new),
-                Err(error) if error.kind == PeerErrorKind::Invalid => identify(peer, cluster).await,
-                Err(_) => None,
+                Ok(response) => Ok(response.receiver.map(Self::new)),
+                Err(error) => match error.kind {
+                    PeerErrorKind::Invalid => Ok(identify(peer, cluster).await),
+                    PeerErrorKind::NotReady => Ok(None),
+                    _ => Err(error),
+                },
             }
         };
-        let report = tokio::time::timeout(timeout, asking).await.ok()??;
-        Some(Self { address: address.to_owned(), ..report })
+        match tokio::time::timeout(timeout, asking).await {
+            Ok(Ok(report)) => Ok(report.map(|it| Self { address: address.to_owned(), ..it })),
+            Ok(Err(error)) if error.message.to_lowercase().contains("connection refused") => {
+                Ok(None)
+            }
+            Ok(Err(error)) => Err(error.message),
+            Err(_) => Err(format!("no response within {timeout:?}")),
+        }
     }
 }
 

@@ -13,6 +13,8 @@ use crate::{bootstrap::BootstrapError, consensus::responses::in_contact, log, tr
 
 /// Interval between the rounds of a new cluster that does not serve yet.
 const START_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a lone new member waits before it first serves. After a power loss, the former majority may be starting too.
+const START_GRACE: Duration = Duration::from_secs(3);
 /// Interval at which the leader of a restored cluster asks the addresses outside its membership.
 const OUTSIDE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -95,7 +97,7 @@ impl Rivals {
             let peer = transport.peer(id.unwrap_or(MemberId(0)), address, Lane::Control);
             Report::ask((peer.as_ref(), address), sender, timeout).await
         });
-        join_all(asked).await.into_iter().flatten().collect()
+        join_all(asked).await.into_iter().flatten().flatten().collect()
     }
 
     /// The addresses to ask, each with the id of the member that should be there.
@@ -135,6 +137,7 @@ impl Rivals {
         ours.iter().try_for_each(|peer| self.learn(peer))?;
         let report = if others.is_empty() { self.report() } else { self.confirmed_report().await };
         let trusted: Vec<_> = report.addresses().cloned().chain(self.outside()).collect();
+        let is_alone = ours.is_empty() && trusted.iter().any(|it| *it != trusted[0]);
         ours.push(report);
         let (me, own, now) = (self.members.me, Side::of(&ours), Instant::now());
 
@@ -165,7 +168,9 @@ impl Rivals {
         }
         if let Some(lineage) = known.lineage.clone().filter(|_| known.started.is_none()) {
             // A rival gets time to regain its quorum or, if this cluster was forced, to stop renewing leases.
-            if !own.has_running_quorum || has_live_rival && now < began + ELECTION_GRACE {
+            let is_early = has_live_rival && now < began + ELECTION_GRACE
+                || is_alone && !own.is_forced() && now < began + START_GRACE;
+            if !own.has_running_quorum || is_early {
                 return Ok(());
             }
             self.start(&mut known, lineage, now)?;
