@@ -155,6 +155,8 @@ pub(crate) async fn finish(
     member.start()?;
     Expected::before_repair(1..=COUNTED).check(member).context("as stored")?;
     change(member)?;
+    // A deployment restarts the processes after the last delivery, and their metrics are absent meanwhile.
+    let restarts = is_pending(member)?;
 
     let worker = member.worker("w2")?;
     let remaining = Expected::before_repair(ACKNOWLEDGED + 1..=LINES).output;
@@ -164,7 +166,9 @@ pub(crate) async fn finish(
         Ok(())
     });
     delivered.with_context(|| worker.log())?;
-    metrics::compare(release, metrics::WORKER_LIST, worker.metrics()?).await?;
+    if !restarts {
+        metrics::compare(release, metrics::WORKER_LIST, worker.metrics()?).await?;
+    }
     worker.stop()?;
     Expected::before_repair(1..=LINES).check(member).context("after resuming")?;
     let repeated = &output(member)? - &remaining;
@@ -175,6 +179,12 @@ pub(crate) async fn finish(
     member.succeed("network failed job --retry").with_context(|| worker.log())?;
     worker.stop()?;
     Expected::of(1..=LINES, &[]).check(member).context("after retrying the failed messages")
+}
+
+/// Whether a change of the job waits for its messages in flight.
+pub(crate) fn is_pending(member: &Member) -> Result<bool> {
+    let found = rows(member, "kv list networks/job/deploy/pending --keys-only", ["key"])?;
+    Ok(!found.is_empty())
 }
 
 /// Runs the job until it stalls, kills worker and coordinator, and stores what they left.

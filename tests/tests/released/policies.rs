@@ -21,7 +21,7 @@ use crate::{
     Release,
     answers::{self, Compare, replay},
     exceptions::check,
-    job::{self, rows},
+    job::{self, is_pending, rows},
     member::{CONFIG, Member},
     store::{self, BACKUP, DATA, REMEDY},
 };
@@ -117,11 +117,6 @@ fn check_as_recorded(member: &Member) -> Result<()> {
 
 fn holds(member: &Member) -> Result<String> {
     shown(member, "partition holds --network stock", ["policy", "worker"])
-}
-
-fn is_pending(member: &Member) -> Result<bool> {
-    let found = rows(member, "kv list networks/job/deploy/pending --keys-only", ["key"])?;
-    Ok(!found.is_empty())
 }
 
 /// The fields of the rows that a command prints, sorted, in one line.

@@ -15,7 +15,8 @@ for line in sys.stdin:
         assert event["partition"] == f"carts/{event['shard']}" and "." in event["epoch"], event
         gained.add(event["shard"])
     elif event["type"] == "map":
-        mapped |= {it["shard"] for it in event["owners"] if (it["worker"], it["address"]) == ("carts.copy", "carts.invalid:8080")}
+        own = ("carts.copy", "carts.invalid:8080")
+        mapped |= {it["shard"] for it in event["owners"] if (it["worker"], it["address"]) == own}
     if gained == mapped == {0, 1}:
         sys.exit(0)
 sys.exit(9)
