@@ -47,6 +47,9 @@ const PORT_MIN: u16 = 7100;
 /// How many ports a cluster has: three for each id that a member may get.
 const PORTS: u16 = 300;
 
+/// After so many clusters, a process uses the ports of its first ones again.
+const CLUSTERS_MAX: u16 = 190;
+
 /// A member that moved has the ports of an id that is so much higher.
 const MOVED: u64 = 40;
 
@@ -91,7 +94,7 @@ impl Cluster {
     /// # Errors
     /// When the binary is not there or files cannot be written.
     pub fn prepare_with(members: u64, settings: &str) -> Result<Self> {
-        let port = PORT_MIN + PORTS * CLUSTERS.fetch_add(1, Ordering::Relaxed);
+        let port = PORT_MIN + PORTS * (CLUSTERS.fetch_add(1, Ordering::Relaxed) % CLUSTERS_MAX);
         let binary = binary()?;
         let folder = tempfile::Builder::new().prefix("quorate-cluster-").tempdir()?;
         let ids: Vec<MemberId> = (1..=members).map(MemberId).collect();

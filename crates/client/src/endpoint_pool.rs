@@ -15,6 +15,7 @@ use std::{
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
+use quorate_platform::random;
 use quorate_tls_core::internal::{HANDSHAKE_MAX, Name};
 use rand::RngExt as _;
 use tokio::time::Instant;
@@ -108,7 +109,7 @@ impl EndpointPool {
             .collect::<Result<_, _>>()?;
         let preferred = match config.first {
             FirstEndpoint::First => 0,
-            FirstEndpoint::Random => rand::rng().random_range(0..members.len()),
+            FirstEndpoint::Random => random::generator().random_range(0..members.len()),
         };
         Ok(Self { members, preferred: AtomicUsize::new(preferred), backoff: config.backoff })
     }
@@ -222,7 +223,7 @@ impl EndpointPool {
 /// bound.
 pub fn delay(backoff: Backoff, failures: u32) -> Duration {
     let doubled = backoff.min.saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX));
-    doubled.min(backoff.max).mul_f64(rand::rng().random_range(0.5..=1.0))
+    doubled.min(backoff.max).mul_f64(random::generator().random_range(0.5..=1.0))
 }
 
 impl Member {
@@ -258,7 +259,7 @@ impl Member {
             .map_err(|error| Error::invalid("security", error.to_string()))?;
         let channels = (0..config.connections_per_endpoint.get()).map(|_| {
             let carrier = match &embedding.in_process {
-                Some(service) => Transport::InProcess(service.clone()),
+                Some(connect) => Transport::InProcess(connect(&endpoint)),
                 None => {
                     Transport::Network(transport.connect_with_connector_lazy(connector.clone()))
                 }

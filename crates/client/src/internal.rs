@@ -21,7 +21,7 @@ pub use crate::{
 };
 use crate::{
     client::Client,
-    config::ClientConfig,
+    config::{ClientConfig, Endpoint},
     error::Error,
     security::Security,
     watermark::{Identity, Watermark},
@@ -30,6 +30,9 @@ use crate::{
 /// Serves gRPC calls without a connection.
 pub type InProcess =
     Arc<dyn Fn(http::Request<Body>) -> BoxFuture<'static, http::Response<Body>> + Send + Sync>;
+
+/// Opens a connection to an endpoint.
+pub type Connect = Arc<dyn Fn(&Endpoint) -> InProcess + Send + Sync>;
 
 /// Where a client runs. The default is the caller's runtime, with network connections.
 #[derive(Clone, Default)]
@@ -40,9 +43,9 @@ pub struct Embedding {
     /// A value kept alive until the client's last user is dropped, such as the owner of that
     /// runtime.
     pub owner: Option<Arc<dyn Any + Send + Sync>>,
-    /// Replaces the connections to all endpoints.
-    pub in_process: Option<InProcess>,
-    /// The same coordinator as `in_process`, for the calls that need no encoding.
+    /// Replaces the network: with the embedded coordinator, or with a simulation's links.
+    pub in_process: Option<Connect>,
+    /// The embedded coordinator, for the calls that need no encoding.
     pub direct: Option<Arc<dyn Direct>>,
 }
 

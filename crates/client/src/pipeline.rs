@@ -25,6 +25,7 @@ use std::{
 use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
+use quorate_platform::task::inherit;
 use quorate_proto::v1::{
     self, pipelined_answer::Answer, pipelined_call::Request as AnyRequest,
     store_service_client::StoreServiceClient,
@@ -194,7 +195,7 @@ impl Pipeline {
                 let client = StoreServiceClient::new(self.channel.clone())
                     .max_decoding_message_size(self.message_bytes_max);
                 let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
-                runtime.spawn(run(client, self.direct.clone(), waiting));
+                runtime.spawn(inherit(run(client, self.direct.clone(), waiting)));
                 queue.insert((sender, token)).0.clone()
             }
         }

@@ -117,6 +117,50 @@ impl fmt::Display for Mutation {
     }
 }
 
+/// A deliberate bug of the client library. Not part of the released API.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientMutation {
+    LeaseFromResponse,
+    ResendInNewSession,
+    ResumeSkipsRevision,
+    ActsAfterRelease,
+}
+
+impl ClientMutation {
+    /// Each mutation with its name on the command line, and what it breaks.
+    pub const ALL: [(Self, &'static str, &'static str); 4] = [
+        (
+            Self::LeaseFromResponse,
+            "lease-from-response",
+            "a client counts its lease from the response to a keep-alive",
+        ),
+        (
+            Self::ResendInNewSession,
+            "resend-in-new-session",
+            "a client resends a write with an unknown outcome under a new session",
+        ),
+        (
+            Self::ResumeSkipsRevision,
+            "resume-skips-revision",
+            "a client resumes a watch one revision too late",
+        ),
+        (
+            Self::ActsAfterRelease,
+            "acts-after-release",
+            "a client lets a worker act for a partition that it has released",
+        ),
+    ];
+
+    /// Returns whether this mutation is active: always false without the feature `mutations`.
+    #[cfg(not(feature = "mutations"))]
+    #[inline(always)]
+    #[must_use]
+    pub const fn is_planted(self) -> bool {
+        false
+    }
+}
+
 #[cfg(feature = "mutations")]
 pub use on::{plant, planted};
 
@@ -132,9 +176,9 @@ pub const fn planted(_: Mutation) -> bool {
 mod on {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use super::Mutation;
+    use super::{ClientMutation, Mutation};
 
-    /// The active mutation's index plus one, or 0 if none is active.
+    /// The active mutation's number, or 0 if none is active. Those of the client count down from the top.
     static PLANTED: AtomicU8 = AtomicU8::new(0);
 
     fn number(mutation: Mutation) -> u8 {
@@ -150,5 +194,18 @@ mod on {
     #[must_use]
     pub fn planted(mutation: Mutation) -> bool {
         PLANTED.load(Ordering::Relaxed) == number(mutation)
+    }
+
+    impl ClientMutation {
+        /// Makes this the only active mutation in the whole process.
+        pub fn plant(self) {
+            PLANTED.store(u8::MAX - self as u8, Ordering::Relaxed);
+        }
+
+        /// Returns whether this mutation is active.
+        #[must_use]
+        pub fn is_planted(self) -> bool {
+            PLANTED.load(Ordering::Relaxed) == u8::MAX - self as u8
+        }
     }
 }

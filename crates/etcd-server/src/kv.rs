@@ -15,12 +15,10 @@ use quorate_grpc::{
     rpc::response_memory::Share,
     service::{caller::Caller, served_body::panicked},
 };
+use quorate_platform::task::spawn_blocking;
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::{outcome::Freshness, overload::cost};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{Etcd, Shared, unexpected_reply};

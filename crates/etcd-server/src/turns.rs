@@ -25,6 +25,7 @@ use quorate_grpc::{
     service::caller::Caller,
     watch::WatchesExt,
 };
+use quorate_platform::task::inherit;
 use quorate_replica::{log, outcome::Freshness};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
@@ -81,7 +82,7 @@ impl Drop for CancelGuard {
     fn drop(&mut self) {
         let Some((etcd, caller, place)) = self.0.take() else { return };
         let context = etcd.context.clone();
-        context.tasks.spawn(async move {
+        context.tasks.spawn(inherit(async move {
             let deadline = Instant::now() + deadline::allowed(None, &etcd.context.config.limits);
             let caller = Caller { deadline, ..caller };
             if let Err(error) = etcd.run(place.leave(), Freshness::Local, &caller).await {
@@ -90,7 +91,7 @@ impl Drop for CancelGuard {
                     "a contender that has gone stays queued until its lease ends"
                 );
             }
-        });
+        }));
     }
 }
 

@@ -19,6 +19,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quorate_plan::Strategies;
+use quorate_platform::task;
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls_core::Acceptor;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
@@ -104,12 +105,12 @@ impl Addresses {
     }
 
     /// A socket that is absent has the address 0.0.0.0:0.
-    fn of(sockets: &Sockets) -> std::io::Result<Self> {
-        let of = |socket: &Option<TcpListener>| {
-            socket.as_ref().map_or(Ok(([0, 0, 0, 0], 0).into()), TcpListener::local_addr)
+    fn of(sockets: Option<&Sockets>) -> std::io::Result<Self> {
+        let of = |socket: fn(&Sockets) -> Option<&TcpListener>| {
+            sockets.and_then(socket).map_or(Ok(([0, 0, 0, 0], 0).into()), TcpListener::local_addr)
         };
-        let peer = sockets.peer.local_addr()?;
-        Ok(Self { client: of(&sockets.client)?, peer, metrics: of(&sockets.http)? })
+        let (client, metrics) = (of(|it| it.client.as_ref())?, of(|it| it.http.as_ref())?);
+        Ok(Self { client, peer: of(|it| Some(&it.peer))?, metrics })
     }
 }
 
@@ -203,7 +204,7 @@ impl Node {
                 }
                 None => open(server.config.clone(), environment).await?,
             };
-            Self::start_replica(replica, server, security, sockets, services).await
+            Self::start_replica(replica, server, security, Some(sockets), services).await
         })
     }
 
@@ -229,18 +230,22 @@ impl Node {
             let config = memory::fit_buffers(followed(config)?, None);
             let replica = open(config.clone(), environment).await?;
             let (security, services) = (Security::default(), Handle::current());
-            Self::start_replica(replica, config.into(), security, listeners.into(), services).await
+            let sockets = Some(listeners.into());
+            Self::start_replica(replica, config.into(), security, sockets, services).await
         })
     }
 
+    /// Without `sockets`, the caller carries the calls of peers and clients.
     async fn start_replica(
         mut replica: Replica,
         server: ServerConfig,
         security: Security,
-        listeners: Sockets,
+        sockets: Option<Sockets>,
         services: Handle,
     ) -> Result<Self, StartError> {
-        let (addresses, etcd) = (Addresses::of(&listeners)?, server.etcd_limits());
+        let (addresses, etcd) = (Addresses::of(sockets.as_ref())?, server.etcd_limits());
+        let (peer, client, metrics) =
+            sockets.map_or((None, None, None), |it| (Some(it.peer), it.client, it.http));
         let ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. } = server;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];
@@ -251,23 +256,30 @@ impl Node {
         replica.control.actions = server.health_actions;
         replica.services = Some(services.clone());
         let replica = Arc::new(replica);
-        let peers = security.of_peers().map_err(security_error)?;
         let (storage, tasks) = (replica.storage_metrics(), replica.inner.tasks().clone());
-        let routes = server::routes(replica.peer(), stop_peers.clone());
-        let routes = replica.inner.seed_service().into_iter().fold(routes, seed::add_service);
-        let server = server::router(&config, routes);
-        let peers = serve_peers(server, &tasks, listeners.peer, peers, stop_peers.clone());
+        let acceptor = security.of_peers().map_err(security_error)?;
+        let peers = peer.map(|listener| {
+            let routes = server::routes(replica.peer(), stop_peers.clone());
+            let routes = replica.inner.seed_service().into_iter().fold(routes, seed::add_service);
+            serve_peers(
+                server::router(&config, routes),
+                &tasks,
+                listener,
+                acceptor,
+                stop_peers.clone(),
+            )
+        });
         let http = (addresses.metrics, &http, etcd);
         let servers = Servers::new((&config, memory_bytes), security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;
-        let metrics = listeners.http.map(|listener| {
+        let metrics = metrics.map(|listener| {
             let _services = services.enter();
             servers.serve_metrics(listener, stop_clients.clone())
         });
         let metrics = metrics.transpose().map_err(security_error)?;
         let client_server = {
             let _services = services.enter();
-            serve_clients(&replica, &servers, listeners.client, stop_clients.clone())?
+            serve_clients(&replica, &servers, client, stop_clients.clone())?
         };
         let coordinator = match replica.join().await {
             Ok(coordinator) => coordinator,
@@ -283,11 +295,11 @@ impl Node {
             servers.start_services(&coordinator, stop_clients.clone())?;
         replica.inner.set_introspection(Arc::new(vitals));
         replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
-        tokio::spawn(
+        task::spawn(
             stop_clients.clone().run_until_cancelled_owned(security.clone().reload_periodically()),
         );
         addresses.log(&coordinator);
-        tokio::spawn(stop_when_failed(replica.fatal(), stop_clients.clone()));
+        task::spawn(stop_when_failed(replica.fatal(), stop_clients.clone()));
         Ok(Self {
             replica,
             coordinator,
@@ -296,7 +308,7 @@ impl Node {
             routes,
             direct,
             client_server,
-            other_servers: [peers].into_iter().chain(metrics).collect(),
+            other_servers: peers.into_iter().chain(metrics).collect(),
             stop_clients,
             stop_peers,
             _stop_on_drop: stop_on_drop,
@@ -460,7 +472,7 @@ async fn open(config: Config, environment: Environment) -> Result<Replica, Start
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
 ) -> Result<T, StartError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = task::spawn_blocking(work).await;
     done.map_err(|error| StartError::Consensus(error.to_string()))?
 }
 
@@ -473,7 +485,7 @@ fn serve_peers(
 ) -> JoinHandle<()> {
     let incoming = server::incoming(listener, acceptor);
     let until = stop.clone();
-    tokio::spawn(tasks.critical("peer server", until, async move {
+    task::spawn(tasks.critical("peer server", until, async move {
         let served = server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()).await;
         if let Err(error) = served {
             log::error!(%error, "serving peers failed");

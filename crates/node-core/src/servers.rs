@@ -26,6 +26,7 @@ use quorate_grpc::{
         startup::Startup,
     },
 };
+use quorate_platform::task::{self, inherit};
 use quorate_replica::{
     config::{self, Config, EtcdLimits},
     log, memory,
@@ -159,7 +160,7 @@ impl Servers {
         let until = stop.clone();
         let limits = (self.config.limits.connection_streams_max, self.budgets.clone());
         let serving = http::serve_with(listener, tls, (self.shown.clone(), site), limits, stop);
-        Ok(tokio::spawn(self.tasks.critical("metrics server", until, serving)))
+        Ok(task::spawn(self.tasks.critical("metrics server", until, serving)))
     }
 
     /// Serves clients until `stop`, then lets open calls finish. Before [`Self::start_services`], they
@@ -192,7 +193,7 @@ impl Servers {
             .http2_max_pending_accept_reset_streams(Some(CANCELLED_MAX))
             .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL));
         let (startup, tasks) = (self.startup.clone(), self.service_tasks.clone());
-        Ok(tokio::spawn(self.tasks.critical("client server", stop.clone(), async move {
+        Ok(task::spawn(self.tasks.critical("client server", stop.clone(), async move {
             stop.run_until_cancelled(tokio::time::timeout(SOON, startup.joined())).await;
             let incoming = incoming.map_ok(move |connection| startup.adapt(connection));
             let stop = stop.cancelled_owned();
@@ -218,7 +219,11 @@ impl Servers {
         self.panics.get_or_init(|| coordinator.panics().clone());
         let tasks = self.service_tasks.clone();
         let supervising = self.budgets.responses.clone().supervise(stop.clone());
-        tasks.spawn(coordinator.store().critical("memory for responses", &stop, supervising));
+        tasks.spawn(inherit(coordinator.store().critical(
+            "memory for responses",
+            &stop,
+            supervising,
+        )));
         let context = Context {
             coordinator: coordinator.clone(),
             config: self.config.clone(),

@@ -1,4 +1,5 @@
-//! The system calls that the standard library lacks, and the backoff between retries. Not a public API.
+//! The system calls that the standard library lacks, the backoff between retries, and the tasks and randomness
+//! that a simulation controls. Not a public API.
 //!
 //! Each Linux-only call has a fallback that needs only the standard library. Other systems use the fallback, and
 //! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested. File locks and disk
@@ -24,6 +25,8 @@ pub mod memory;
 mod portable;
 pub mod private;
 pub mod process;
+pub mod random;
+pub mod task;
 
 use std::{fs::File, io, path::Path, time::Duration};
 

@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_client::internal::Successor;
 use quorate_core::MemberId;
+use quorate_platform::task::inherit;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinHandle,
@@ -95,7 +96,7 @@ impl Background {
     /// Starts a task that only reads. It ends before the node's coordinator stops.
     pub(crate) fn follow(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let task = self.aborting.clone().run_until_cancelled_owned(task);
-        self.runtime.spawn(task.map(drop))
+        self.runtime.spawn(inherit(task.map(drop)))
     }
 
     /// Hands off all shards and singletons, and waits for completion.

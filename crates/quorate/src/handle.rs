@@ -107,7 +107,7 @@ impl Client {
     pub(crate) fn should_retry_startup(&self, error: &Error, log: &mut LogLimit) -> bool {
         let Error::Call(error) = error else { return false };
         let is_outage = matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown);
-        let waits = is_outage && self.embedding.in_process.is_some();
+        let waits = is_outage && self.node.is_some();
         if waits && log.is_due() {
             tracing::warn!(%error, "waiting for a quorum");
         }
@@ -132,6 +132,14 @@ impl Deref for Client {
 #[must_use]
 pub fn from_raw(raw: quorate_client::Client, runtime: Handle) -> Client {
     Client::of(raw.clone(), Background::new(raw, runtime), Embedding::default())
+}
+
+/// Creates a client without threads of its own, whose connections are those of `embedding`.
+///
+/// # Errors
+/// Fails if the configuration is invalid.
+pub fn on_current_runtime(config: ClientConfig, embedding: Embedding) -> Result<Client, Error> {
+    Client::embedded(config, Security::default(), Handle::current(), embedding)
 }
 
 /// Returns a handle whose host is an event loop other than tokio's.

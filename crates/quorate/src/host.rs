@@ -5,6 +5,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
+use quorate_platform::task::inherit;
 use tokio::{
     runtime::Handle,
     time::{sleep, timeout},
@@ -24,7 +25,7 @@ impl Host {
     /// Probes a tokio runtime. A runtime that was shut down never responds.
     pub(crate) fn of(runtime: Handle) -> Self {
         Self(Arc::new(move || {
-            let ran = runtime.spawn(async {});
+            let ran = runtime.spawn(inherit(async {}));
             async {
                 if ran.await.is_err() {
                     std::future::pending().await

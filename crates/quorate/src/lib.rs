@@ -91,11 +91,11 @@ pub mod store {
     };
 }
 
-/// For the Python package and the sidecar only. Not part of the released API.
+/// For the Python package, the sidecar and the simulation only. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        handle::{from_raw, with_probe},
+        handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
         shards::external::{OwnerMap, PartitionOwner, enroll, exists, shard_number},
         shards::stateful::state_of,

@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_client::{Leadership, LockError, Session, SessionOptions, TransactionBuilder};
 use quorate_core::Epoch;
+use quorate_platform::task::inherit;
 use tokio::{
     runtime::Handle,
     task::JoinHandle,
@@ -66,7 +67,7 @@ impl Client {
         let (runtime, job) = (Handle::current(), Arc::new(job));
         let start = move |context| {
             let job = job.clone();
-            AbortOnDropHandle::new(runtime.spawn(async move { job(context).await }))
+            AbortOnDropHandle::new(runtime.spawn(inherit(async move { job(context).await })))
         };
         let stop = self.background.closing.child_token();
         if stop.is_cancelled() {
@@ -81,7 +82,8 @@ impl Client {
             start: Box::new(start),
             stop: stop.clone(),
         };
-        let task = self.background.owners.spawn_on(candidate.run(), &self.background.runtime);
+        let task =
+            self.background.owners.spawn_on(inherit(candidate.run()), &self.background.runtime);
         Singleton { task, stop: stop.drop_guard() }
     }
 }

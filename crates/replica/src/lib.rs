@@ -11,7 +11,7 @@
 //!
 //! # Modules
 //!
-//! Each module uses only those above it. A test in `tests/tests/layout` enforces the order.
+//! Each module uses only those above it. A test in `tests/tests/repository/layout` enforces the order.
 //!
 //! | module | what it holds |
 //! | --- | --- |

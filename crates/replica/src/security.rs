@@ -10,6 +10,7 @@ use std::{
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::AccountName;
+use quorate_platform::task;
 use quorate_storage::Published;
 use quorate_tls_core::{
     Acceptor, Certificate, Connector, Mode, TlsError,
@@ -183,7 +184,7 @@ impl Security {
     /// Reloads the files if they are valid. The outcome is logged, and kept for [`Self::refused`].
     pub async fn read_again(&self) {
         let Some(it) = self.secured.clone() else { return };
-        drop(tokio::task::spawn_blocking(move || it.members.certificates().read_again()).await);
+        drop(task::spawn_blocking(move || it.members.certificates().read_again()).await);
     }
 
     /// Reloads the files periodically.

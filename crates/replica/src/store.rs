@@ -23,6 +23,7 @@ use quorate_core::{
     mutation::{Mutation, planted},
 };
 use quorate_platform::backoff::Backoff;
+use quorate_platform::task;
 use quorate_storage::{EncodedRequest, LogId, Mark, Published, View};
 use tokio::{
     sync::{oneshot, watch},
@@ -209,7 +210,7 @@ impl Store {
         let (view, here) = (self.view(), self.clone());
         let at = Stamp { time_ms: 0, term: view.term };
         let outcome = apply_request(&mut view.state.clone(), at, &request).outcome;
-        tokio::spawn(async move { here.propose_here(&request, deadline).await });
+        task::spawn(async move { here.propose_here(&request, deadline).await });
         Committed { term: view.term, index: LogIndex(view.index.get() + 1), outcome }
     }
 

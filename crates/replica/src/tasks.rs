@@ -6,6 +6,7 @@
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures::FutureExt;
+use quorate_platform::task::inherit;
 use quorate_storage::Fatal;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::{
@@ -39,7 +40,7 @@ impl Tasks {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.tracker.spawn(work)
+        self.tracker.spawn(inherit(work))
     }
 
     /// Starts a critical task, which must run as long as the coordinator.
@@ -48,7 +49,7 @@ impl Tasks {
         name: &'static str,
         work: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.tracker.spawn(self.critical(name, self.stop.clone(), work));
+        self.tracker.spawn(inherit(self.critical(name, self.stop.clone(), work)));
     }
 
     /// Wraps a critical task. If it exits before `stop` or the coordinator's shutdown, the

@@ -5,21 +5,18 @@
 //! In production, the operating system seeds it. After [`seed_thread`], everything on that thread
 //! draws from one seed, so a simulation on a current-thread runtime is reproducible.
 //!
-//! Invariant: nothing but the randomness differs from openraft's own tokio runtime.
+//! Invariant: outside a simulation, it behaves as openraft's own tokio runtime.
 
-use std::{cell::RefCell, future::Future, io, time::Duration};
+use std::{future::Future, io, time::Duration};
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
-use rand::{Rng as _, SeedableRng, rngs::StdRng};
+use quorate_platform::{random, task};
+use rand::rngs::StdRng;
 
-thread_local! {
-    static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
-}
-
-/// Seeds the Raft randomness of all coordinators on this thread. For simulations only: machines
+/// Seeds the randomness of all coordinators and clients on this thread. For simulations only: machines
 /// that share a seed would start elections at the same time.
 pub fn seed_thread(seed: u64) {
-    SEEDED.with_borrow_mut(|random| *random = Some(StdRng::seed_from_u64(seed)));
+    random::seed_thread(seed);
 }
 
 /// openraft's tokio runtime, with randomness that `seed_thread` can make deterministic.
@@ -45,7 +42,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        task::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -76,10 +73,7 @@ impl AsyncRuntime for Runtime {
 
     /// Returns a new generator on each call, since openraft requests one per draw.
     fn thread_rng() -> Self::ThreadLocalRng {
-        SEEDED.with_borrow_mut(|random| match random {
-            Some(random) => StdRng::seed_from_u64(random.next_u64()),
-            None => rand::make_rng(),
-        })
+        random::generator()
     }
 
     fn new(threads: usize) -> Self {
@@ -104,6 +98,8 @@ impl AsyncRuntime for Runtime {
 
 #[cfg(test)]
 mod tests {
+    use rand::Rng as _;
+
     use super::*;
 
     fn draws() -> Vec<u64> {

@@ -17,6 +17,7 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_core::{Identity, Level, State};
+use quorate_platform::task;
 use tokio::sync::watch;
 
 pub use crate::executor::Executor;
@@ -132,7 +133,7 @@ impl Running {
                 Self::Thread(named.spawn(|| flusher.run())?)
             }
             Executor::Tasks => {
-                Self::Task(tokio::spawn(flusher.run_task(options.simulated_barrier.clone())))
+                Self::Task(task::spawn(flusher.run_task(options.simulated_barrier.clone())))
             }
         })
     }
@@ -375,7 +376,7 @@ impl Storage {
             shared.close();
             let ended = match flusher {
                 Running::Thread(thread) => {
-                    let joined = tokio::task::spawn_blocking(|| thread.join().is_ok()).await;
+                    let joined = task::spawn_blocking(|| thread.join().is_ok()).await;
                     joined.unwrap_or(false)
                 }
                 Running::Task(task) => task.await.is_ok(),

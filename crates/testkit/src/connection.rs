@@ -3,20 +3,23 @@
 //! Each lane to a peer has one connection, which takes a round trip to open. All its calls and streams share
 //! the two directions. A stream is pipelined up to its flow-control window.
 //!
-//! Invariants: each direction delivers in order. A request is still handled after its caller has given up.
+//! Invariants: each direction delivers in order. A handler, and the source of a stream, run in the process
+//! that they belong to. A request is still handled after its caller has given up.
 //! When a connection breaks, a stream of requests ends, and a stream of responses ends with one error.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::ready, stream, stream::BoxStream};
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_node::transport::{PeerError, PeerErrorKind, PeerStream};
+use quorate_platform::task::{self, Process};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
-    time::Instant,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::network::{End, Route, SimNetwork};
 
@@ -29,21 +32,40 @@ const OVERHEAD_BYTES: u32 = 100;
 pub(crate) struct Channel {
     network: SimNetwork,
     client: End,
-    /// The server, the connection, and a token that is cancelled when the handshake is done.
-    current: Mutex<Option<(End, Connection, CancellationToken)>>,
+    pings: Option<Pings>,
+    current: Mutex<Option<Dialled>>,
+}
+
+/// How a client detects a dead connection, with HTTP/2 pings and `TCP_USER_TIMEOUT`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Pings {
+    pub(crate) interval: Duration,
+    pub(crate) timeout: Duration,
+}
+
+struct Dialled {
+    server: End,
+    connection: Connection,
+    /// Cancelled when the handshake is done.
+    opened: CancellationToken,
+    _pinging: Option<AbortOnDropHandle<()>>,
 }
 
 /// A clone is another handle.
 #[derive(Clone)]
 pub(crate) struct Connection {
-    up: Pipe,
-    down: Pipe,
-    broken: CancellationToken,
+    pub(crate) up: Pipe,
+    pub(crate) down: Pipe,
+    pub(crate) broken: CancellationToken,
 }
 
 /// One direction of a connection.
 #[derive(Clone)]
-struct Pipe(mpsc::UnboundedSender<Packet>);
+pub(crate) struct Pipe {
+    packets: mpsc::UnboundedSender<Packet>,
+    /// The process that sends.
+    sender: Process,
+}
 
 struct Packet {
     sent_at: Instant,
@@ -53,18 +75,22 @@ struct Packet {
 
 impl Channel {
     pub(crate) fn new(network: &SimNetwork, client: End) -> Self {
-        Self { network: network.clone(), client, current: Mutex::default() }
+        Self { network: network.clone(), client, pings: None, current: Mutex::default() }
+    }
+
+    pub(crate) fn with_pings(self, pings: Pings) -> Self {
+        Self { pings: Some(pings), ..self }
     }
 
     pub(crate) async fn connect(&self, server: End) -> Result<Connection, PeerError> {
-        let (_, connection, opened) = {
+        let (connection, opened) = {
             let mut current = self.current.lock();
-            current
-                .take_if(|(to, connection, _)| *to != server || connection.broken.is_cancelled());
+            current.take_if(|it| it.server != server || it.connection.broken.is_cancelled());
             if current.is_none() && self.network.fails_dials() {
                 return Err(PeerError::new(PeerErrorKind::Unreachable, "cannot dial"));
             }
-            current.get_or_insert_with(|| self.open(server)).clone()
+            let dialled = current.get_or_insert_with(|| self.open(server));
+            (dialled.connection.clone(), dialled.opened.clone())
         };
         connection.broken.run_until_cancelled(opened.cancelled()).await.ok_or_else(reset)?;
         Ok(connection)
@@ -75,17 +101,34 @@ impl Channel {
         self.current.lock().take();
     }
 
-    fn open(&self, server: End) -> (End, Connection, CancellationToken) {
+    fn open(&self, server: End) -> Dialled {
         let (broken, opened) = (CancellationToken::new(), CancellationToken::new());
-        let [up, down] = Route::both(self.client, server)
-            .map(|route| Pipe::new(self.network.clone(), route, broken.clone()));
+        let [mut up, mut down] = Route::both(self.client, server);
+        if let Some(Pings { interval, timeout }) = self.pings {
+            // A client that only receives learns of a cut from its next ping.
+            (up.patience, down.patience) = (Some(timeout), Some(interval + timeout));
+        }
+        let [up, down] = [up, down].map(|it| Pipe::new(self.network.clone(), it, broken.clone()));
         let (back, done) = (down.clone(), opened.clone());
         up.send(0, move || back.send(0, move || done.cancel()));
-        (server, Connection { up, down, broken }, opened)
+        let connection = Connection { up, down, broken };
+        let ping =
+            |pings| AbortOnDropHandle::new(connection.up.spawn(connection.clone().ping(pings)));
+        Dialled { server, opened, _pinging: self.pings.map(ping), connection }
     }
 }
 
 impl Connection {
+    /// Breaks the connection once the server does not respond to a ping.
+    async fn ping(self, pings: Pings) {
+        loop {
+            sleep(pings.interval).await;
+            if !matches!(timeout(pings.timeout, self.call(ready(Ok(())))).await, Ok(Ok(()))) {
+                return self.broken.cancel();
+            }
+        }
+    }
+
     /// Runs `handler` when the request has arrived, and carries its result back.
     pub(crate) async fn call<T: Send + 'static>(
         &self,
@@ -98,7 +141,8 @@ impl Connection {
                 down.send(0, move || drop(respond.send(result)));
             }
         };
-        self.up.send(0, move || drop(tokio::spawn(serve)));
+        let server = self.down.sender.clone();
+        self.up.send(0, move || drop(server.enter(|| task::spawn(serve))));
         self.broken.run_until_cancelled(response).await.and_then(Result::ok).ok_or_else(reset)?
     }
 
@@ -133,6 +177,8 @@ impl Pipe {
     /// Carries packets until the connection breaks or has no handle left.
     fn new(network: SimNetwork, mut route: Route, broken: CancellationToken) -> Self {
         let (sender, mut packets) = mpsc::unbounded_channel::<Packet>();
+        let pipe = Self { packets: sender, sender: network.process(route.from.id) };
+        // The wire belongs to no process.
         tokio::spawn(async move {
             let (from, to) = (route.from, route.to);
             let carrying = async {
@@ -150,17 +196,21 @@ impl Pipe {
                 () = carrying => {}
             }
         });
-        Self(sender)
+        pipe
     }
 
-    fn send(&self, bytes: u32, arrive: impl FnOnce() + Send + 'static) {
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.sender.enter(|| task::spawn(work))
+    }
+
+    pub(crate) fn send(&self, bytes: u32, arrive: impl FnOnce() + Send + 'static) {
         let (sent_at, bytes) = (Instant::now(), bytes + OVERHEAD_BYTES);
         // A broken connection loses it.
-        drop(self.0.send(Packet { sent_at, bytes, arrive: Box::new(arrive) }));
+        drop(self.packets.send(Packet { sent_at, bytes, arrive: Box::new(arrive) }));
     }
 
     /// Takes items from `source` until it ends or the receiver is dropped.
-    fn stream<T: Send + 'static>(
+    pub(crate) fn stream<T: Send + 'static>(
         &self,
         mut source: BoxStream<'static, T>,
         size: fn(&T) -> usize,
@@ -168,7 +218,7 @@ impl Pipe {
     ) -> BoxStream<'static, T> {
         let (sender, mut received) = mpsc::unbounded_channel();
         let (pipe, ended) = (self.clone(), broken.clone());
-        tokio::spawn(async move {
+        self.spawn(async move {
             let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
             let sending = async {
                 while let Some(item) = source.next().await {

@@ -1,8 +1,14 @@
-//! Items for the `simulate` command. They are not public API and can change in any release.
+//! Items for the `simulate` command and the project's own tests. They are not public API and can change in any release.
 
 use std::thread;
 
-pub use crate::simulation::faults::Kind as FaultKind;
+pub use crate::{
+    course::simulated,
+    program::SimProgram,
+    rpc::Channel,
+    simulation::faults::Kind as FaultKind,
+    wait::{DEADLINE, soon, until, until_blocking},
+};
 use crate::{
     simulate,
     simulation::{Report, Simulation, course},

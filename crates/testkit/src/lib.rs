@@ -3,8 +3,8 @@
 //! [`TestCluster`] is for tests of what is built on Quorate: real coordinators, on sockets and disk,
 //! in the test's own process.
 //!
-//! [`SimCluster`] runs coordinators without sockets, threads or files: consensus, storage and
-//! bootstrap are the real ones, behind them are a [`SimNetwork`], disks in memory that lose power,
+//! [`SimCluster`] runs coordinators without sockets, threads or files: consensus, storage,
+//! controllers and services are the real ones, behind them are a [`SimNetwork`], disks in memory that lose power,
 //! and a clock that a test sets. On a tokio runtime with paused time, minutes of elections pass in
 //! milliseconds.
 //!
@@ -40,13 +40,13 @@
 //! [`Proxy`] is for clusters with sockets: it stands before a coordinator and loses replies, or
 //! holds everything back.
 //!
-//! [`simulation`] uses such clusters: clients, workers and subscribers work while faults are made,
+//! [`simulation`] uses such clusters: programs that use the real client library work while faults are made,
 //! and what they saw is checked. `cargo run --release -p quorate-testkit --bin simulate -- --seeds
 //! 200 --time 120` runs many seeds; equal seeds take equal courses ([`simulate`], [`repeats`]). That it
 //! finds faults is shown by the command `mutants`, which plants known ones (`MUTATIONS.md`).
 //!
 //! The simulation has crashes, lost power, cut, blocked, held and throttled links, broken connections,
-//! slow and hung disks, and wrong clocks. It has no paused processes and no full disks.
+//! slow and hung disks, paused processes, and clocks that jump or drift. It has no full disks.
 //!
 //! Must not know what the commands do.
 
@@ -59,13 +59,17 @@ mod disk;
 pub mod internal;
 mod network;
 mod peer;
+mod program;
 mod proxy;
+mod rpc;
 #[cfg(test)]
 mod schedules;
 #[cfg(test)]
 mod seeded;
 pub mod simulation;
 mod test_cluster;
+mod transcript;
+mod wait;
 
 pub use clock::SimClock;
 pub use cluster::{Agreed, NoLeader, NotConverged, NotRunning, SimCluster, SimOptions, put};

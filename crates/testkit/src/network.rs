@@ -1,4 +1,4 @@
-//! The links between members: which are cut, held, blocked or slow, and how often they break.
+//! The links between members, and between programs and members: which are cut, held, blocked or slow, and how often they break.
 //!
 //! A cut or blocked link drops packets, as a firewall does: the sender learns nothing, and its connection
 //! breaks after [`Conditions::patience`]. If the link heals before that, the messages still arrive, as TCP
@@ -20,16 +20,21 @@ use quorate_node::{
     core::MemberId,
     transport::{Peer, PeerError, PeerErrorKind, Transport},
 };
+use quorate_platform::task::Process;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout_at},
 };
+use tonic::service::Routes;
 
-use crate::peer::SimTransport;
+use crate::{peer::SimTransport, transcript::Transcript};
 
 /// Connections share a link of limited bandwidth in segments of this size.
 const SEGMENT_BYTES: u32 = 16 << 10;
+
+/// Programs have the ids from here on.
+const FIRST_PROGRAM: u64 = 1_001;
 
 /// How good all links are.
 #[derive(Debug, Clone, Copy)]
@@ -82,6 +87,7 @@ struct Shared {
     links: Mutex<Links>,
     /// Tells of every change to cuts and lives.
     changed: watch::Sender<()>,
+    transcript: Transcript,
 }
 
 struct Links {
@@ -99,6 +105,10 @@ struct Links {
     bottlenecks: BTreeMap<(MemberId, MemberId), Bottleneck>,
     lives: BTreeMap<MemberId, Life>,
     serving: BTreeMap<MemberId, Arc<dyn Peer>>,
+    /// The client services of the members that have started.
+    services: BTreeMap<MemberId, Routes>,
+    /// The process of each current life.
+    processes: BTreeMap<MemberId, Process>,
     counts: Counts,
     trace: Trace,
 }
@@ -122,6 +132,8 @@ pub(crate) struct Route {
     pub(crate) from: End,
     pub(crate) to: End,
     is_from_client: bool,
+    /// Replaces [`Conditions::patience`].
+    pub(crate) patience: Option<Duration>,
     /// The last hold that it met, and the release that was drawn for it.
     held: Option<(Hold, Instant)>,
 }
@@ -133,6 +145,7 @@ impl Route {
             from,
             to,
             is_from_client,
+            patience: None,
             held: None,
         })
     }
@@ -174,11 +187,13 @@ impl SimNetwork {
             bottlenecks: BTreeMap::new(),
             lives: BTreeMap::new(),
             serving: BTreeMap::new(),
+            services: BTreeMap::new(),
+            processes: BTreeMap::new(),
             counts: Counts::default(),
             trace: Trace::new(),
         };
         let (links, changed) = (Mutex::new(links), watch::Sender::new(()));
-        Self { shared: Arc::new(Shared { links, changed }) }
+        Self { shared: Arc::new(Shared { links, changed, transcript: Transcript::default() }) }
     }
 
     /// Cuts every link between the two groups, both ways.
@@ -238,14 +253,25 @@ impl SimNetwork {
 
     /// Mends all links.
     pub fn heal(&self) {
+        self.change(|links| links.fails_dials = false);
+        self.heal_where(|_, _| true);
+    }
+
+    /// Mends the links between members, and leaves those of programs as they are.
+    pub(crate) fn heal_members(&self) {
+        self.heal_where(|one, other| !is_program(one) && !is_program(other));
+    }
+
+    /// Mends the links between the pairs that `chosen` accepts.
+    pub(crate) fn heal_where(&self, chosen: impl Fn(MemberId, MemberId) -> bool) {
+        let stays = |(one, other): &(MemberId, MemberId)| !chosen(*one, *other);
         self.change(|links| {
-            links.cut.clear();
-            links.blocked.clear();
-            links.fails_dials = false;
-            links.holds.clear();
-            links.bottlenecks.clear();
+            links.cut.retain(stays);
+            links.blocked.retain(stays);
+            links.holds.retain(|pair, _| stays(pair));
+            links.bottlenecks.retain(|pair, _| stays(pair));
         });
-        tracing::debug!("mended all links");
+        tracing::debug!("mended links");
     }
 
     /// From now on links are as good as this.
@@ -267,12 +293,37 @@ impl SimNetwork {
 
     /// Begins a member's next life; the transport is its way out.
     pub(crate) fn begin_life(&self, id: MemberId) -> Arc<dyn Transport> {
-        let end = self.change(|links| {
+        Arc::new(SimTransport::new(self.clone(), self.next_life(id)))
+    }
+
+    /// Adds a host for a program.
+    pub(crate) fn begin_program(&self) -> End {
+        let last = self.shared.links.lock().lives.keys().next_back().map_or(0, |id| id.get());
+        self.next_life(MemberId(FIRST_PROGRAM.max(last + 1)))
+    }
+
+    fn next_life(&self, id: MemberId) -> End {
+        self.change(|links| {
+            links.processes.insert(id, Process::default());
             let life = links.lives.entry(id).or_default();
             life.0 += 1;
             End { id, life: *life }
-        });
-        Arc::new(SimTransport::new(self.clone(), end))
+        })
+    }
+
+    /// The process of a member's or a program's latest life.
+    pub(crate) fn process(&self, id: MemberId) -> Process {
+        self.shared.links.lock().processes.get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Every member that has ever run.
+    pub(crate) fn members(&self) -> Vec<MemberId> {
+        self.shared.links.lock().lives.keys().copied().filter(|id| !is_program(*id)).collect()
+    }
+
+    /// The record of the messages, for golden traces.
+    pub(crate) fn transcript(&self) -> &Transcript {
+        &self.shared.transcript
     }
 
     /// A member in its current life.
@@ -286,8 +337,19 @@ impl SimNetwork {
         self.change(|links| links.serving.insert(id, peer));
     }
 
-    /// Ends a member's life: all its connections break.
+    /// From now on programs reach the member.
+    pub(crate) fn serve_clients(&self, id: MemberId, routes: Routes) {
+        self.change(|links| links.services.insert(id, routes));
+    }
+
+    /// Refuses new calls of programs. Those in flight continue.
+    pub(crate) fn refuse_clients(&self, id: MemberId) {
+        drop(self.change(|links| links.services.remove(&id)));
+    }
+
+    /// Ends a member's or a program's life: all its connections break.
     pub(crate) fn end_life(&self, id: MemberId) {
+        self.refuse_clients(id);
         self.change(|links| {
             links.serving.remove(&id);
             links.lives.entry(id).or_default().0 += 1;
@@ -296,17 +358,28 @@ impl SimNetwork {
 
     /// Who serves under this id now. A refusal takes its time, as any answer does.
     pub(crate) async fn reach(&self, id: MemberId) -> Result<(End, Arc<dyn Peer>), PeerError> {
-        if let Some(found) = self.serving(id) {
-            return Ok(found);
+        self.find(id, |links| links.serving.get(&id).cloned()).await
+    }
+
+    /// Like [`Self::reach`], for the client services.
+    pub(crate) async fn reach_services(&self, id: MemberId) -> Result<(End, Routes), PeerError> {
+        self.find(id, |links| links.services.get(&id).cloned()).await
+    }
+
+    async fn find<T>(
+        &self,
+        id: MemberId,
+        server: impl FnOnce(&Links) -> Option<T>,
+    ) -> Result<(End, T), PeerError> {
+        {
+            let links = self.shared.links.lock();
+            if let Some(server) = server(&links) {
+                let life = links.lives.get(&id).copied().unwrap_or_default();
+                return Ok((End { id, life }, server));
+            }
         }
         tokio::time::sleep(self.draw().0).await;
         Err(PeerError::new(PeerErrorKind::Unreachable, "connection refused"))
-    }
-
-    fn serving(&self, id: MemberId) -> Option<(End, Arc<dyn Peer>)> {
-        let links = self.shared.links.lock();
-        let life = links.lives.get(&id).copied().unwrap_or_default();
-        links.serving.get(&id).map(|peer| (End { id, life }, peer.clone()))
     }
 
     pub(crate) fn call_max(&self) -> Duration {
@@ -343,7 +416,7 @@ impl SimNetwork {
                 Link::Cut => {
                     let give_up = *give_up.get_or_insert_with(|| {
                         self.pass(from, to, "stalled", |counts| counts.stalled += 1);
-                        Instant::now() + patience
+                        Instant::now() + route.patience.unwrap_or(patience)
                     });
                     drop(timeout_at(give_up, changed.changed()).await.map_err(|_| Broken)?);
                 }
@@ -419,6 +492,11 @@ impl SimNetwork {
         self.shared.changed.send_replace(());
         result
     }
+}
+
+/// Whether this id belongs to a program rather than a member.
+pub(crate) fn is_program(id: MemberId) -> bool {
+    id.get() >= FIRST_PROGRAM
 }
 
 /// What passed, folded into one number.

@@ -6,8 +6,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::Mutex;
+use prost::Message;
 use quorate_node::{
     core::MemberId,
     proto::v1,
@@ -17,6 +18,7 @@ use quorate_node::{
 use crate::{
     connection::{Channel, Connection},
     network::{End, SimNetwork},
+    transcript::{Describe, Tap},
 };
 
 /// One life's way out.
@@ -38,7 +40,8 @@ impl Transport for SimTransport {
         let mut peers = self.peers.lock();
         let peer = peers.entry((id, lane as u8)).or_insert_with(|| {
             let (network, channel) = (self.network.clone(), Channel::new(&self.network, self.from));
-            Arc::new(SimPeer { network, channel, to: id })
+            let tap = network.transcript().tap(self.from.id, id);
+            Arc::new(SimPeer { network, channel, to: id, tap })
         });
         peer.clone()
     }
@@ -48,9 +51,44 @@ struct SimPeer {
     network: SimNetwork,
     channel: Channel,
     to: MemberId,
+    tap: Tap,
 }
 
 impl SimPeer {
+    /// A unary call that golden traces show.
+    async fn shown<R: Describe, T: Describe + Send + 'static, F>(
+        &self,
+        name: &'static str,
+        request: R,
+        ask: impl FnOnce(Arc<dyn Peer>, R) -> F,
+    ) -> Result<T, PeerError>
+    where
+        F: Future<Output = Result<T, PeerError>> + Send + 'static,
+    {
+        self.tap.request(name, &request);
+        let response = self.unary(|server| ask(server, request)).await;
+        response.inspect(|response| self.tap.response(name, response))
+    }
+
+    /// A call with a stream in each direction, which golden traces show.
+    async fn streamed<R, T, F>(
+        &self,
+        name: &'static str,
+        requests: BoxStream<'static, R>,
+        ask: impl FnOnce(Arc<dyn Peer>, BoxStream<'static, R>) -> F,
+    ) -> Result<PeerStream<T>, PeerError>
+    where
+        R: Describe + Message + 'static,
+        T: Describe + Message + 'static,
+        F: Future<Output = Result<PeerStream<T>, PeerError>> + Send + 'static,
+    {
+        let (connection, server) = self.open().await?;
+        let (up, down) = (self.tap.clone(), self.tap.clone());
+        let requests = requests.inspect(move |request| up.request(name, request)).boxed();
+        let responses = connection.exchange(requests, |requests| ask(server, requests)).await?;
+        Ok(responses.inspect_ok(move |response| down.response(name, response)).boxed())
+    }
+
     async fn unary<T: Send + 'static, F>(
         &self,
         ask: impl FnOnce(Arc<dyn Peer>) -> F,
@@ -99,27 +137,30 @@ impl Peer for SimPeer {
         &self,
         requests: BoxStream<'static, v1::AppendRequest>,
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
-        let (connection, server) = self.open().await?;
-        connection.exchange(requests, |requests| async move { server.append(requests).await }).await
+        self.streamed("append", requests, |server, it| async move { server.append(it).await }).await
     }
 
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
-        self.unary(|server| async move { server.heartbeat(request).await }).await
+        self.shown("heartbeat", request, |server, it| async move { server.heartbeat(it).await })
+            .await
     }
 
     async fn vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        self.unary(|server| async move { server.vote(request).await }).await
+        self.shown("vote", request, |server, it| async move { server.vote(it).await }).await
     }
 
     async fn pre_vote(&self, request: v1::VoteRequest) -> Result<v1::VoteResponse, PeerError> {
-        self.unary(|server| async move { server.pre_vote(request).await }).await
+        self.shown("pre-vote", request, |server, it| async move { server.pre_vote(it).await }).await
     }
 
     async fn transfer_leader(
         &self,
         request: v1::PeerTransferRequest,
     ) -> Result<v1::PeerTransferResponse, PeerError> {
-        self.unary(|server| async move { server.transfer_leader(request).await }).await
+        self.shown("transfer-leader", request, |server, it| async move {
+            server.transfer_leader(it).await
+        })
+        .await
     }
 
     async fn install(
@@ -146,9 +187,7 @@ impl Peer for SimPeer {
         &self,
         requests: BoxStream<'static, v1::ProposeRequest>,
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
-        let (connection, server) = self.open().await?;
-        connection
-            .exchange(requests, |requests| async move { server.propose(requests).await })
+        self.streamed("propose", requests, |server, it| async move { server.propose(it).await })
             .await
     }
 
@@ -156,14 +195,16 @@ impl Peer for SimPeer {
         &self,
         request: v1::ReadIndexRequest,
     ) -> Result<v1::ReadIndexResponse, PeerError> {
-        self.unary(|server| async move { server.read_index(request).await }).await
+        self.shown("read-index", request, |server, it| async move { server.read_index(it).await })
+            .await
     }
 
     async fn keep_alive(
         &self,
         request: v1::ForwardedKeepAlives,
     ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError> {
-        self.unary(|server| async move { server.keep_alive(request).await }).await
+        self.shown("keep-alive", request, |server, it| async move { server.keep_alive(it).await })
+            .await
     }
 
     async fn notify(

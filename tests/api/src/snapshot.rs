@@ -9,7 +9,7 @@
 //! required A { f }          what an implementation of the trait A must define
 //! ```
 //!
-//! Generated protobuf types are listed by name only: `tests/tests/released` checks the protos.
+//! Generated protobuf types are listed by name only: `tests/tests/processes/released` checks the protos.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

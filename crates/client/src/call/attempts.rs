@@ -20,7 +20,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_core::Revision;
+use quorate_core::{Revision, mutation::ClientMutation};
 use quorate_proto::{
     ConvertError, Reason,
     convert::{Consistency, Header},
@@ -203,6 +203,11 @@ impl<'a, O: Operation> Attempts<'a, O> {
             ticket.session_ended();
         }
         match (error.kind(), dedup_error) {
+            (_, Some(DedupError::SessionEnded))
+                if ClientMutation::ResendInNewSession.is_planted() =>
+            {
+                Next::RetryInNewSession
+            }
             (ErrorKind::OutcomeUnknown, dedup_error) => {
                 self.maybe_applied = true;
                 let again = self.ticket.is_some() || O::SAFETY == Safety::Repeatable;

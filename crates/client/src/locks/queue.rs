@@ -16,6 +16,7 @@ use futures::TryFutureExt as _;
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
+use quorate_platform::task::{self, inherit};
 use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent},
@@ -165,7 +166,7 @@ impl QueueEntry {
         let (state, gone) = watch::channel(None);
         let (client, key) = (self.client().clone(), self.key.clone());
         let session = self.session.clone();
-        let watching = tokio::spawn(async move {
+        let watching = task::spawn(async move {
             tokio::select! {
                 biased;
                 lost = session.lost() => state.send_replace(Some(LockLoss::Session(lost))),
@@ -184,7 +185,7 @@ impl Drop for QueueEntry {
             && let Some(runtime) = self.client().link().embedding.runtime()
         {
             let delete = self.client().delete(&self.key).into_future();
-            runtime.spawn(delete);
+            runtime.spawn(inherit(delete));
         }
     }
 }

@@ -15,7 +15,10 @@ use std::{
     sync::Arc,
 };
 
-use quorate_core::{Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record};
+use quorate_core::{
+    Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record,
+    mutation::ClientMutation,
+};
 use quorate_proto::convert::WatchEvent;
 
 use super::{IncomingPartition, OwnedPartition, OwnershipEvent};
@@ -91,7 +94,9 @@ impl Holdings {
     /// Records that the caller has stopped a partition. Returns true if a release must be sent to
     /// the cluster.
     pub(super) fn stopped(&mut self, partition: &OwnedPartition) -> bool {
-        partition.revoke();
+        if !ClientMutation::ActsAfterRelease.is_planted() {
+            partition.revoke();
+        }
         let Some(holding) = self.partitions.get_mut(partition.id()) else { return false };
         let first = holding.partition.epoch() == partition.epoch() && !holding.phase.is_stopped();
         if first {

@@ -12,7 +12,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::channel::mpsc;
 use parking_lot::Mutex;
-use quorate_core::SessionId;
+use quorate_core::{SessionId, mutation::ClientMutation};
+use quorate_platform::task::inherit;
 use quorate_proto::{
     ConvertError, Reason,
     convert::Header,
@@ -86,7 +87,8 @@ impl Keeper {
                 tried: TriedEndpoints::default(),
                 rounds: 0,
             };
-            table.task = self.link.embedding.runtime().map(|runtime| runtime.spawn(task.run()));
+            table.task =
+                self.link.embedding.runtime().map(|runtime| runtime.spawn(inherit(task.run())));
         }
         drop(table);
         self.kept.added.notify_one();
@@ -243,7 +245,8 @@ impl Task {
                 table.sessions.remove(&lease.id());
                 continue;
             }
-            lease.extend(t0);
+            let counts_from_response = ClientMutation::LeaseFromResponse.is_planted();
+            lease.extend(if counts_from_response { lease.now() } else { t0 });
             if let Some(kept) = table.sessions.get_mut(&lease.id()) {
                 kept.due = now + kept.interval;
             }

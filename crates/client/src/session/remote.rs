@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_core::SessionId;
+use quorate_platform::task::inherit;
 use quorate_proto::{
     ConvertError,
     v1::{self, session_service_client::SessionServiceClient},
@@ -123,7 +124,7 @@ pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
 pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
     let Some(runtime) = link.embedding.runtime() else { return };
     let link = link.clone();
-    runtime.spawn(async move {
+    runtime.spawn(inherit(async move {
         let Some(index) = link.pool.pick(&mut TriedEndpoints::default()) else { return };
         let mut service = SessionServiceClient::new(link.pool.channel(index));
         let context = link.config.audit(None);
@@ -132,5 +133,5 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
         if !matches!(closed, Ok(Ok(_))) {
             tracing::debug!(session = %id, "cannot close the session; it will expire");
         }
-    });
+    }));
 }

@@ -4,7 +4,7 @@
 //! records of two snapshots without a [`WatchEvent::Resync`] between them. A connection that starts
 //! at [`Cursor::start`] skips nothing.
 
-use quorate_core::Revision;
+use quorate_core::{Revision, mutation::ClientMutation};
 use quorate_proto::{
     ConvertError,
     convert::{ResumeToken, Start, WatchEvent},
@@ -64,6 +64,11 @@ impl Cursor {
 
     /// Records a lost connection, which invalidates a partly delivered snapshot.
     pub(crate) fn lost(&mut self) {
+        if let Start::Resume(token) = &mut self.start
+            && ClientMutation::ResumeSkipsRevision.is_planted()
+        {
+            token.revision = token.revision.next();
+        }
         if self.phase == (Phase::Snapshot { delivered: true }) {
             self.stale = true;
             self.phase = Phase::Snapshot { delivered: false };

@@ -11,6 +11,7 @@ use quorate_core::{
     AlertContent, AlertId, Command, Name, Origin, Request, Severity, State, Term,
     internal::ACTION_PREFIX,
 };
+use quorate_platform::task;
 use quorate_replica::{
     clock::Clock,
     config::{RecoveryAction, RecoveryActions},
@@ -377,7 +378,7 @@ async fn ran(
 ) -> (Result<Findings, String>, Duration) {
     let began = Instant::now();
     let limit = check.pace(context.state.settings()).timeout;
-    let mut task = tokio::spawn(async move { check.check(&context).await });
+    let mut task = task::spawn(async move { check.check(&context).await });
     let found = match timeout(limit, &mut task).await {
         Ok(Ok(found)) => found,
         Ok(Err(error)) => {

@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream::BoxStream};
 use prometheus::proto::MetricFamily;
 use quorate_control::coordinator::HasStore;
 use quorate_core::{MemberId, State};
+use quorate_platform::task::inherit;
 use quorate_proto::{convert::Header, v1};
 use quorate_replica::header;
 use quorate_storage::internal::ViewCache;
@@ -63,7 +64,7 @@ impl DirectStore {
             stopped.await;
             cache.close();
         };
-        tasks.spawn_on(close, runtime);
+        tasks.spawn_on(inherit(close), runtime);
         DirectReads { views, member: coordinator.member_id() }
     }
 

@@ -19,6 +19,7 @@ use quorate_core::{
     RecordValue as _, Request, Revision, SessionId, State, Throughput,
     level::WITH_CONNECTION_LOADS,
 };
+use quorate_platform::task::inherit;
 use quorate_replica::{log, outcome::Unanswered, periodic::Periodic};
 use tokio::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -61,7 +62,7 @@ impl LoadReports {
         let writing = async move {
             until.run_until_cancelled(writing).await;
         };
-        tasks.spawn(critical.store().critical("load reports", &stop, writing));
+        tasks.spawn(inherit(critical.store().critical("load reports", &stop, writing)));
         loads
     }
 

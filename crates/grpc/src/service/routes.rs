@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_control::coordinator::HasStore;
+use quorate_platform::task::inherit;
 use quorate_proto::{
     DESCRIPTORS,
     v1::{
@@ -98,7 +99,7 @@ pub fn routes_with(
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
-    tasks.spawn(coordinator.store().critical("changes of leader", shutdown, following));
+    tasks.spawn(inherit(coordinator.store().critical("changes of leader", shutdown, following)));
     let (reader, writer) = (Reader::new(context), Writer::new(context));
     let memory = RequestMemory::new(limits, &metrics.shedding);
     let watches = start_watches(context);
@@ -209,7 +210,7 @@ fn add_health(routes: Routes, context: &Context) -> Routes {
     let reporting = health::report(coordinator, reporter, &SERVICES, shutdown);
     let reporting =
         context.coordinator.store().critical("health service", &context.shutdown, reporting);
-    context.tasks.spawn(reporting);
+    context.tasks.spawn(inherit(reporting));
     routes.add_service(server.max_decoding_message_size(HEALTH_BYTES_MAX))
 }
 

@@ -9,6 +9,7 @@
 
 use prost::Message as _;
 use quorate_core::{AccountName, Key, KeyRange, Kind, Name, Need, Right, SessionId, State};
+use quorate_platform::task;
 use quorate_proto::{
     ConvertError, convert,
     v1::{self, sender_service_server::SenderService},
@@ -151,7 +152,7 @@ impl SenderService for Senders {
         }
         let this = self.clone();
         // Verifying many signatures takes milliseconds.
-        let verdicts = tokio::task::spawn_blocking(move || {
+        let verdicts = task::spawn_blocking(move || {
             let verdicts = request.senders.iter().map(|sender| {
                 let is_named = !sender.network.is_empty() || sender.ticket.is_empty();
                 let network = is_named.then_some(&sender.network);

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, LogIndex, Need, Right};
+use quorate_platform::task::inherit;
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::Header,
@@ -99,14 +100,14 @@ impl Snapshots {
         let (messages, receiver) = mpsc::channel(AHEAD);
         let idle = Duration::from_millis(self.limits.snapshot_idle_ms_max);
         let (shutdown, applied) = (self.shutdown.clone(), self.applied.clone());
-        let made = self.tasks.spawn(async move {
+        let made = self.tasks.spawn(inherit(async move {
             let _permit = permit;
             tokio::select! {
                 biased;
                 made = make(pieces, messages, idle, applied) => made,
                 () = shutdown.cancelled() => Err(stopping()),
             }
-        });
+        }));
         let rest = stream::unfold((receiver, Some(made)), |(mut receiver, mut made)| async {
             if let Some(message) = receiver.recv().await {
                 return Some((Ok(message), (receiver, made)));
@@ -120,7 +121,7 @@ impl Snapshots {
         let tasks = self.tasks.clone();
         let rest = rest.inspect(move |message| {
             if message.as_ref().is_ok_and(|message| message.last) {
-                tasks.spawn(super::quotas::record_backup(coordinator.clone(), taken_ms));
+                tasks.spawn(inherit(super::quotas::record_backup(coordinator.clone(), taken_ms)));
             }
         });
         stream::iter([Ok(first)]).chain(rest).boxed()

@@ -18,6 +18,7 @@ use std::{
 use futures::FutureExt as _;
 use http::{Request, Response, Version};
 use quorate_control::coordinator::Coordinator;
+use quorate_platform::task::inherit;
 use quorate_replica::{config::Limits, outcome::Freshness, transport::content_type};
 use tokio::{
     sync::Semaphore,
@@ -84,7 +85,9 @@ impl Startup {
         if self.serves_etcd {
             let ready = self.ready.clone();
             let catching_up = catch_up(context.coordinator.clone()).map(move |()| ready.cancel());
-            context.tasks.spawn(context.shutdown.clone().run_until_cancelled_owned(catching_up));
+            context
+                .tasks
+                .spawn(inherit(context.shutdown.clone().run_until_cancelled_owned(catching_up)));
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_core::{KeyRange, Need, Operation, State, Transaction};
+use quorate_platform::task;
 use quorate_proto::{
     convert::{
         Header,
@@ -14,7 +15,6 @@ use quorate_proto::{
     v1::{self, store_service_server::StoreService},
 };
 use quorate_replica::header;
-use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
@@ -76,7 +76,7 @@ impl Store {
         let (reader, query) = (self.reader.clone(), Arc::new(query));
         let reading =
             async move { caller.fit(|| read_in_turn(&reader, &query, cost, &caller)).await };
-        AbortOnDropHandle::new(tokio::spawn(reading)).await.map_err(|_| panicked())?
+        AbortOnDropHandle::new(task::spawn(reading)).await.map_err(|_| panicked())?
     }
 
     pub(super) async fn serve_put(
@@ -182,7 +182,7 @@ async fn read_in_turn(
     let (view, turn) = reader.acquire_permit(cost.unwrap_or(0), caller, &needs).await?;
     let (query, header) = (query.clone(), header::of_view(reader.coordinator().member_id(), &view));
     // A count may visit millions of records, which must not block the threads of consensus.
-    let read = spawn_blocking(move || (query.respond(&view.state, header), turn)).await;
+    let read = task::spawn_blocking(move || (query.respond(&view.state, header), turn)).await;
     read.map(|(response, _turn)| response).map_err(|_| panicked())
 }
 

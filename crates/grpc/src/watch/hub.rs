@@ -16,6 +16,7 @@ use std::{
 
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{LogIndex, Revision, internal::watch::Topic};
+use quorate_platform::task::inherit;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::config::Limits;
 use quorate_replica::watch::{
@@ -91,7 +92,7 @@ impl Watches {
         let open = AtomicUsize::new(0);
         let hub = Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, open });
         let pacing = pacer.run(Arc::clone(&hub));
-        tasks.spawn(hub.coordinator.store().critical("watches", &stop, pacing));
+        tasks.spawn(inherit(hub.coordinator.store().critical("watches", &stop, pacing)));
         Self(hub)
     }
 }

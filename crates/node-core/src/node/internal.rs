@@ -1,11 +1,15 @@
-//! What the `quorate` crate needs to embed a coordinator, and the simulation to run one with seeds.
+//! What the `quorate` crate needs to embed a coordinator, and the simulation to run one.
 //! Not part of the released API.
 
+use futures::future::BoxFuture;
 use quorate_control::coordinator::HasStore;
 pub use quorate_control::health::why_unusable;
 pub use quorate_grpc::service::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
-use quorate_replica::config::{Listeners, ServerConfig};
+use quorate_replica::{
+    config::{Listeners, ServerConfig},
+    security::Security,
+};
 pub use quorate_storage::OpenError;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use tonic::service::Routes;
@@ -56,6 +60,23 @@ pub async fn serve(
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
     Node::serve_sockets(Node::prepare(server).await?, sockets, services, waits_for).await
+}
+
+/// Starts a node without sockets, for a simulation. The caller serves [`Replica::peer`] and [`routes`].
+///
+/// # Errors
+/// [`StartError`].
+pub fn serve_unbound(
+    replica: Replica,
+    server: ServerConfig,
+) -> BoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(Node::start_replica(replica, server, Security::default(), None, Handle::current()))
+}
+
+/// The node's replica, for fault injection.
+#[must_use]
+pub fn replica(node: &Node) -> &Replica {
+    &node.replica
 }
 
 /// The node's gRPC client services. A call through them has the identity of this process, which

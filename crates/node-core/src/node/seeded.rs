@@ -58,7 +58,7 @@ impl Start<'_> {
     }
 
     async fn open(&self, seeds: Seeds, environment: Environment) -> Result<Applicant, StartError> {
-        let (config, addresses) = (self.server.config.clone(), Addresses::of(self.sockets)?);
+        let (config, addresses) = (self.server.config.clone(), Addresses::of(Some(self.sockets))?);
         let bound = (addresses.peer, self.sockets.client.as_ref().map(|_| addresses.client));
         let configured = self.server.memory_bytes;
         blocking(move || {
@@ -83,8 +83,11 @@ impl Start<'_> {
         if let Ok(result) = tokio::time::timeout(SOON, &mut discovery).await {
             return result;
         }
-        let http =
-            (Addresses::of(self.sockets)?.metrics, &self.server.http, self.server.etcd_limits());
+        let http = (
+            Addresses::of(Some(self.sockets))?.metrics,
+            &self.server.http,
+            self.server.etcd_limits(),
+        );
         let config = (&self.server.config, self.server.memory_bytes);
         let servers = Servers::new(config, self.security.clone(), http, storage, tasks);
         let servers = servers.map_err(metrics_error)?;

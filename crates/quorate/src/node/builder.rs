@@ -245,7 +245,8 @@ fn assemble(
 ) -> Result<Node, Error> {
     let (routes, runtime) = (Arc::new(internal::routes(&coordinator)), threads.handle().clone());
     let mut embedding = Embedding::default();
-    embedding.in_process = Some(calls::service(Arc::downgrade(&routes), runtime.clone()));
+    let service = calls::service(Arc::downgrade(&routes), runtime.clone());
+    embedding.in_process = Some(Arc::new(move |_| service.clone()));
     let direct = Attachment::new(internal::direct(&coordinator), runtime.clone());
     embedding.direct = Some(direct.0.clone());
     let address: SocketAddr = coordinator.client_address();

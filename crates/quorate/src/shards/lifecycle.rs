@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use parking_lot::Mutex;
+use quorate_platform::task::inherit;
 use tokio::{runtime::Handle, sync::Notify, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -123,7 +124,8 @@ impl Lifecycle {
         T: Send + 'static,
     {
         let callback = callback.clone();
-        AbortOnDropHandle::new(self.host.spawn(async move { callback(argument).await })).await?
+        AbortOnDropHandle::new(self.host.spawn(inherit(async move { callback(argument).await })))
+            .await?
     }
 
     async fn back_off(&self, shard: &Shard, cause: &str, pause: &mut Duration) {

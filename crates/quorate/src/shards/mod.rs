@@ -31,6 +31,7 @@ use std::{sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use quorate_client::{WorkerProfile, definition::OwnershipOptions};
 use quorate_core::Name;
+use quorate_platform::task::inherit;
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -224,7 +225,7 @@ impl ShardSet {
             stop: stop.clone(),
         };
         let (registered, registration) = oneshot::channel();
-        let task = background.owners.spawn_on(owner.run(registered), &background.runtime);
+        let task = background.owners.spawn_on(inherit(owner.run(registered)), &background.runtime);
         let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
         background.served.lock().insert(self.name.clone(), served);

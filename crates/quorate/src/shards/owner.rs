@@ -16,6 +16,7 @@ use quorate_client::{
     WorkerProfile, definition::OwnershipOptions, internal::Successor,
 };
 use quorate_core::{Epoch, LoadId, Name, PartitionId, SessionId};
+use quorate_platform::task;
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, sleep_until, timeout},
@@ -284,7 +285,7 @@ impl<'a> Holder<'a> {
             OwnershipEvent::Registered(session) => {
                 let reporting =
                     report_loads(self.clients.control.clone(), owner.table.clone(), session);
-                self.reporter = Some(AbortOnDropHandle::new(tokio::spawn(reporting)));
+                self.reporter = Some(AbortOnDropHandle::new(task::spawn(reporting)));
             }
             OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
                 // A known epoch means that a move was cancelled. Its handoff cannot be undone.

@@ -77,7 +77,7 @@
 //!
 //! # Modules
 //!
-//! Each module uses only those before it. A test in `tests/tests/layout` enforces the order.
+//! Each module uses only those before it. A test in `tests/tests/repository/layout` enforces the order.
 //!
 //! | modules | layer |
 //! | --- | --- |

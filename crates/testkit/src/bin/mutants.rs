@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Parser;
-use quorate_node::core::mutation::{Mutation, plant};
+use quorate_core::mutation::{ClientMutation, Mutation, plant};
 use quorate_testkit::simulation::{Report, Simulation, run_apart};
 
 /// Plants known faults, and simulates until an invariant finds each.
@@ -40,8 +40,8 @@ struct Arguments {
     #[arg(long)]
     all: bool,
     /// Only these mutants, by their names.
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = mutation)]
-    only: Vec<Mutation>,
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = mutant)]
+    only: Vec<Mutant>,
     /// Write the table to this file, too, if every mutant was caught.
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
@@ -64,15 +64,35 @@ struct Found {
     first: Option<(u64, String)>,
 }
 
-fn mutation(name: &str) -> Result<Mutation, String> {
-    let known = Mutation::ALL.into_iter().find(|mutation| mutation.name() == name);
-    known.ok_or_else(|| format!("known are {}", Mutation::ALL.map(Mutation::name).join(", ")))
+/// A deliberate bug, of a coordinator or of the client library.
+#[derive(Debug, Clone, Copy)]
+struct Mutant {
+    name: &'static str,
+    broken: &'static str,
+    bug: Bug,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Bug {
+    Coordinator(Mutation),
+    Client(ClientMutation),
+}
+
+fn mutants() -> impl Iterator<Item = Mutant> {
+    let coordinators = Mutation::ALL.map(|it| (Bug::Coordinator(it), it.name(), it.broken()));
+    let clients = ClientMutation::ALL.map(|(it, name, broken)| (Bug::Client(it), name, broken));
+    coordinators.into_iter().chain(clients).map(|(bug, name, broken)| Mutant { name, broken, bug })
+}
+
+fn mutant(name: &str) -> Result<Mutant, String> {
+    let names = || mutants().map(|it| it.name).collect::<Vec<_>>().join(", ");
+    mutants().find(|it| it.name == name).ok_or_else(|| format!("known are {}", names()))
 }
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.only.is_empty() {
-        arguments.only = Mutation::ALL.to_vec();
+        arguments.only = mutants().collect();
     }
     let mut valid = true;
     eprintln!("{} seeds with nothing planted", arguments.sound);
@@ -83,16 +103,19 @@ fn main() -> ExitCode {
     // What a mutant breaks may panic: it is told with the seed.
     panic::set_hook(Box::new(|_| {}));
     let mut rows = Vec::new();
-    for mutation in &arguments.only {
-        plant(Some(*mutation));
+    for mutant @ Mutant { name, bug, .. } in &arguments.only {
+        match bug {
+            Bug::Coordinator(mutation) => plant(Some(*mutation)),
+            Bug::Client(mutation) => mutation.plant(),
+        }
         let found = simulate_some(&arguments, arguments.seeds);
         plant(None);
         match &found.first {
-            Some((seed, what)) => eprintln!("{mutation}: seed {seed}: {}", beginning(what)),
-            None => eprintln!("{mutation}: escaped"),
+            Some((seed, what)) => eprintln!("{name}: seed {seed}: {}", beginning(what)),
+            None => eprintln!("{name}: escaped"),
         }
         valid &= found.first.is_some();
-        rows.push((*mutation, found));
+        rows.push((*mutant, found));
     }
     let table = table(&rows);
     say(&table);
@@ -166,23 +189,19 @@ impl Found {
     }
 }
 
-fn table(rows: &[(Mutation, Found)]) -> String {
+fn table(rows: &[(Mutant, Found)]) -> String {
     let mut table = String::from(
         "| mutant | what is broken | caught by | first at seed | caught in |\n\
          | --- | --- | --- | --- | --- |\n",
     );
-    for (mutation, Found { run, caught, by, first }) in rows {
+    for (Mutant { name, broken, .. }, Found { run, caught, by, first }) in rows {
         let by: Vec<_> = by.iter().map(String::as_str).collect();
         let (by, first) = match first {
             Some((seed, _)) => (by.join(", "), seed.to_string()),
             None => ("**escaped**".to_owned(), String::new()),
         };
-        let broken = mutation.broken();
         // Writing to a string cannot fail.
-        _ = writeln!(
-            table,
-            "| `{mutation}` | {broken} | {by} | {first} | {caught} of {run} seeds |"
-        );
+        _ = writeln!(table, "| `{name}` | {broken} | {by} | {first} | {caught} of {run} seeds |");
     }
     table
 }

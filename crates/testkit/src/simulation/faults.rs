@@ -61,10 +61,12 @@ pub enum Kind {
     Throttled,
     /// The disks of a minority complete no fsync.
     HungDisks,
+    /// Members are paused, mostly the leader among them.
+    Pauses,
 }
 
 /// Those with the most variants are listed more than once.
-const KINDS: [Kind; 22] = [
+const KINDS: [Kind; 24] = [
     Kind::LeaderInMinority,
     Kind::Ring,
     Kind::OneWay,
@@ -87,6 +89,8 @@ const KINDS: [Kind; 22] = [
     Kind::Connectivity,
     Kind::Throttled,
     Kind::HungDisks,
+    Kind::Pauses,
+    Kind::Pauses,
 ];
 
 /// How long a member may take to start that was in the cluster before.
@@ -128,12 +132,8 @@ impl Faults {
 
     /// Lets callers reach a member that runs, and follows what it applies.
     pub(super) fn introduce(&self, id: MemberId) {
-        let (Ok(coordinator), Ok(watches)) =
-            (self.cluster.coordinator(id), self.cluster.watches(id))
-        else {
-            return;
-        };
-        self.members.add(coordinator.clone(), watches);
+        let Ok(coordinator) = self.cluster.coordinator(id) else { return };
+        self.members.add(id);
         tokio::spawn(observer::observe(coordinator.clone(), self.story.clone()));
     }
 
@@ -186,6 +186,7 @@ impl Faults {
             Kind::Holds => return self.hold().await,
             Kind::Connectivity => return self.disconnect(&ids, minority).await,
             Kind::HungDisks => return self.hang(&ids, minority).await,
+            Kind::Pauses => return self.pause(&ids, minority).await,
             Kind::CrashLeader => return self.crash(&ids[..1]).await,
             Kind::CrashMinority => return self.crash(&ids[1..=minority.max(1)]).await,
             Kind::CrashAll => return self.crash(&ids).await,
@@ -207,7 +208,7 @@ impl Faults {
         }
         sleep(self.draw(300..5_000)).await;
         self.cluster.mend_disks();
-        network.heal();
+        network.heal_members();
         network.set_conditions(calm());
         Ok(())
     }
@@ -229,7 +230,7 @@ impl Faults {
         self.cut_power(&down);
         links::scramble(self.cluster.network(), ids, &mut self.random);
         self.check_liveness(Kind::Connectivity, &[]).await;
-        self.cluster.network().heal();
+        self.cluster.network().heal_members();
         for id in down {
             self.restart(id).await?;
         }
@@ -244,6 +245,20 @@ impl Faults {
         }
         self.check_liveness(Kind::HungDisks, hung).await;
         self.cluster.mend_disks();
+        Ok(())
+    }
+
+    async fn pause(&mut self, ids: &[MemberId], minority: usize) -> Result<(), String> {
+        let first = usize::from(self.random.random_ratio(1, 4));
+        let count = self.random.random_range(1..=minority + 1);
+        let paused = &ids[first..first + count];
+        paused.iter().for_each(|id| self.cluster.pause(*id));
+        if self.random.random_ratio(1, 4) {
+            self.check_liveness(Kind::Pauses, &[]).await;
+        } else {
+            sleep(self.draw(100..4_000)).await;
+        }
+        paused.iter().for_each(|id| self.cluster.resume(*id));
         Ok(())
     }
 
@@ -347,10 +362,12 @@ impl Faults {
     async fn transfer(&mut self, ids: &[MemberId]) -> Result<(), String> {
         for _ in 0..self.random.random_range(3..10) {
             let target = ids.choose(&mut self.random).copied();
-            if let Some(member) = self.members.any(&mut self.random) {
+            if let Some(Ok(member)) =
+                ids.choose(&mut self.random).map(|id| self.cluster.coordinator(*id))
+            {
                 let deadline = Instant::now() + Duration::from_secs(1);
                 // Refused while leadership is changing anyway.
-                drop(member.coordinator.transfer_leader(target, deadline).await);
+                drop(member.transfer_leader(target, deadline).await);
             }
             sleep(self.draw(0..300)).await;
         }

@@ -99,7 +99,7 @@ pub(super) async fn hold(
     }
     sleep_until(last).await;
     members.route(leader, Traffic::All);
-    network.heal();
+    network.heal_members();
 }
 
 fn directions(ids: &[MemberId]) -> Vec<(MemberId, MemberId)> {

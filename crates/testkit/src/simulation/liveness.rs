@@ -1,6 +1,6 @@
 //! Checks that the cluster serves while a fault lasts.
 //!
-//! If a majority of the members run, can all connect to each other and have working disks, then from
+//! If a majority of the members run without a pause, can all connect to each other and have working disks, then from
 //! [`RECOVERY_MAX`] on, without retries:
 //!
 //! - writes and reads succeed through a majority of the members;
@@ -33,7 +33,7 @@ const OUTAGE: Duration = Duration::from_secs(4);
 /// Watches a fault that began just now. `hung`: the members whose disks do not work.
 pub(super) async fn check(cluster: &SimCluster, hung: &[MemberId]) -> Result<(), String> {
     let began = Instant::now();
-    let healthy: Vec<MemberId> = cluster.running().filter(|id| !hung.contains(id)).collect();
+    let healthy: Vec<MemberId> = cluster.awake().filter(|id| !hung.contains(id)).collect();
     let majority = cluster.members().count() / 2 + 1;
     let connects = |one, other| cluster.network().connects(one, other);
     let Some(connected) = clique(&healthy, majority, &connects) else {
@@ -52,7 +52,7 @@ pub(super) async fn check(cluster: &SimCluster, hung: &[MemberId]) -> Result<(),
 }
 
 async fn round(cluster: &SimCluster, healthy: &[MemberId], majority: usize) -> Result<(), String> {
-    let members: Vec<_> = cluster.running().filter_map(|id| cluster.coordinator(id).ok()).collect();
+    let members: Vec<_> = cluster.awake().filter_map(|id| cluster.coordinator(id).ok()).collect();
     let results = join_all(members.iter().map(|member| write_and_read(member))).await;
     let served = members.iter().zip(&results).filter(|(_, result)| result.is_ok());
     let served: Vec<MemberId> = served.map(|(member, _)| member.member_id()).collect();

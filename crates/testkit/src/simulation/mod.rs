@@ -1,45 +1,36 @@
 //! A cluster under faults in simulated time: everything that happens follows from one seed.
 //!
 //! ```text
-//!   seed ─► faults ─► SimCluster ◄─ callers, holders, subscribers ─► story ─► invariants
-//!                         └───────── observer ───────────────────────┘
+//!   seed ─► faults ─► SimCluster ◄─ programs with the real client ─► story ─► invariants
+//!                         └───────── observer ────────────────────────┘
 //! ```
 //!
-//! Consensus, storage, apply, sessions, granting and change streams are those of a real
-//! coordinator; disks, network and clocks are simulated. Each simulation is an upgrade, too: members
-//! begin with an older release, and come back from a fault with the newest. [`run`] lets clients call the cluster
-//! while one fault after the other is made, heals everything, waits until all members are the same,
-//! and checks what everybody saw against each invariant, one file each in `invariant`. `liveness` checks
-//! that the cluster serves while a fault lasts.
+//! Coordinators and the client library are the real ones; disks, network and clocks are simulated.
+//! Each simulation is an upgrade, too: members begin with an older release, and come back from a fault
+//! with the newest. [`run`] lets programs use the cluster while faults hit the members and the
+//! programs' own hosts. Then it heals everything, waits until all have recovered, and checks what
+//! everybody saw against each invariant, one file each in `invariant`. `liveness` checks that the
+//! cluster serves while a fault lasts.
 //!
 //! A run of one seed takes the same course again on the same build ([`crate::repeats`]), and its
 //! trace tells whether it did.
 //!
-//! What it does not do: paused processes, full disks, real time. `quorate-jepsen` does.
+//! What it does not do: HTTP/2 and TLS, full disks, real time. `quorate-jepsen` does.
 
-mod callers;
 pub(crate) mod faults;
-mod holders;
 mod invariant;
 mod links;
 mod liveness;
 mod members;
 mod observer;
-mod owners;
+mod programs;
+mod recovery;
 mod report;
 mod story;
-mod subscribers;
 
 use std::{io, time::Duration};
 
-use quorate_node::{
-    config::Raft,
-    core::{
-        ApplyNetwork, Command, Level, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy,
-        Process, ProcessEdge,
-    },
-    transport::grpc::Timing,
-};
+use quorate_node::{config::Raft, core::Level, transport::grpc::Timing};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     task::JoinSet,
@@ -49,27 +40,18 @@ use tokio::{
 use crate::{
     Conditions, SimCluster, SimOptions,
     internal::{FaultKind, run_apart_with},
-    put, simulate,
+    simulate,
 };
-use callers::{Caller, Guesses};
 use faults::Faults;
-use holders::{Holder, TTL};
+use programs::{ROLES, Scene, TTLS, supervisor::Supervisor};
+use recovery::RECOVERY_MAX;
 use story::Story;
-use subscribers::Subscriber;
 
 pub use invariant::Invariant;
 pub use report::{Report, Violation};
 
-const CALLERS: u64 = 5;
-const HOLDERS: u64 = 4;
-const SUBSCRIBERS: usize = 4;
-const PARTITIONS: u32 = 6;
-
 /// The longest pause between a caller's calls, from heavy load to light. Each seed draws one.
 const PAUSES_MS_MAX: [u64; 3] = [120, 300, 800];
-
-/// How long it may take, when nothing is wrong any more, until all members are the same.
-const CONVERGE_MAX: Duration = Duration::from_secs(60);
 
 /// How much later than it may a leader ends a session that is not kept alive.
 const EXPIRY_SLACK: Duration = Duration::from_secs(2);
@@ -106,27 +88,23 @@ pub(crate) async fn course(simulation: Simulation, only: Option<FaultKind>) -> R
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
-    let cluster = match SimCluster::start_at(Level::RELEASED, options).await {
-        Ok(cluster) => cluster,
+    let started = SimCluster::start_checked(Level::RELEASED, options, |server| server.etcd = true);
+    let mut faults = match started.await {
+        Ok(cluster) => Faults::new(cluster, story.clone(), random.random()),
         Err(error) => return Report::failed(simulation, format!("no cluster: {error}")),
     };
-    let mut faults = Faults::new(cluster, story.clone(), random.random());
     faults.only = only;
-    let ids: Vec<MemberId> = faults.cluster.members().collect();
-    for id in &ids {
-        faults.introduce(*id);
-    }
+    faults.cluster.members().for_each(|id| faults.introduce(id));
     let until = Instant::now() + simulation.length;
-    let mut clients = clients(&faults, until, &mut random);
-    let mut wrong: Vec<String> = Vec::new();
-    wrong.extend(apply_network(&faults).await.err());
-    wrong.extend(faults.run(until).await.err());
+    let programs = start_programs(&faults, until, &mut random);
+    let mut wrong = Vec::from_iter(faults.run(until).await.err());
     wrong.append(&mut faults.outages);
-    while let Some(ended) = clients.join_next().await {
-        wrong.extend(ended.err().map(|error| format!("a client ended badly: {error}")));
-    }
-    wrong.extend(faults.upgrade(CONVERGE_MAX).await.err());
-    wrong.extend(settle(&faults, &ids).await.err());
+    let programs = programs.join_all().await;
+    wrong.extend(faults.upgrade(RECOVERY_MAX).await.err());
+    wrong.extend(recovery::check(&faults.cluster, &story).await.err());
+    programs.iter().for_each(Supervisor::kill);
+    sleep(TTLS[TTLS.len() - 1] + EXPIRY_SLACK).await;
+    wrong.extend(faults.cluster.converge(RECOVERY_MAX).await.err().map(|it| it.to_string()));
     report::finish(simulation, faults, wrong).await
 }
 
@@ -154,87 +132,15 @@ fn calm() -> Conditions {
     Conditions { call_max: timing.call, patience: timing.dead_after, ..Conditions::default() }
 }
 
-fn clients(faults: &Faults, until: Instant, random: &mut StdRng) -> JoinSet<()> {
-    let (mut clients, guesses) = (JoinSet::new(), Guesses::default());
-    let pause_ms_max = PAUSES_MS_MAX[random.random_range(0..PAUSES_MS_MAX.len())];
-    let mut shared = || (random.random(), faults.members.clone(), faults.story.clone());
-    for number in 0..CALLERS {
-        let (seed, members, story) = shared();
-        let caller = Caller { number, members, guesses: guesses.clone(), story, pause_ms_max };
-        clients.spawn(caller.run(seed, until));
-    }
-    for number in 0..HOLDERS {
-        let (seed, members, story) = shared();
-        clients.spawn(Holder::new(CALLERS + number, seed, members, story, until).run());
-    }
-    let partitions = (0..PARTITIONS).filter_map(|at| PartitionId::parse(&format!("net/{at}")));
-    let (seed, members, _) = shared();
-    clients.spawn(owners::move_about(seed, members, partitions.collect(), until));
-    for number in 0..SUBSCRIBERS {
-        let (seed, members, story) = shared();
-        clients.spawn(Subscriber::new(number, seed, members, story, until).run());
-    }
-    clients
-}
-
-/// A chain of processes, each a partition of its own, so that there is something to own.
-async fn apply_network(faults: &Faults) -> Result<(), String> {
-    let wrong = |what: &dyn std::fmt::Display| format!("no network: {what}");
-    let leader = faults.cluster.leader(CONVERGE_MAX).await.map_err(|error| wrong(&error))?;
-    let coordinator = faults.cluster.coordinator(leader).map_err(|error| wrong(&error))?;
-    let command = Command::ApplyNetwork(network().map_err(|error| wrong(&error))?);
-    let answer = coordinator.propose(command, Instant::now() + CONVERGE_MAX).await;
-    let outcome = answer.map_err(|error| wrong(&error))?.outcome;
-    outcome.result.map(drop).map_err(|error| wrong(&error))
-}
-
-fn network() -> Result<ApplyNetwork, String> {
-    let name = |text: &str| Name::new(text).map_err(|error| error.to_string());
-    let id = |at: u32| name(&format!("process{at}"));
-    let processes: Result<Vec<_>, String> =
-        (0..PARTITIONS).map(|at| Ok(Process::new(id(at)?, "none"))).collect();
-    let connections: Result<Vec<_>, String> = (1..PARTITIONS)
-        .map(|at| Ok(ProcessEdge { from: id(at - 1)?, to: id(at)?, rate: 1 }))
-        .collect();
-    let policy = PartitionPolicy {
-        partitions: PARTITIONS,
-        strategy: name("by-hand")?,
-        ..PartitionPolicy::default()
+fn start_programs(faults: &Faults, until: Instant, random: &mut StdRng) -> JoinSet<Supervisor> {
+    let scene = Scene {
+        story: faults.story.clone(),
+        members: faults.members.clone(),
+        guesses: Default::default(),
+        pause_ms_max: PAUSES_MS_MAX[random.random_range(0..PAUSES_MS_MAX.len())],
+        until,
     };
-    Ok(ApplyNetwork {
-        name: name("net")?,
-        spec: NetworkSpec {
-            processes: processes?,
-            connections: connections?,
-            policy,
-            connection: Default::default(),
-        },
-        assignment: (0..PARTITIONS).collect(),
-        basis: None,
-    })
-}
-
-/// Nothing is wrong any more: every member takes a fresh write, and all become the same.
-async fn settle(faults: &Faults, ids: &[MemberId]) -> Result<(), String> {
-    for id in ids {
-        fresh_write(faults, *id).await?;
-    }
-    // Nobody keeps a session alive any more.
-    sleep(TTL + EXPIRY_SLACK).await;
-    faults.cluster.converge(CONVERGE_MAX).await.map(drop).map_err(|error| error.to_string())
-}
-
-async fn fresh_write(faults: &Faults, id: MemberId) -> Result<(), String> {
-    let give_up = Instant::now() + CONVERGE_MAX;
-    let coordinator = faults.cluster.coordinator(id).map_err(|error| error.to_string())?;
-    loop {
-        let answer = coordinator.propose(put(format!("fresh/{id}"), "x"), give_up).await;
-        match answer {
-            Ok(_) => return Ok(()),
-            Err(error) if Instant::now() >= give_up => {
-                return Err(format!("member {id} takes no write after healing: {error}"));
-            }
-            Err(_) => sleep(Duration::from_millis(100)).await,
-        }
-    }
+    let start =
+        |number| Supervisor::start(faults.cluster.network(), &scene, number, random.random());
+    (0..ROLES.len()).map(start).map(Supervisor::disturb).collect()
 }

@@ -33,6 +33,9 @@ pub(super) async fn observe(coordinator: Coordinator, story: Story) {
                 note_leader(told, &coordinator, status.term);
             }
         }
+        if view.state.revision() >= next {
+            story.sample();
+        }
         next = view.state.revision().next();
         if applied.changed().await.is_err() {
             return;

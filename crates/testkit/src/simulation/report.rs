@@ -8,8 +8,9 @@ use super::{
     Simulation,
     faults::Faults,
     invariant::{self, Invariant},
-    story::{Asked, End, Told},
+    story::{Claim, End, Told},
 };
+use crate::course::escaped_tasks;
 
 /// What one simulation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub struct Report {
     pub answered: u64,
     /// Calls that were refused, or whose outcome is unknown.
     pub unanswered: u64,
-    /// Answers to requests that had been sent before.
+    /// Writes that a client sent again with the same sequence number.
     pub repeated: u64,
     /// Faults that were made.
     pub faults: u64,
@@ -80,13 +81,15 @@ impl Report {
     }
 
     /// What it did too little of to mean something.
-    fn too_little(&self, length: Duration) -> Option<String> {
+    fn too_little(&self, length: Duration, told: &Told) -> Option<String> {
         let seconds = length.as_secs();
+        let owned = told.beliefs.iter().filter(|it| matches!(it.claim, Claim::Partition(..)));
         let minimums = [
             ("answered calls", self.answered, 5 * seconds),
             ("faults", self.faults, seconds / 15),
             ("events on streams", self.told, seconds),
             ("sessions", self.sessions, 4),
+            ("owned partitions", owned.count() as u64, 1),
         ];
         let low = minimums.into_iter().find(|(_, did, minimum)| did < minimum);
         low.map(|(what, did, minimum)| format!("only {did} {what}, at least {minimum} are needed"))
@@ -135,16 +138,20 @@ pub(super) async fn finish(simulation: Simulation, faults: Faults, wrong: Vec<St
     let mut report = Report {
         faults: made.len() as u64,
         kinds: made.iter().collect::<BTreeSet<_>>().len() as u64,
+        repeated: network.transcript().resent(),
         crashes,
         messages,
         trace,
         ..count(simulation, &told)
     };
-    let found = fatal.into_iter().chain(wrong).map(|what| (Invariant::Progress, what));
+    let escaped =
+        escaped_tasks().into_iter().map(|at| format!("no pause stops the task from {at}"));
+    let found = fatal.into_iter().chain(wrong).chain(told.failures.iter().cloned()).chain(escaped);
+    let found = found.map(|what| (Invariant::Progress, what));
     let found = found.chain(broken.into_iter().map(|what| (Invariant::Agreement, what)));
     let found = found.chain(invariant::check(&told));
-    let found =
-        found.chain(report.too_little(simulation.length).map(|it| (Invariant::Progress, it)));
+    let found = found
+        .chain(report.too_little(simulation.length, &told).map(|it| (Invariant::Progress, it)));
     report.violations = found.map(|(invariant, what)| Violation { invariant, what }).collect();
     report
 }
@@ -152,19 +159,15 @@ pub(super) async fn finish(simulation: Simulation, faults: Faults, wrong: Vec<St
 fn count(simulation: Simulation, told: &Told) -> Report {
     let answered = told.calls.iter().filter(|call| matches!(call.end, End::Done { .. }));
     let answered = answered.count() as u64;
-    let mut requests = BTreeSet::new();
-    let again = told.calls.iter().filter(|call| match call.asked {
-        Asked::Once { request, .. } => !requests.insert(request),
-        _ => false,
-    });
+    let changes = told.events.values().flat_map(|applied| &applied.event.changes);
+    let sessions: BTreeSet<_> = changes.filter_map(|change| change.key.as_session()).collect();
     Report {
-        repeated: again.count() as u64,
         answered,
         unanswered: told.calls.len() as u64 - answered,
         leaders: told.leaders.len() as u64,
-        sessions: told.holders.len() as u64,
+        sessions: sessions.len() as u64,
         revisions: told.events.len() as u64,
-        told: told.streams.iter().map(|stream| stream.told.len() as u64).sum(),
+        told: told.streams.values().map(|stream| stream.told.len() as u64).sum(),
         ..Report::empty(simulation)
     }
 }

@@ -35,6 +35,7 @@ use quorate_json::messages::{Method, Methods, Part, from_query};
 use quorate_proto::{ConvertError, ErrorDetails, Reason, level};
 use quorate_replica::vitals::Vitals;
 use serde_json::{Value, json};
+use std::sync::LazyLock;
 use tonic::{Code, Status, service::Routes};
 use tower::ServiceExt as _;
 
@@ -51,11 +52,13 @@ const LARGE: usize = 16 << 10;
 /// The header in which a reconnecting browser names the last event it received.
 const LAST_EVENT: &str = "last-event-id";
 
+/// Parsed on first use: most coordinators never get a call over HTTP.
+static METHODS: LazyLock<Methods> = LazyLock::new(Methods::default);
+
 /// Translates JSON requests into calls of the gRPC services.
 #[derive(Clone)]
 pub(crate) struct Gateway {
     services: Router,
-    methods: Methods,
     vitals: Vitals,
     bodies: Bodies,
 }
@@ -68,9 +71,9 @@ impl Gateway {
         bytes_max: usize,
         shedding: &Shedding,
     ) -> Self {
-        let (services, methods) = (services.into_axum_router(), Methods::default());
+        let services = services.into_axum_router();
         let bodies = Bodies { memory: Pool::new(bytes_max, shedding), bytes_max };
-        Self { services, methods, vitals, bodies }
+        Self { services, vitals, bodies }
     }
 
     /// Returns the web UI addresses of the other coordinators.
@@ -85,7 +88,7 @@ impl Gateway {
             let verbs = if method.only_reads() { vec!["GET", "POST"] } else { vec!["POST"] };
             json!({ "path": format!("{PREFIX}{path}"), "methods": verbs, "fields": method.fields() })
         };
-        json_response(format!("{}\n", self.methods.iter().map(call).collect::<Value>()))
+        json_response(format!("{}\n", METHODS.iter().map(call).collect::<Value>()))
     }
 
     /// Translates a request into a gRPC call, and its response into JSON.
@@ -95,7 +98,7 @@ impl Gateway {
         request: Request,
     ) -> Result<Response, Status> {
         let path = request.uri().path().trim_start_matches(PREFIX).to_owned();
-        let method = self.methods.get(&path).ok_or_else(|| {
+        let method = METHODS.get(&path).ok_or_else(|| {
             let message = format!("there is no call {path}: GET /v1 lists all");
             ErrorDetails::new(Reason::NotFound, message)
         })?;

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorate_core::{LogIndex, MemberId, Name, Severity};
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
+use quorate_platform::task;
 
 /// Finds voters that respond to the leader but acknowledge no new entries although they are behind.
 /// Writes are then less replicated than they appear.
@@ -59,7 +60,7 @@ impl HealthCheck for DiskSpace {
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
         let data_dir = self.data_dir.clone();
         // A hung disk blocks only a blocking-pool thread and this check.
-        let asked = tokio::task::spawn_blocking(move || quorate_platform::disk_space(&data_dir));
+        let asked = task::spawn_blocking(move || quorate_platform::disk_space(&data_dir));
         let space = asked.await.map_err(|error| error.to_string())?;
         let free = space.map_err(|error| error.to_string())?.free_bytes;
         let found = low(free, context.state().settings().health_disk_free_bytes_min);

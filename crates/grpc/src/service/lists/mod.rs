@@ -20,15 +20,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_core::{KeyRange, Need, Revision, State, internal::rewound};
+use quorate_platform::task::{inherit, spawn_blocking};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     v1::{self, list_page_request, list_page_response, list_service_server::ListService},
 };
 use quorate_replica::{header, outcome::Freshness, overload::cost::READ_MAX};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, async_trait};
 
 use self::{
@@ -193,11 +191,11 @@ impl Lists {
     pub(super) fn start(context: &Context, reader: Reader) -> Self {
         let retained = Arc::<Mutex<Retained>>::default();
         let (expiring, shutdown) = (retained.clone(), context.shutdown.clone());
-        context.tasks.spawn(async move {
+        context.tasks.spawn(inherit(async move {
             while shutdown.run_until_cancelled(sleep(ACTIVE)).await.is_some() {
                 expiring.lock().expire(Instant::now());
             }
-        });
+        }));
         // The other half is for the header and the token, which contains a key.
         let bytes_max = PAGE_BYTES_MAX.min(context.config.limits.response_bytes_max / 2);
         Self { reader, retained, bytes_max }

@@ -1,59 +1,39 @@
-//! A request with a session and a serial is applied at most once, however often and wherever it is
-//! sent, and every answer to it is the same.
+//! A write is applied at most once, however often the client library sends it. Programs write each
+//! value only once, so a value that a key gets twice is a duplicate.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use quorate_node::core::Revision;
-
-use crate::simulation::story::{Asked, End, Told};
+use crate::simulation::story::{Told, entry};
 
 pub(super) fn check(told: &Told) -> Vec<String> {
-    let mut answers: BTreeMap<u64, Vec<Revision>> = BTreeMap::new();
-    let mut keys = BTreeMap::new();
-    for call in &told.calls {
-        if let Asked::Once { request, key, .. } = &call.asked {
-            keys.insert(key, *request);
-            if let End::Done { revision, .. } = call.end {
-                answers.entry(*request).or_default().push(revision);
-            }
-        }
-    }
-    let mut applied: BTreeMap<u64, Vec<Revision>> = BTreeMap::new();
+    let asked = told.calls.iter().filter_map(|call| Some((call.asked.key(), call.asked.value()?)));
+    let (asked, mut applied) = (BTreeSet::from_iter(asked), BTreeSet::new());
+    let mut found = Vec::new();
     for (revision, event) in &told.events {
         for change in &event.event.changes {
-            if let Some(request) = keys.get(&change.key) {
-                applied.entry(*request).or_default().push(*revision);
+            if let Some(value) = change.current.as_ref().and_then(|it| entry(&it.value))
+                && asked.contains(&(&change.key, &value))
+                && !applied.insert((&change.key, value.clone()))
+            {
+                found.push(format!("{} got {value:?} again at revision {revision}", change.key));
             }
         }
     }
-    let twice = applied
-        .iter()
-        .filter(|(_, revisions)| revisions.len() > 1)
-        .map(|(request, revisions)| format!("request {request} was applied at {revisions:?}"));
-    let differently = answers.iter().filter_map(|(request, answers)| {
-        let applied = applied.get(request).and_then(|revisions| revisions.first());
-        let same = answers.iter().all(|answer| Some(answer) == applied);
-        (!same).then(|| format!("request {request} is at {applied:?}, answers said {answers:?}"))
-    });
-    twice.chain(differently).collect()
+    found
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{done, event, once};
+    use super::super::samples::{done, event, write};
     use super::*;
 
-    fn told(answers: &[u64], revisions: &[u64]) -> Told {
-        let calls = answers.iter().map(|revision| once(7, done(*revision))).collect();
-        let events = revisions.iter().map(|revision| event(*revision, "once/7", "7")).collect();
-        Told { calls, events, ..Told::default() }
+    fn duplicates(revisions: &[u64]) -> usize {
+        let events = revisions.iter().map(|revision| event(*revision, "a", "a1")).collect();
+        check(&Told { calls: vec![write(1, 2, "a1", done(3))], events, ..Told::default() }).len()
     }
 
     #[test]
-    fn repeats_are_found() {
-        assert_eq!(check(&told(&[3, 3], &[3])), [""; 0]);
-        assert_eq!(check(&told(&[3], &[3, 4])).len(), 1, "applied twice");
-        assert_eq!(check(&told(&[3, 4], &[3])).len(), 1, "another answer");
-        assert_eq!(check(&told(&[3], &[])).len(), 1, "never applied");
+    fn a_write_that_is_applied_twice_is_found() {
+        assert_eq!([duplicates(&[3]), duplicates(&[3, 4])], [0, 1]);
     }
 }

@@ -5,6 +5,7 @@
 
 mod agreement;
 mod exactly_once;
+mod exclusion;
 mod order;
 mod ownership;
 #[cfg(test)]
@@ -26,11 +27,11 @@ pub enum Invariant {
     Order,
     /// Reads and conditions see what the order of revisions says; what was acknowledged is there.
     Values,
-    /// A request is applied at most once, and every answer to it is the same.
+    /// A write is applied at most once, however often it is sent.
     ExactlyOnce,
     /// A session lives as long as its holder may rely on it, and ends soon after.
     Sessions,
-    /// A partition has one owner that may act at any time.
+    /// A partition or a lock has one holder that may act at any time.
     Ownership,
     /// A change stream tells every matching change once, in order.
     Streams,
@@ -43,12 +44,13 @@ type Check = fn(&Told) -> Vec<String>;
 
 impl Invariant {
     /// Those that are checked on a story.
-    const CHECKED: [(Self, Check); 7] = [
+    const CHECKED: [(Self, Check); 8] = [
         (Self::Agreement, agreement::check),
         (Self::Order, order::check),
         (Self::Values, values::check),
         (Self::ExactlyOnce, exactly_once::check),
         (Self::Sessions, sessions::check),
+        (Self::Ownership, exclusion::check),
         (Self::Ownership, ownership::check),
         (Self::Streams, streams::check),
     ];

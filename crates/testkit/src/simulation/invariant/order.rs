@@ -2,19 +2,24 @@
 //! never from before one that had arrived when its call began, a write's is later than all those,
 //! and no two writes share a revision.
 
+use std::collections::BTreeSet;
+
 use quorate_check::order::{Access, Floors, duplicate_revisions};
 use quorate_node::core::Revision;
 
 use crate::simulation::story::{Asked, CallStory, End, Told};
 
 pub(super) fn check(told: &Told) -> Vec<String> {
-    let mut found = real_time(&told.calls);
+    let is_owners = |call: &&CallStory| matches!(call.asked, Asked::OwnerRead { .. });
+    let mut found = real_time(told.calls.iter().filter(|call| !is_owners(call)));
+    // An owner's read is ordered only against the accesses to its own key.
+    for key in told.calls.iter().filter(is_owners).map(|it| it.asked.key()).collect::<BTreeSet<_>>()
+    {
+        found.extend(real_time(told.calls.iter().filter(|call| call.asked.key() == key)));
+    }
     let writes = told.calls.iter().filter_map(|call| Some((changed(call)?, call)));
     for (_, [other, call]) in duplicate_revisions(writes) {
-        // Retries of one request share its revision.
-        if other.asked != call.asked {
-            found.push(format!("one revision for two writes: {other:?} and {call:?}"));
-        }
+        found.push(format!("one revision for two writes: {other:?} and {call:?}"));
     }
     found
 }
@@ -22,25 +27,20 @@ pub(super) fn check(told: &Told) -> Vec<String> {
 /// The revision that a call made. None: it changed nothing.
 fn changed(call: &CallStory) -> Option<Revision> {
     match (&call.asked, &call.end) {
-        (
-            Asked::Write { .. } | Asked::Once { .. } | Asked::Guarded { .. },
-            End::Done { revision, .. },
-        )
+        (Asked::Write { .. } | Asked::Guarded { .. }, End::Done { revision, .. })
         | (Asked::Swap { .. }, End::Done { revision, swapped: true, .. }) => Some(*revision),
         _ => None,
     }
 }
 
-fn real_time(calls: &[CallStory]) -> Vec<String> {
-    let answered = calls.iter().filter_map(|call| match call.end {
+fn real_time<'a>(calls: impl Iterator<Item = &'a CallStory> + Clone) -> Vec<String> {
+    let answered = calls.filter_map(|call| match call.end {
         End::Done { revision, .. } => Some((call, revision)),
         End::Refused | End::Unknown => None,
     });
     let floors: Floors<_, _> =
         answered.clone().map(|(call, revision)| (call.ended, revision)).collect();
-    // A retry gets the original response, however old that is.
-    let fresh = answered.filter(|(call, _)| !matches!(call.asked, Asked::Once { .. }));
-    let stale = fresh.filter_map(|(call, revision)| {
+    let stale = answered.filter_map(|(call, revision)| {
         let floor = floors.before(call.began)?;
         let access = if changed(call).is_some() { Access::Write } else { Access::Read };
         access

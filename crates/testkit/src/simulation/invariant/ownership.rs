@@ -1,5 +1,5 @@
-//! A partition is granted to somebody only when nobody else may act for it any more: the owner
-//! before has begun to release it, or its session is over by its own count. Epochs only grow, also
+//! The cluster takes a partition from a worker only when the client library no longer lets that
+//! worker act for it. Epochs only grow, also
 //! those under which a process runs, whatever partition and worker it goes to. What is written under
 //! the guard of a grant is written while that grant lasts.
 
@@ -8,15 +8,13 @@ use std::collections::BTreeMap;
 use quorate_check::ownership::Grants;
 use quorate_node::core::{Key, PartitionId, PartitionState, Record, SessionId};
 
-use crate::simulation::story::{Asked, Told};
+use crate::simulation::story::{Asked, Belief, Claim, Told};
 
 type Partitions = BTreeMap<PartitionId, Grants<SessionId>>;
 
 pub(super) fn check(told: &Told) -> Vec<String> {
     let (partitions, mut found) = grants(told);
-    for (id, grants) in &partitions {
-        found.extend(premature(told, id, grants));
-    }
+    found.extend(unfounded(told, &partitions));
     found.extend(fenced(told));
     found.extend(guarded(told, &partitions));
     found
@@ -44,27 +42,25 @@ fn grants(told: &Told) -> (Partitions, Vec<String>) {
     (partitions, found)
 }
 
-/// Grants that were applied while the previous owner could still act.
-///
-/// Only consecutive grants are compared: a network change can give an owner a new epoch, and the
-/// owner then releases only that one.
-fn premature(told: &Told, id: &PartitionId, grants: &Grants<SessionId>) -> Vec<String> {
-    let mut found = Vec::new();
-    for (before, after) in grants.all().iter().zip(grants.all().iter().skip(1)) {
-        let released = told.releases.get(&(id.clone(), before.epoch)).copied();
-        let holder = told.holders.get(&before.owner);
-        let valid_until = holder.map(|holder| holder.valid_until).unwrap_or_default();
-        let acted_until = released.map_or(valid_until, |at| at.min(valid_until));
-        let granted_at = told.events[&after.from].at;
-        if before.owner != after.owner && granted_at < acted_until {
-            found.push(format!(
-                "{id} was granted to session {} at {granted_at:?}, while session {} could act for \
-                 it until {acted_until:?}",
-                after.owner, before.owner
-            ));
+/// The beliefs that began without a grant, or lasted after the cluster had taken the partition from
+/// their session. A change of the network can give that session a new epoch, which ends nothing.
+fn unfounded(told: &Told, partitions: &Partitions) -> Vec<String> {
+    let wrong = |belief: &Belief| {
+        let Claim::Partition(id, epoch) = &belief.claim else { return None };
+        let grants = partitions.get(id).map(Grants::all).unwrap_or_default();
+        let Some(first) = grants.iter().position(|grant| grant.epoch == *epoch) else {
+            return Some(format!("there was no such grant: {belief}"));
+        };
+        let mut end = grants[first].end;
+        for next in &grants[first + 1..] {
+            if next.owner == grants[first].owner && Some(next.from) == end {
+                end = next.end;
+            }
         }
-    }
-    found
+        let ended_at = told.events[&end?].at;
+        (ended_at < belief.until).then(|| format!("the grant ended at {ended_at:?}, but {belief}"))
+    };
+    told.beliefs.iter().filter_map(wrong).collect()
 }
 
 /// The processes that went to another partition or owner and not into a higher epoch.
@@ -121,27 +117,25 @@ fn guarded(told: &Told, partitions: &Partitions) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{done, event, granted, guarded, runs, session, told_sessions};
-    use quorate_node::core::Epoch;
-
+    use super::super::samples::{
+        belief, done, epoch, event, granted, guarded, runs, session, told,
+    };
     use super::*;
-    use crate::simulation::story::{At, End};
+    use crate::simulation::story::End;
 
     #[test]
-    fn an_overlap_and_an_old_epoch_are_found() {
+    fn an_early_grant_an_old_epoch_and_a_belief_without_a_grant_are_found() {
         let (one, other) = (session(1), session(2));
-        let first = granted(3, one, 3, 1);
-        let after = |revision, epoch, at| {
-            told_sessions(one, 10, &[first.clone(), granted(revision, other, epoch, at)])
+        let found = |believed, (owner, number, at)| {
+            let claim = Claim::Partition(PartitionId::parse("net/0").unwrap(), epoch(believed));
+            let grants = [granted(3, one, 3, 1), granted(4, owner, number, at)];
+            check(&told(&[belief(1, claim, 2, 10)], &grants)).len()
         };
-        assert_eq!(check(&after(4, 4, 10)), [""; 0]);
-        assert_eq!(check(&after(4, 4, 9)).len(), 1, "while the first may act");
-        assert_eq!(check(&after(4, 2, 10)).len(), 1, "an older epoch");
-        let mut released = after(4, 4, 9);
-        let id = PartitionId::parse("net/0").unwrap();
-        let epoch = Epoch { revision: quorate_node::core::Revision(3), ..Epoch::default() };
-        released.releases.insert((id, epoch), At::from_secs(8));
-        assert_eq!(check(&released), [""; 0], "released before");
+        assert_eq!(found(3, (other, 4, 10)), 0);
+        assert_eq!(found(3, (other, 4, 9)), 1, "while the first may act");
+        assert_eq!(found(3, (one, 4, 9)), 0, "a new epoch of the same owner");
+        assert_eq!(found(3, (other, 2, 10)), 1, "an older epoch");
+        assert_eq!(found(7, (other, 4, 10)), 1, "never granted");
     }
 
     #[test]
@@ -152,7 +146,7 @@ mod tests {
                 [runs(3, "net/0", &["a", "b"], one, 3, 1), runs(4, "net/1", &["c"], one, 4, 1)];
             let after =
                 [runs(6, "net/0", &["a"], one, epoch, 2), runs(7, "net/1", &["b"], one, epoch, 2)];
-            check(&told_sessions(one, 10, &[before, after].concat())).len()
+            check(&told(&[], &[before, after].concat())).len()
         };
         assert_eq!(moved(6), 0);
         // The partition has an epoch that is used already, and so has what was in it.
@@ -164,7 +158,7 @@ mod tests {
         let (one, other) = (session(1), session(2));
         let grants = [granted(3, one, 3, 1), granted(5, other, 5, 10)];
         let accepted = |revision, epoch, end| {
-            let mut told = told_sessions(one, 10, &grants);
+            let mut told = told(&[], &grants);
             told.events.extend([event(revision, "g", "written")]);
             told.calls.push(guarded("written", epoch, end));
             check(&told).len()

@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use quorate_node::core::{
-    Change, Epoch, Event, Filter, Key, MemberId, Owner, Partition, PartitionId, PartitionState,
-    PlacedProcess, Record, Resources, Revision, Session, SessionId, Versioned,
+    Change, Epoch, Event, Key, Owner, Partition, PartitionId, PartitionState, PlacedProcess,
+    Record, Resources, Revision, Session, SessionId, Versioned,
 };
 
-use crate::simulation::story::{
-    Applied, Asked, At, CallStory, End, HolderStory, StreamStory, Told,
-};
+use crate::simulation::story::{Applied, Asked, At, Belief, CallStory, Claim, End, Told};
 
 pub(super) fn done(revision: u64) -> End {
     End::Done { revision: Revision(revision), seen: None, swapped: true }
@@ -22,7 +19,7 @@ pub(super) fn saw(revision: u64, value: &'static str) -> End {
 
 fn call(began: u64, ended: u64, asked: Asked, end: End) -> CallStory {
     let (began, ended) = (At::from_secs(began), At::from_secs(ended));
-    CallStory { client: 1, member: MemberId(1), began, ended, asked, end }
+    CallStory { program: 1, began, ended, asked, end }
 }
 
 pub(super) fn read(began: u64, ended: u64, key: &str, end: End) -> CallStory {
@@ -44,11 +41,6 @@ pub(super) fn swap(
 ) -> CallStory {
     let (key, value, expected) = (Key::entry(&value[..1]), value.into(), expected.into());
     call(began, ended, Asked::Swap { key, expected, value }, end)
-}
-
-pub(super) fn once(request: u64, end: End) -> CallStory {
-    let (key, value) = (Key::entry(format!("once/{request}")), Bytes::from(request.to_string()));
-    call(1, 2, Asked::Once { request, key, value }, end)
 }
 
 /// A write under the guard of the partition `net/0`, in the epoch that the revision of a grant makes.
@@ -87,6 +79,12 @@ pub(super) struct Happened {
     revision: u64,
     at: u64,
     change: Change,
+}
+
+pub(super) fn opened(id: SessionId) -> Happened {
+    let record = Record::Session(Session { ttl_ms: 1, label: "".into() });
+    let change = Change::new(Key::session(id), Some(versioned(1, record)), None);
+    Happened { revision: 1, at: 0, change }
 }
 
 /// A session's end, seen so many seconds after the beginning.
@@ -130,15 +128,16 @@ pub(super) fn runs(
     Happened { revision, at, change }
 }
 
-/// A story with one session, on which its holder may rely so many seconds.
-pub(super) fn told_sessions(id: SessionId, valid_until: u64, happened: &[Happened]) -> Told {
-    let valid_until = At::from_secs(valid_until);
-    let holder = HolderStory { valid_until, ..HolderStory::default() };
-    let events = happened.iter().map(|it| applied(it.revision, it.at, it.change.clone()));
-    Told { holders: [(id, holder)].into(), events: events.collect(), ..Told::default() }
+pub(super) fn epoch(revision: u64) -> Epoch {
+    Epoch { revision: Revision(revision), ..Epoch::default() }
 }
 
-pub(super) fn stream(after: Option<u64>) -> StreamStory {
-    let after = after.map(Revision);
-    StreamStory { filter: Filter::default(), after, told: vec![], resumed: 0 }
+/// A program holds something between two times, in seconds.
+pub(super) fn belief(program: usize, claim: Claim, from: u64, until: u64) -> Belief {
+    Belief { program, claim, from: At::from_secs(from), until: At::from_secs(until) }
+}
+
+pub(super) fn told(beliefs: &[Belief], happened: &[Happened]) -> Told {
+    let events = happened.iter().map(|it| applied(it.revision, it.at, it.change.clone()));
+    Told { beliefs: beliefs.to_vec(), events: events.collect(), ..Told::default() }
 }

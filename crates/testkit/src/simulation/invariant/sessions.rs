@@ -1,34 +1,26 @@
-//! No session ends before the time until which its holder may rely on it, and none is left when
-//! nobody has kept any alive for long enough. (That the story ends long enough after the last
-//! keep-alive is seen to by whoever tells it.)
+//! No session ends while its holder considers it valid, and none is left at the end of the story. The
+//! story ends one TTL, and a bounded delay, after all programs were killed.
 
 use std::collections::BTreeMap;
 
-use quorate_node::core::{Key, Kind};
-
-use crate::simulation::story::{At, Told};
+use crate::simulation::story::{Claim, Told};
 
 pub(super) fn check(told: &Told) -> Vec<String> {
-    let mut ends: BTreeMap<&Key, At> = BTreeMap::new();
+    let mut ends = BTreeMap::new();
     for applied in told.events.values() {
         for change in &applied.event.changes {
-            if change.key.kind == Kind::Session && change.current.is_none() {
-                ends.insert(&change.key, applied.at);
-            }
+            let end = change.current.is_none().then_some(applied.at);
+            ends.extend(change.key.as_session().map(|id| (id, end)));
         }
     }
-    let mut found = Vec::new();
-    for (id, holder) in &told.holders {
-        match ends.get(&Key::session(*id)) {
-            Some(end) if *end < holder.valid_until => found.push(format!(
-                "session {id} ended at {end:?}; its holder relied on it until {:?}",
-                holder.valid_until
-            )),
-            Some(_) => {}
-            None => found.push(format!(
-                "session {id} (TTL {:?}) was kept alive last at {:?} and never ended",
-                holder.ttl, holder.last_sent
-            )),
+    let open = ends.iter().filter(|(_, end)| end.is_none());
+    let mut found: Vec<_> = open.map(|(id, _)| format!("session {id} never ended")).collect();
+    for belief in &told.beliefs {
+        if let Claim::Session(id) = &belief.claim
+            && let Some(Some(end)) = ends.get(id)
+            && *end < belief.until
+        {
+            found.push(format!("session {id} ended at {end:?}, but {belief}"));
         }
     }
     found
@@ -36,14 +28,15 @@ pub(super) fn check(told: &Told) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{ended, session, told_sessions};
+    use super::super::samples::{belief, ended, opened, session, told};
     use super::*;
 
     #[test]
-    fn an_early_end_and_none_are_found() {
+    fn an_early_end_and_a_missing_end_are_found() {
         let id = session(1);
-        assert_eq!(check(&told_sessions(id, 10, &[ended(5, id, 11)])), [""; 0]);
-        assert_eq!(check(&told_sessions(id, 10, &[ended(5, id, 9)])).len(), 1);
-        assert_eq!(check(&told_sessions(id, 10, &[])).len(), 1);
+        let found =
+            |happened| check(&told(&[belief(1, Claim::Session(id), 1, 10)], happened)).len();
+        let (late, early) = ([opened(id), ended(5, id, 11)], [opened(id), ended(5, id, 9)]);
+        assert_eq!([found(&late), found(&early), found(&late[..1])], [0, 1, 1]);
     }
 }

@@ -10,22 +10,20 @@ use quorate_node::{
     proto::convert::{WatchEvent, WatchedChange},
 };
 
-use crate::simulation::story::{StreamStory, Told};
+use crate::simulation::story::Told;
 
 pub(super) fn check(told: &Told) -> Vec<String> {
-    let streams = told.streams.iter().enumerate();
     let mut found = Vec::new();
-    for (number, stream) in streams {
+    for (number, stream) in &told.streams {
         let filter = &stream.filter;
         let mut reader = Reader { told, filter, at: stream.after, snapshot: None };
         let wrong = stream.told.iter().find_map(|event| reader.wrong(event));
-        found.extend(wrong.map(|what| describe(number, stream, &what)));
+        // A watch's position claims as much as a progress notification (12).
+        let position = Advance::Progress(stream.position);
+        let wrong = wrong.or_else(|| stream.token.and_then(|_| reader.advance(position)));
+        found.extend(wrong.map(|what| format!("subscriber {number}: {what}")));
     }
     found
-}
-
-fn describe(number: usize, stream: &StreamStory, what: &str) -> String {
-    format!("subscriber {number} ({:?}, resumed {} times): {what}", stream.filter, stream.resumed)
 }
 
 /// Reads a stream beside the story of all revisions.
@@ -139,13 +137,16 @@ fn is(told: &WatchedChange, made: &Change) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{event, stream};
+    use super::super::samples::event;
     use super::*;
+    use crate::simulation::story::StreamStory;
 
     fn wrong(told: Vec<WatchEvent>) -> usize {
         let events = [(1, "a", "1"), (2, "b", "2"), (3, "a", "3")];
         let events = events.iter().map(|(revision, key, value)| event(*revision, key, value));
-        let streams = vec![StreamStory { told, ..stream(Some(0)) }];
+        let streams =
+            [(0, StreamStory { told, ..StreamStory::new(Filter::default(), Some(Revision(0))) })]
+                .into();
         check(&Told { events: events.collect(), streams, ..Told::default() }).len()
     }
 

@@ -51,7 +51,7 @@ impl Replay {
         });
         let places = places.unwrap_or_default();
         let what = match (&call.asked, &call.end) {
-            (Asked::Read { .. }, End::Done { revision, seen, .. }) => {
+            (Asked::Read { .. } | Asked::OwnerRead { .. }, End::Done { revision, seen, .. }) => {
                 let held = self.at(key, *revision);
                 (held != *seen).then(|| format!("it held {held:?}"))
             }
@@ -68,9 +68,6 @@ impl Replay {
             (_, End::Done { revision, .. }) => {
                 (places != [*revision]).then(|| format!("it was written at {places:?}"))
             }
-            (Asked::Read { .. }, End::Refused | End::Unknown) => None,
-            // Of a request that is sent again only the whole tells.
-            (Asked::Once { .. }, End::Refused | End::Unknown) => None,
             (_, End::Refused) => {
                 (!places.is_empty()).then(|| format!("it was written at {places:?}"))
             }

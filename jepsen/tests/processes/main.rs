@@ -1,0 +1,5 @@
+//! Tests of the `quorate-jepsen` command.
+
+mod check;
+mod cleanup;
+mod partition;

@@ -1,0 +1,5 @@
+//! Checks of the repository itself: its layout, its pages and its sample files.
+
+mod config_files;
+mod layout;
+mod pages;
