@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::{Level, LogIndex, MemberId, Revision, Term};
@@ -27,10 +27,10 @@ use tonic::{
 };
 use tonic_types::StatusExt;
 
-/// The deadline of every call that is not a stream.
-pub const DEADLINE: Duration = Duration::from_secs(5);
+/// The timeout of every unary call.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A status is answered from memory, without a quorum.
-const STATUS_DEADLINE: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const PAGE: u32 = 1_000;
 
@@ -152,7 +152,8 @@ pub(crate) fn connect_tls(id: MemberId, address: SocketAddr, files: Files) -> Re
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    let connector = Connector::secured(tcp, Certificates::open(files)?, &Expected::Host, DEADLINE)?;
+    let connector =
+        Connector::secured(tcp, Certificates::open(files)?, &Expected::Host, CALL_TIMEOUT)?;
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
     Ok(Coordinator { id, channel: endpoint.connect_with_connector_lazy(connector) })
 }
@@ -247,7 +248,7 @@ impl Coordinator {
         let mut request = Request::new(request);
         quorate_proto::level::tell(request.metadata_mut());
         let client = client.watch(request);
-        let answer = tokio::time::timeout(DEADLINE, client).await;
+        let answer = tokio::time::timeout(CALL_TIMEOUT, client).await;
         let answer = answer.map_err(|_| tonic::Status::deadline_exceeded("no stream in time"))?;
         Ok(answer?.into_inner())
     }
@@ -258,9 +259,9 @@ impl Coordinator {
     /// When it does not answer.
     pub async fn status(&self) -> Result<Status> {
         let mut request = Request::new(StatusRequest {});
-        request.set_timeout(STATUS_DEADLINE);
+        request.set_timeout(STATUS_TIMEOUT);
         let mut client = ClusterServiceClient::new(self.channel.clone());
-        let answer = tokio::time::timeout(STATUS_DEADLINE, client.status(request)).await??;
+        let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(request)).await??;
         let answer = answer.into_inner();
         let header = answer.header.context("a status has a header")?;
         Ok(Status {
@@ -304,22 +305,33 @@ impl Coordinator {
 /// # Errors
 /// When it does not answer in time, or has no such metric.
 pub async fn metric(address: SocketAddr, name: &str) -> Result<f64> {
-    let page = tokio::time::timeout(DEADLINE, metrics_page(address)).await??;
+    let page = tokio::time::timeout(CALL_TIMEOUT, metrics_page(address)).await??;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no {name} at {address}"))?.trim().parse()?)
 }
 
-/// The page at a metrics address, with the head of the answer.
+/// The page at a metrics address.
 ///
 /// # Errors
 /// When it cannot be read.
 pub async fn metrics_page(address: SocketAddr) -> Result<String> {
-    let mut connection = TcpStream::connect(address).await?;
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    connection.write_all(request.as_bytes()).await?;
-    let mut page = String::new();
-    connection.read_to_string(&mut page).await?;
+    let (status, page) = http(address, "GET /metrics").await?;
+    ensure!(status == 200, "status {status} from {address}: {page}");
     Ok(page)
+}
+
+/// Sends `METHOD PATH` without a body. Returns the status and the body of the response.
+///
+/// # Errors
+/// When there is no HTTP response.
+pub async fn http(address: SocketAddr, line: &str) -> Result<(u16, String)> {
+    let mut connection = TcpStream::connect(address).await?;
+    let request = format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    connection.write_all(request.as_bytes()).await?;
+    let mut response = String::new();
+    connection.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").context("no HTTP response")?;
+    Ok((head.split(' ').nth(1).context("no status")?.parse()?, body.to_owned()))
 }
 
 /// The value of an entry's record; empty for another kind.
@@ -331,11 +343,11 @@ pub fn value(record: &Record) -> Bytes {
     }
 }
 
-/// A request with the deadline of all calls.
+/// A request with the timeout of all calls.
 #[must_use]
 pub fn timed<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(DEADLINE);
+    request.set_timeout(CALL_TIMEOUT);
     request
 }
 

@@ -16,25 +16,24 @@ use std::{
     process::{Child, Command, ExitStatus, Stdio},
     sync::atomic::{AtomicU16, Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_core::MemberId;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::calls::{self, Coordinator, Status, agreed};
+use crate::{
+    calls::{self, Coordinator, Status, agreed},
+    wait::{NotYet, try_until, try_within_blocking},
+};
 
-/// How long a healthy cluster may take to elect a leader and catch up, on a busy machine.
-pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
-/// How often a condition is looked at.
-pub const POLL: Duration = Duration::from_millis(25);
 /// How much of a log is shown when something failed.
 const LOG_LINES: usize = 15;
 
-/// Sections added to every member's configuration, unless a test has its own: checkpoints and log
-/// purges happen during a test.
+/// Sections added to every member's configuration, unless a test has its own. With the defaults,
+/// most tests would write too little to cause a checkpoint or a log purge.
 const SETTINGS: &str = "\
 [raft]
 checkpoint_entries = 500
@@ -171,7 +170,7 @@ impl Cluster {
     /// Starts `members` coordinators and waits until they agree on a leader.
     ///
     /// # Errors
-    /// When they do not in [`HEALTHY_WITHIN`].
+    /// When they do not within the deadline.
     pub async fn start(members: u64) -> Result<Self> {
         Self::prepare(members)?.started().await
     }
@@ -179,7 +178,7 @@ impl Cluster {
     /// The same with other sections in every member's configuration.
     ///
     /// # Errors
-    /// When they do not in [`HEALTHY_WITHIN`].
+    /// When they do not within the deadline.
     pub async fn start_with(members: u64, settings: &str) -> Result<Self> {
         Self::prepare_with(members, settings)?.started().await
     }
@@ -187,17 +186,18 @@ impl Cluster {
     /// Starts all prepared members and waits until they agree on a leader.
     ///
     /// # Errors
-    /// When they do not in [`HEALTHY_WITHIN`].
+    /// When they do not within the deadline.
     pub async fn started(mut self) -> Result<Self> {
         for id in self.ids() {
             self.spawn(id)?;
         }
         // The first revision is the cluster's own, its initial settings: not amid those of a test.
-        let until = Instant::now() + HEALTHY_WITHIN;
-        while self.coordinator(self.wait_healthy().await?).status().await?.revision.get() == 0 {
-            ensure!(Instant::now() < until, "no initial settings are written\n{}", self.logs());
-            tokio::time::sleep(POLL).await;
-        }
+        self.until(async || {
+            let status = self.coordinator(self.wait_healthy().await?).status().await?;
+            ensure!(status.revision.get() > 0, NotYet("no initial settings are written".into()));
+            Ok(())
+        })
+        .await?;
         Ok(self)
     }
 
@@ -346,10 +346,10 @@ impl Cluster {
     /// Asks a member's process to stop (SIGTERM) and waits for its end.
     ///
     /// # Errors
-    /// When it does not run, or does not end within `patience`.
-    pub fn stop(&mut self, id: MemberId, patience: Duration) -> Result<ExitStatus> {
+    /// When it does not run, or does not end within `bound`.
+    pub fn stop(&mut self, id: MemberId, bound: Duration) -> Result<ExitStatus> {
         self.signal(id, Signal::TERM)?;
-        self.wait_exit(id, patience)
+        self.wait_exit(id, bound)
     }
 
     /// Sends a member's process a signal that does not end it.
@@ -366,20 +366,16 @@ impl Cluster {
     /// Waits for the end of a member's process that ends by itself.
     ///
     /// # Errors
-    /// When it does not run, or does not end within `patience`.
-    pub fn wait_exit(&mut self, id: MemberId, patience: Duration) -> Result<ExitStatus> {
-        let until = Instant::now() + patience;
+    /// When it does not run, or does not end within `bound`.
+    pub fn wait_exit(&mut self, id: MemberId, bound: Duration) -> Result<ExitStatus> {
         let mut process = self.take(id)?;
-        loop {
-            if let Some(status) = process.try_wait()? {
-                return Ok(status);
-            }
-            if Instant::now() > until {
-                self.member_mut(id).process = Some(process);
-                bail!("member {id} still runs after {patience:?}\n{}", self.log(id));
-            }
-            thread::sleep(POLL);
+        let exited = try_within_blocking(bound, || {
+            Ok(process.try_wait()?.ok_or_else(|| NotYet(format!("member {id} still runs")))?)
+        });
+        if exited.is_err() {
+            self.member_mut(id).process = Some(process);
         }
+        exited.with_context(|| self.log(id))
     }
 
     /// Deletes everything that a stopped member has on disk.
@@ -402,65 +398,62 @@ impl Cluster {
     /// Waits until all running members agree on a leader and have applied the same entries.
     ///
     /// # Errors
-    /// When they have not in [`HEALTHY_WITHIN`].
+    /// When they have not within the deadline.
     pub async fn wait_healthy(&self) -> Result<MemberId> {
         let running = self.running();
-        let until = Instant::now() + HEALTHY_WITHIN;
-        loop {
+        self.until(async || {
             let mut statuses = Vec::new();
             for coordinator in &running {
                 statuses.push(coordinator.status().await);
             }
-            if let Some(leader) = agreed(&statuses) {
-                return Ok(leader);
-            }
-            if Instant::now() > until {
-                bail!("not healthy after {HEALTHY_WITHIN:?}: {statuses:?}\n{}", self.logs());
-            }
-            tokio::time::sleep(POLL).await;
-        }
+            Ok(agreed(&statuses).ok_or_else(|| NotYet(format!("not healthy: {statuses:?}")))?)
+        })
+        .await
     }
 
     /// Waits until a running member leads, and says which: by the id that it has here, also when
     /// it came back under another one.
     ///
     /// # Errors
-    /// When none does in [`HEALTHY_WITHIN`].
+    /// When none does within the deadline.
     pub async fn wait_leader(&self) -> Result<MemberId> {
-        let until = Instant::now() + HEALTHY_WITHIN;
-        loop {
+        self.until(async || {
             let mut best = None;
             for coordinator in self.running() {
                 let status = coordinator.status().await.ok().filter(Status::leads);
                 best = best.max(status.map(|status| (status.term, coordinator.id)));
             }
-            if let Some((_, leader)) = best {
-                return Ok(leader);
-            }
-            ensure!(Instant::now() < until, "no leader in {HEALTHY_WITHIN:?}\n{}", self.logs());
-            tokio::time::sleep(POLL).await;
-        }
+            let (_, leader) = best.ok_or_else(|| NotYet("no leader".into()))?;
+            Ok(leader)
+        })
+        .await
     }
 
     /// Waits until a member has applied what the others have applied by now.
     ///
     /// # Errors
-    /// When it has not in [`HEALTHY_WITHIN`].
+    /// When it has not within the deadline.
     pub async fn wait_caught_up(&self, id: MemberId) -> Result<()> {
         let mut target = None;
         for member in self.members.iter().filter(|other| other.id != id) {
             target =
                 target.max(member.coordinator.status().await.ok().map(|status| status.applied));
         }
-        let until = Instant::now() + HEALTHY_WITHIN;
-        loop {
-            let status = self.member(id).coordinator.status().await.ok();
-            if target.is_some() && status.map(|status| status.applied) >= target {
-                return Ok(());
-            }
-            ensure!(Instant::now() < until, "member {id} stays behind {target:?}\n{}", self.logs());
-            tokio::time::sleep(POLL).await;
-        }
+        self.until(async || {
+            let applied = self.member(id).coordinator.status().await.ok().map(|it| it.applied);
+            let has_caught_up = target.is_some() && applied >= target;
+            ensure!(has_caught_up, NotYet(format!("member {id} stays behind {target:?}")));
+            Ok(())
+        })
+        .await
+    }
+
+    /// [`try_until`], with the members' logs in its error.
+    ///
+    /// # Errors
+    /// As [`try_until`].
+    pub async fn until<T>(&self, poll: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        try_until(poll).await.with_context(|| self.logs())
     }
 
     /// What a running member counts under a name at its metrics address.

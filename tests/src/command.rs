@@ -86,6 +86,16 @@ pub fn quorate(cluster: &Cluster, arguments: &[&str]) -> Result<Ran> {
     finish(command.args(arguments))
 }
 
+/// Writes an entry with `quorate kv put`.
+///
+/// # Errors
+/// When the command fails; with the members' logs.
+pub fn put(cluster: &Cluster, key: &str, value: &str) -> Result<()> {
+    let ran = quorate(cluster, &["kv", "put", key, value])?;
+    anyhow::ensure!(ran.code == 0, "{}\n{}", ran.stderr, cluster.logs());
+    Ok(())
+}
+
 /// Runs a command to its end, without standard input.
 ///
 /// # Errors

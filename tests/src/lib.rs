@@ -13,6 +13,7 @@ pub mod pages;
 pub mod story;
 pub mod upgrade;
 pub mod volume;
+pub mod wait;
 
 /// The services that clients do not call: those of the peer address, and the one that workers serve.
 pub const OTHER_SERVICES: [&str; 7] = [

@@ -7,24 +7,12 @@ use std::{
     io::{BufRead, BufReader},
     path::Path,
     process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
+use quorate_testkit::internal::{DEADLINE, until_blocking};
+
 const HARNESS: &str = env!("CARGO_BIN_EXE_quorate-jepsen");
-
-/// How long a run may take until its cluster works.
-const UP_WITHIN: Duration = Duration::from_secs(120);
-
-/// How long its end may take.
-const GONE_WITHIN: Duration = Duration::from_secs(90);
-
-fn wait_until(what: &str, within: Duration, mut holds: impl FnMut() -> bool) {
-    let until = Instant::now() + within;
-    while !holds() {
-        assert!(Instant::now() < until, "{what}: not within {within:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 /// A run in this directory whose clients have been answered; none: it cannot be run here.
 fn running(store: &Path) -> Option<Child> {
@@ -58,7 +46,7 @@ fn running(store: &Path) -> Option<Child> {
         }
         return None;
     }
-    assert!(began.elapsed() < UP_WITHIN);
+    assert!(began.elapsed() < DEADLINE, "the cluster took too long to start");
     // Whatever it says from now on must not fill the pipe.
     std::thread::spawn(move || said.for_each(drop));
     Some(child)
@@ -74,7 +62,7 @@ fn processes(store: &Path) -> Vec<String> {
 }
 
 fn nothing_is_left(store: &Path) {
-    wait_until("all processes end", GONE_WITHIN, || processes(store).is_empty());
+    until_blocking("all processes end", || processes(store).is_empty());
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
     assert!(!mounts.contains(&store.display().to_string()), "{mounts}");
     assert!(!Path::new("/run/netns/node1").exists(), "a network namespace of a host is left");

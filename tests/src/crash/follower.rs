@@ -13,7 +13,7 @@ use tonic::Code;
 
 use crate::{
     calls::{Coordinator, Failure, value},
-    cluster::POLL,
+    wait::POLL,
 };
 
 /// Longer than this without even a progress notice: the stream is dead.

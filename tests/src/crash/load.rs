@@ -13,10 +13,11 @@ use super::{
 };
 use crate::{
     calls::Coordinator,
-    cluster::{Cluster, HEALTHY_WITHIN},
+    cluster::Cluster,
+    wait::{NotYet, try_until},
 };
 
-/// How long a phase may take.
+/// How long a phase may take. Longer than the deadline, since a phase is thousands of writes.
 const PHASE: Duration = Duration::from_secs(120);
 
 /// See the module. Ends with [`Load::end`].
@@ -124,19 +125,18 @@ fn spawn_followers(
 }
 
 /// Replicas at the same log index whose states differ.
-async fn different_states(cluster: &Cluster) -> Result<Vec<String>> {
+pub(crate) async fn different_states(cluster: &Cluster) -> Result<Vec<String>> {
     cluster.wait_healthy().await?;
-    let until = tokio::time::Instant::now() + HEALTHY_WITHIN;
-    loop {
+    try_until(async || {
         let mut states: Vec<(MemberId, _, u64)> = Vec::new();
         for coordinator in cluster.running() {
             let status = coordinator.status().await?;
             states.push((status.member, status.applied, status.state_hash));
         }
-        if states.iter().all(|state| state.1 == states[0].1) {
-            let same = states.iter().all(|state| state.2 == states[0].2);
-            return Ok(if same { Vec::new() } else { vec![format!("states differ: {states:?}")] });
-        }
-        ensure!(tokio::time::Instant::now() < until, "never at the same index: {states:?}");
-    }
+        let is_level = states.iter().all(|state| state.1 == states[0].1);
+        ensure!(is_level, NotYet(format!("not at the same index: {states:?}")));
+        let same = states.iter().all(|state| state.2 == states[0].2);
+        Ok(if same { Vec::new() } else { vec![format!("states differ: {states:?}")] })
+    })
+    .await
 }

@@ -13,6 +13,7 @@ mod writer;
 
 use anyhow::{Context, Result};
 
+pub(crate) use self::load::different_states;
 pub use self::{load::Load, verdict::Report};
 use crate::cluster::Cluster;
 

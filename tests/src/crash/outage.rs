@@ -11,19 +11,19 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use quorate_core::{MemberId, Revision};
 use quorate_proto::v1::Consistency;
+use quorate_testkit::internal::DEADLINE;
 use tonic::Code;
 
 use super::load::Load;
 use crate::{
     calls::{Coordinator, Failure, value},
-    cluster::{Cluster, POLL},
+    cluster::Cluster,
+    wait::POLL,
 };
 
 /// Without a quorum a call must fail in twice the longest election timeout (2 x 1.2 s), plus what
 /// a busy machine takes.
 const FAILS_WITHIN: Duration = Duration::from_millis(2_400 + 2_000);
-/// How long a member that may not start takes to find out.
-const REFUSES_WITHIN: Duration = Duration::from_secs(30);
 /// How long two wiped members are given to form a cluster, which they must not.
 const TEMPTATION: Duration = Duration::from_secs(5);
 /// How often all members are killed at once, how many clients write meanwhile, and how many of
@@ -182,7 +182,7 @@ pub async fn disks_gone(cluster: &mut Cluster) -> Result<String> {
 
 /// The member ends with an error that says what to do.
 fn refuses(cluster: &mut Cluster, id: MemberId) -> Result<()> {
-    let status = cluster.wait_exit(id, REFUSES_WITHIN)?;
+    let status = cluster.wait_exit(id, DEADLINE)?;
     ensure!(!status.success(), "member {id} without its data ended well");
     let log = cluster.log(id);
     ensure!(log.contains(REJOIN), "member {id} does not name `{REJOIN}`; {log}");

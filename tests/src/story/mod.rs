@@ -20,10 +20,11 @@ use std::{
     path::Path,
     process::Command,
     sync::atomic::{AtomicU8, Ordering},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_testkit::internal::DEADLINE;
 use tempfile::TempDir;
 
 pub use self::mounts::MountPoints;
@@ -33,13 +34,12 @@ use self::{
     terminal::Terminal,
 };
 use crate::{
-    cluster::{POLL, binary},
+    cluster::binary,
     pages::root,
+    wait::{NotYet, POLL, try_until_blocking},
 };
 
-/// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a command waits for an answer, there.
+/// How long a command waits for a response: longer than the default, since tests share their cores.
 const ANSWER_TIMEOUT: &str = "30s";
 /// What documents start a whole cluster with.
 const DEV: [&str; 2] = ["cargo run --bin quorate -- dev", "quorate dev"];
@@ -174,10 +174,9 @@ impl Story {
             Some(Typed::Interrupt) => {
                 self.terminal(step)?.interrupt();
                 self.follow(step)?;
-                let until = Instant::now() + PATIENCE;
                 let terminals = [&mut self.servers, &mut self.terminals];
                 let mut found = terminals.into_iter().filter_map(|all| all.get_mut(&step.terminal));
-                found.next().context("it is there")?.ended(until).map(|_| ())
+                found.next().context("it is there")?.ended(DEADLINE).map(|_| ())
             }
             None => self.follow(step),
         }
@@ -205,7 +204,7 @@ impl Story {
         }
         for _ in 0..5 {
             let terminal = self.type_in(command)?;
-            let until = Instant::now() + PATIENCE;
+            let until = Instant::now() + DEADLINE;
             let mut shown = Vec::new();
             while shown.last().is_none_or(|line: &String| !line.starts_with("Ctrl-C stops it.")) {
                 shown.push(terminal.line(until)?.context("it goes on")?);
@@ -229,19 +228,17 @@ impl Story {
 
     /// Waits until a new cluster has its feature level and initial settings: a person types slower.
     fn await_setup(&self) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + DEADLINE;
         let is_set_up = |line: &String| {
             let row: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
             row["revision"].as_u64() > Some(0) && row["level"] == row["level_known"]
         };
-        loop {
+        try_until_blocking(|| {
             let rows = self.type_in("quorate --output json status")?.rest(until)?;
-            if rows.iter().any(is_set_up) {
-                return Ok(());
-            }
-            ensure!(Instant::now() < until, "the cluster is not set up: {rows:#?}");
-            std::thread::sleep(POLL);
-        }
+            let is_ready = rows.iter().any(is_set_up);
+            ensure!(is_ready, NotYet(format!("the cluster is not set up: {rows:#?}")));
+            Ok(())
+        })
     }
 
     /// Which addresses and which folder the cluster has.
@@ -274,7 +271,7 @@ impl Story {
             self.settle_in()?;
         }
         if let Some(mut before) = self.servers.remove(&step.terminal) {
-            before.ended(Instant::now() + PATIENCE).context("what served there before")?;
+            before.ended(DEADLINE).context("what served there before")?;
         }
         let terminal = self.type_in(&self.typed(told))?;
         self.servers.insert(step.terminal.clone(), terminal);
@@ -331,9 +328,9 @@ impl Story {
             None => typed,
         };
         if let Some(mut before) = self.terminals.remove(&step.terminal) {
-            before.ended(Instant::now() + PATIENCE).context("the command before")?;
+            before.ended(DEADLINE).context("the command before")?;
         }
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + DEADLINE;
         while LOOKS.iter().any(|look| told.starts_with(look)) {
             let shown = self.type_in(&command)?.rest(until)?;
             let shown: Vec<_> = shown.iter().map(|line| self.as_told(line)).collect();
@@ -352,7 +349,7 @@ impl Story {
 
     /// Waits for what the terminal is to show.
     fn follow(&mut self, step: &Step) -> Result<()> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + DEADLINE;
         if self.servers.contains_key(&step.terminal) {
             return self.follow_server(step, until);
         }

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::cluster::POLL;
+use crate::wait::{NotYet, try_within_blocking};
 
 /// How long a command that was left running may take to stop.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,16 +78,10 @@ impl Terminal {
     }
 
     /// Waits for the command's end.
-    pub(crate) fn ended(&mut self, until: Instant) -> Result<ExitStatus> {
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return Ok(status);
-            }
-            if Instant::now() > until {
-                bail!("it does not end");
-            }
-            thread::sleep(POLL);
-        }
+    pub(crate) fn ended(&mut self, bound: Duration) -> Result<ExitStatus> {
+        try_within_blocking(bound, || {
+            Ok(self.child.try_wait()?.ok_or_else(|| NotYet("the command still runs".into()))?)
+        })
     }
 
     fn signal(&self, signal: Signal) {
@@ -101,7 +95,7 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         // The cluster removes its folder when it is asked to stop.
         self.interrupt();
-        if self.ended(Instant::now() + LEAVE_TIMEOUT).is_err() {
+        if self.ended(LEAVE_TIMEOUT).is_err() {
             self.signal(Signal::KILL);
             let _ = self.child.wait();
         }

@@ -26,11 +26,12 @@ use tokio::task::JoinSet;
 use super::{
     Binaries, Release, Shutdown,
     tls::{ADMIN, Tls},
-    worker::{TTL, WorkerProcess, command_in, eventually},
+    worker::{TTL, WorkerProcess, command_in},
 };
 use crate::{
     cluster::Cluster,
     command::{Ran, finish},
+    wait::until_ok,
 };
 
 /// Number of distinct message keys.
@@ -219,7 +220,7 @@ impl<'a> Job<'a> {
 
     fn wait(&self, attempt: impl FnMut() -> Result<()>) -> Result<()> {
         let logs = || self.workers.values().map(|(_, worker)| worker.log()).collect::<String>();
-        eventually(attempt).with_context(logs)
+        until_ok(attempt).with_context(logs)
     }
 
     fn numbers(&self, file: &str) -> Result<BTreeSet<u64>> {

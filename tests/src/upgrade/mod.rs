@@ -19,21 +19,18 @@ mod once;
 mod tls;
 pub mod worker;
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fmt, path::Path};
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_core::{Level, MemberId};
 use quorate_proto::v1::{IdentifyRequest, raft_service_client::RaftServiceClient};
+use quorate_testkit::internal::DEADLINE;
 
 use crate::{
     calls::{self, Status},
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
-    crash::Load,
+    cluster::Cluster,
+    crash::{Load, different_states},
+    wait::{NotYet, try_within},
 };
 use job::Job;
 use once::Once;
@@ -44,8 +41,6 @@ const CLIENTS: u32 = 2;
 const SESSIONS: u32 = 2;
 /// Acknowledged writes between two steps.
 const WRITES_PER_STEP: u64 = 300;
-/// How long a member may take to stop, or to find out that it must not run.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Coordinator replacements before the last one, which raises the feature level.
 const COORDINATORS: &[(MemberId, Release)] = &[
@@ -193,7 +188,7 @@ fn replace_workers(
 
 /// Stops a member as an operator does and starts it again with this binary.
 async fn restart(cluster: &mut Cluster, id: MemberId, binary: &Path) -> Result<()> {
-    let ended = cluster.stop(id, ENDS_WITHIN)?;
+    let ended = cluster.stop(id, DEADLINE)?;
     ensure!(ended.success(), "member {id} ended with {ended}\n{}", cluster.log(id));
     cluster.use_binary(binary);
     cluster.spawn(id)?;
@@ -238,30 +233,29 @@ async fn mix_coordinators(
 
 /// Waits until all members are at the highest level that they know, and returns it.
 async fn wait_raised(cluster: &Cluster) -> Result<Level> {
-    let began = Instant::now();
-    loop {
-        let mut statuses: Vec<Status> = Vec::new();
-        for coordinator in cluster.running() {
-            statuses.extend(coordinator.status().await.ok());
-        }
-        let raised = statuses.iter().filter(|status| status.level == status.level_known);
-        if raised.count() == cluster.ids().len() {
-            return Ok(statuses[0].level);
-        }
-        ensure!(began.elapsed() < HEALTHY_WITHIN, "not raised: {statuses:?}\n{}", cluster.logs());
-        tokio::time::sleep(POLL).await;
-    }
+    cluster
+        .until(async || {
+            let mut statuses: Vec<Status> = Vec::new();
+            for coordinator in cluster.running() {
+                statuses.extend(coordinator.status().await.ok());
+            }
+            let raised =
+                statuses.iter().filter(|status| status.level == status.level_known).count();
+            ensure!(raised == cluster.ids().len(), NotYet(format!("not raised: {statuses:?}")));
+            Ok(statuses[0].level)
+        })
+        .await
 }
 
 /// Waits until all members tell what their states were after one log entry that is newer than the last
 /// one of now, and compares. Gives the entry.
 async fn same_states(cluster: &mut Cluster) -> Result<u64> {
-    let until = Instant::now() + 2 * HEALTHY_WITHIN;
     let mut since = 0;
     for coordinator in cluster.running() {
         since = since.max(coordinator.status().await?.last_log.get());
     }
-    loop {
+    // Members record their states only at some entries, so this waits for many more writes.
+    try_within(2 * DEADLINE, async || {
         let ended = cluster.ended()?;
         ensure!(ended.is_empty(), "members {ended:?} have ended\n{}", cluster.logs());
         let mut states: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
@@ -273,13 +267,12 @@ async fn same_states(cluster: &mut Cluster) -> Result<u64> {
         let members = cluster.ids().len();
         let common =
             states.iter().rev().find(|(index, all)| **index > since && all.len() == members);
-        if let Some((index, all)) = common {
-            ensure!(all.iter().all(|one| *one == all[0]), "states differ after {index}: {all:?}");
-            return Ok(*index);
-        }
-        ensure!(Instant::now() < until, "no common entry after {since}: {states:?}");
-        tokio::time::sleep(POLL).await;
-    }
+        let (index, all) =
+            common.ok_or_else(|| NotYet(format!("no common entry after {since}: {states:?}")))?;
+        ensure!(all.iter().all(|one| *one == all[0]), "states differ after {index}: {all:?}");
+        Ok(*index)
+    })
+    .await
 }
 
 /// What a member says of its state after some log entries: revision and hash.
@@ -300,10 +293,10 @@ async fn too_late(
     say: &mut impl FnMut(String),
 ) -> Result<()> {
     let Some(id) = cluster.ids().pop() else { bail!("a cluster has members") };
-    cluster.stop(id, ENDS_WITHIN)?;
+    cluster.stop(id, DEADLINE)?;
     cluster.use_binary(old);
     cluster.spawn(id)?;
-    let ended = cluster.wait_exit(id, ENDS_WITHIN)?;
+    let ended = cluster.wait_exit(id, DEADLINE)?;
     ensure!(!ended.success(), "the old release ended well after the level was raised");
     let log = cluster.log(id);
     let reasons = [
@@ -316,26 +309,14 @@ async fn too_late(
     say(format!("back to the old release: {ended}: {}", said.trim()));
     cluster.use_binary(new);
     cluster.spawn(id)?;
-    cluster.wait_healthy().await?;
     same_hashes(cluster).await?;
     say("the new release goes on with its data".to_owned());
     Ok(())
 }
 
-/// All members are at one entry: compares their states.
+/// Waits until all members are at the same log index, and compares their states.
 async fn same_hashes(cluster: &Cluster) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    loop {
-        let mut states = Vec::new();
-        for coordinator in cluster.running() {
-            let status = coordinator.status().await?;
-            states.push((status.applied, status.state_hash));
-        }
-        if states.iter().all(|(applied, _)| *applied == states[0].0) {
-            ensure!(states.iter().all(|state| *state == states[0]), "states differ: {states:?}");
-            return Ok(());
-        }
-        ensure!(Instant::now() < until, "never at the same entry: {states:?}");
-        tokio::time::sleep(POLL).await;
-    }
+    let different = different_states(cluster).await?;
+    ensure!(different.is_empty(), "{different:?}");
+    Ok(())
 }

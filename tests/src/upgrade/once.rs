@@ -12,8 +12,9 @@ use quorate_proto::v1::{
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use crate::{
-    calls::{Coordinator, DEADLINE, Failure, timed},
-    cluster::{Cluster, POLL},
+    calls::{CALL_TIMEOUT, Coordinator, Failure, timed},
+    cluster::Cluster,
+    wait::POLL,
 };
 
 /// Longer than a cluster is ever without a leader while members are restarted.
@@ -120,7 +121,7 @@ impl Client {
                 let mut answers = sessions.keep_alive(once).await?.into_inner();
                 answers.message().await
             };
-            if let Ok(Ok(Some(answer))) = timeout(DEADLINE, asked).await {
+            if let Ok(Ok(Some(answer))) = timeout(CALL_TIMEOUT, asked).await {
                 ensure!(answer.ended.is_empty(), "session {:?} has ended", self.session);
                 return Ok(());
             }

@@ -6,20 +6,16 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::POLL;
+use crate::wait::until_ok;
 
 /// A session TTL that outlasts elections on a loaded machine.
 pub const TTL: &str = "20s";
-/// Timeout of [`eventually`]. Generous, because it only elapses when a test fails.
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Number of log lines in an error message.
 const LOG_LINES: usize = 20;
 
@@ -45,7 +41,7 @@ impl WorkerProcess {
         quorate.args(["--listen", "127.0.0.1:0", "--metrics", "127.0.0.1:0"]);
         quorate.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
         let worker = Self { child: quorate.spawn()?, log };
-        eventually(|| worker.event("registered")).with_context(|| worker.log())?;
+        until_ok(|| worker.event("registered")).with_context(|| worker.log())?;
         Ok(worker)
     }
 
@@ -63,7 +59,7 @@ impl WorkerProcess {
     /// When it does not exit successfully in time.
     pub fn stop(mut self) -> Result<()> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        let status = eventually(|| self.child.try_wait()?.context("the worker does not exit"));
+        let status = until_ok(|| self.child.try_wait()?.context("the worker does not exit"));
         let status = status.with_context(|| self.log())?;
         ensure!(status.success(), "the worker exited with {status}\n{}", self.log());
         Ok(())
@@ -114,18 +110,4 @@ pub fn command_in(folder: &Path, binary: &Path, endpoints: &str) -> Result<Comma
     }
     command.env("QUORATE_ENDPOINTS", endpoints).env_remove("RUST_LOG").current_dir(folder);
     Ok(command)
-}
-
-/// Blocks until `attempt` succeeds.
-///
-/// # Errors
-/// The last attempt's error, after two minutes.
-pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < until => thread::sleep(4 * POLL),
-            result => return result.with_context(|| format!("timed out after {TIMEOUT:?}")),
-        }
-    }
 }

@@ -1,19 +1,17 @@
 //! Machines get other addresses: the members find each other, and the cluster records where they are.
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use quorate_core::MemberId;
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
-    command::quorate,
+    cluster::Cluster,
+    command::{put, quorate},
+    wait::{NotYet, try_until_blocking},
 };
-
-const STOPS_WITHIN: Duration = Duration::from_secs(30);
 
 fn stop_all(cluster: &mut Cluster) -> Result<()> {
     for id in cluster.ids() {
-        ensure!(cluster.stop(id, STOPS_WITHIN)?.success(), "member {id} stops");
+        ensure!(cluster.stop(id, DEADLINE)?.success(), "member {id} stops");
     }
     Ok(())
 }
@@ -25,8 +23,7 @@ fn wait_recorded(cluster: &Cluster) -> Result<()> {
         .into_iter()
         .map(|id| (cluster.endpoint(id).to_string(), cluster.peer(id).to_string()))
         .collect();
-    let until = Instant::now() + HEALTHY_WITHIN;
-    loop {
+    try_until_blocking(|| {
         let rows = quorate(cluster, &["member", "list"])?.json().unwrap_or_default();
         let text = |row: &serde_json::Value, field: &str| {
             row[field].as_str().unwrap_or_default().to_owned()
@@ -35,25 +32,19 @@ fn wait_recorded(cluster: &Cluster) -> Result<()> {
             .iter()
             .map(|row| (text(row, "client_address"), text(row, "peer_address")))
             .collect();
-        if recorded == expected {
-            return Ok(());
-        }
-        let logs = cluster.logs();
-        ensure!(Instant::now() < until, "recorded {recorded:?}, expected {expected:?}\n{logs}");
-        std::thread::sleep(POLL);
-    }
-}
-
-fn write(cluster: &Cluster, value: &str) -> Result<()> {
-    let ran = quorate(cluster, &["kv", "put", "orders", value])?;
-    ensure!(ran.code == 0, "{}\n{}", ran.stderr, cluster.logs());
-    Ok(())
+        ensure!(
+            recorded == expected,
+            NotYet(format!("recorded {recorded:?}, expected {expected:?}"))
+        );
+        Ok(())
+    })
+    .with_context(|| cluster.logs())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_members_move_at_once_and_then_change_places() -> Result<()> {
+async fn the_cluster_recovers_when_all_addresses_change_and_when_two_are_swapped() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    write(&cluster, "7")?;
+    put(&cluster, "orders", "7")?;
     let ids = cluster.ids();
     stop_all(&mut cluster)?;
     for id in &ids {
@@ -79,10 +70,10 @@ async fn all_members_move_at_once_and_then_change_places() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_member_moves_and_only_its_own_file_says_so() -> Result<()> {
+async fn a_new_address_needs_only_the_configuration_of_the_moved_member() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let moved = cluster.wait_leader().await?;
-    ensure!(cluster.stop(moved, STOPS_WITHIN)?.success(), "it stops");
+    ensure!(cluster.stop(moved, DEADLINE)?.success(), "it stops");
     cluster.relocate(moved, &[])?;
     cluster.spawn(moved)?;
     wait_recorded(&cluster)?;
@@ -92,5 +83,5 @@ async fn one_member_moves_and_only_its_own_file_says_so() -> Result<()> {
     let other = cluster.ids().into_iter().find(|id| *id != moved).unwrap_or_default();
     cluster.kill(other)?;
     cluster.wait_leader().await?;
-    write(&cluster, "8")
+    put(&cluster, "orders", "8")
 }

@@ -12,7 +12,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -27,11 +27,13 @@ use quorate_proto::{
         store_service_client::StoreServiceClient, watch_request::Start,
     },
 };
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{
     calls::{Coordinator, Failure, timed},
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     command::{Ran, finish, quorate},
     is_long,
+    wait::POLL,
 };
 use tokio::{
     sync::watch,
@@ -43,8 +45,6 @@ use tonic::{Code, Status};
 const PUTS_PER_TRANSACTION: usize = 500;
 const VALUE_BYTES: usize = 100;
 const WRITERS: usize = 4;
-/// How long a stream that should tell something may be silent.
-const SILENCE: Duration = Duration::from_secs(30);
 
 type Records = BTreeMap<(i32, Bytes), Record>;
 
@@ -63,7 +63,7 @@ async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> R
     let mut begins = begun.subscribe();
     let follower = tokio::spawn(follow(cluster.coordinators()[1].clone(), finished, begun));
     // What is saved is compared with what was told, so that must begin first.
-    timeout(SILENCE, begins.changed()).await.context("the follower does not begin")??;
+    timeout(DEADLINE, begins.changed()).await.context("the follower does not begin")??;
     let stop = Arc::new(AtomicBool::new(false));
     let writers = write(&cluster, &stop);
     let mut saved = Vec::new();
@@ -74,7 +74,7 @@ async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> R
     let written: usize = writers.join_all().await.into_iter().sum::<Result<_>>()?;
     let (last, _) = cluster.coordinators()[0].entries("pair/").await?;
     done.send_replace(Some(last.get()));
-    let story = timeout(SILENCE, follower).await.context("the follower stands still")???;
+    let story = timeout(DEADLINE, follower).await.context("the follower stands still")???;
     println!("{written} transactions were written meanwhile, up to revision {last}");
 
     for (file, revision) in &saved {
@@ -97,7 +97,7 @@ async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> R
 }
 
 #[tokio::test]
-async fn what_cannot_be_restored_is_refused_and_nothing_is_written() -> Result<()> {
+async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let folder = cluster.folder().to_path_buf();
     let id = MemberId(1);
@@ -223,7 +223,7 @@ async fn transact(
 ) -> Result<(), Failure> {
     let success = all.into_iter().map(|one| Operation { operation: Some(one) }).collect();
     let request = TransactionRequest { success, ..TransactionRequest::default() };
-    let until = Instant::now() + HEALTHY_WITHIN;
+    let until = Instant::now() + DEADLINE;
     loop {
         let mut store = StoreServiceClient::new(coordinator.channel());
         match store.transaction(timed(request.clone())).await.map_err(Failure::from) {
@@ -279,7 +279,7 @@ async fn follow(
     begun: watch::Sender<u64>,
 ) -> Result<Story> {
     let mut story = Story::default();
-    let until = Instant::now() + HEALTHY_WITHIN;
+    let until = Instant::now() + DEADLINE;
     loop {
         match hear(&coordinator, &mut story, &finished, &begun).await {
             Ok(()) => return Ok(story),
@@ -312,7 +312,7 @@ async fn hear(
             return Ok(());
         }
         let silent = |_| Status::deadline_exceeded("the stream is silent");
-        let message = timeout(SILENCE, stream.message()).await.map_err(silent)??;
+        let message = timeout(DEADLINE, stream.message()).await.map_err(silent)??;
         let message = message.ok_or_else(|| Status::unavailable("the stream ended"))?;
         for event in message.events {
             match event.r#type() {
@@ -399,7 +399,7 @@ async fn goes_on(cluster: &Cluster, story: &Story, revision: u64) -> Result<()> 
     let refused = early.err().context("there is no history from before")?;
     ensure!(refused.reason == "COMPACTED" && refused.oldest == next.to_string(), "{refused}");
     let mut stream = coordinator.watch(watch(Start::FromRevision(next.get()))).await?;
-    let first = timeout(SILENCE, stream.message()).await??.context("a message")?;
+    let first = timeout(DEADLINE, stream.message()).await??.context("a message")?;
     ensure!(first.events.iter().any(|event| event.revision == next.get()), "{first:?}");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Bad input of every kind: each is a clear error that names the field and the rule, and nothing
 //! changes.
 
-use std::{fs, process::Command, time::Duration};
+use std::{fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -11,8 +11,9 @@ use quorate_proto::v1::{
     WatchRequest, network_service_client::NetworkServiceClient,
     store_service_client::StoreServiceClient, watch_request::Start,
 };
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{
-    calls::{Coordinator, DEADLINE, Failure, timed},
+    calls::{Coordinator, Failure, timed},
     cluster::{Cluster, binary},
     command::{Ran, finish, quorate},
 };
@@ -61,7 +62,7 @@ async fn bad_requests_are_refused_and_change_nothing() -> Result<()> {
     ensure!(listed.json()?.is_empty(), "a bad network was stored");
     compacted_watch(&cluster).await?;
     for id in cluster.ids() {
-        cluster.stop(id, Duration::from_secs(20))?;
+        cluster.stop(id, DEADLINE)?;
     }
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! The crash programme, short enough for every run. `leader_kills` runs all of it.
 
-use std::{fs, time::Instant};
+use std::fs;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     crash::{Settings, leader_kills, outage},
+    wait::NotYet,
 };
 use rustix::process::Signal;
 
@@ -21,7 +22,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn without_a_majority_nothing_is_answered_and_nothing_is_lost() -> Result<()> {
+async fn without_a_quorum_calls_fail_and_no_write_is_lost() -> Result<()> {
     println!("{}", outage::majority_gone(&mut Cluster::start(3).await?).await?);
     Ok(())
 }
@@ -38,7 +39,7 @@ async fn wiped_members_do_not_form_a_second_cluster() -> Result<()> {
     Ok(())
 }
 
-/// The election timeouts alone would take four minutes, which nobody waits for here.
+/// The election timeouts are far beyond the deadline, so only `silence_ms_max` can cause the election.
 #[tokio::test]
 async fn a_frozen_leader_is_replaced_after_the_configured_silence() -> Result<()> {
     let raft = "[raft]\nsilence_ms_max = 1000\nelection_ms_min = 119000\nelection_ms_max = 120000";
@@ -58,10 +59,11 @@ async fn a_frozen_leader_is_replaced_after_the_configured_silence() -> Result<()
     let frozen = cluster.wait_healthy().await?;
     cluster.signal(frozen, Signal::STOP)?;
     let other = cluster.running().into_iter().find(|it| it.id != frozen).context("a follower")?;
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while other.status().await?.leader.is_none_or(|leader| leader == frozen) {
-        assert!(Instant::now() < until, "member {frozen} still leads\n{}", cluster.logs());
-        tokio::time::sleep(POLL).await;
-    }
-    Ok(())
+    cluster
+        .until(async || {
+            let is_replaced = other.status().await?.leader.is_some_and(|leader| leader != frozen);
+            ensure!(is_replaced, NotYet(format!("member {frozen} is not replaced")));
+            Ok(())
+        })
+        .await
 }

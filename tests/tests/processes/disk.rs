@@ -1,26 +1,25 @@
 //! A cluster whose disks fill up rejects growth, keeps running, and recovers through deletes. A coordinator whose
 //! disk fails stops with a message and an exit code, and never continues with what it may have lost.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use quorate_core::MemberId;
 use quorate_proto::v1::Consistency;
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{
     calls::Failure,
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     command::quorate,
     crash::Load,
     volume::Volume,
+    wait::{NotYet, try_within},
 };
 
-/// How long a busy coordinator takes until its disk fails, and then to its end: it finishes open calls.
-const ENDS_WITHIN: Duration = Duration::from_secs(90);
+/// Longer than the deadline: one wait here spans the replay or the checkpoint of hundreds of MiB, or
+/// hundreds of fsyncs under `strace`.
+const DISK_DEADLINE: Duration = Duration::from_secs(90);
 const MIB: u64 = 1 << 20;
 const VALUE_BYTES: usize = 256 << 10;
 /// More than fit on any of the disks.
@@ -74,33 +73,27 @@ impl Rig {
 
     /// Writes through the last member, and retries as a client would. Some: the disks are full.
     async fn put(&mut self, key: &str, number: usize) -> Result<Option<Failure>> {
-        let until = Instant::now() + ENDS_WITHIN;
         let coordinator = self.cluster.coordinator(MemberId(self.volumes.len() as u64));
-        loop {
+        let written = try_within(DISK_DEADLINE, async || {
             let Err(failure) = coordinator.put(key, &value(number)).await else { return Ok(None) };
             if failure.reason == "QUOTA_EXCEEDED" {
                 ensure!(failure.rule.starts_with("disk of member") && failure.not_applied());
                 return Ok(Some(failure));
             }
             self.ensure_running()?;
-            ensure!(Instant::now() < until, "{failure}\n{}", self.cluster.logs());
-            tokio::time::sleep(POLL).await;
-        }
+            bail!(NotYet(failure.to_string()))
+        });
+        written.await.with_context(|| self.cluster.logs())
     }
 
     /// Reads from the leader, and retries as a client would: after a crash, it may still be replaying its log.
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {
-        let until = Instant::now() + ENDS_WITHIN;
-        loop {
+        let found = try_within(DISK_DEADLINE, async || {
             let coordinator = self.cluster.coordinator(self.cluster.wait_leader().await?);
-            match coordinator.get(key, Consistency::Linearizable).await {
-                Ok(found) => return Ok(found),
-                Err(failure) => {
-                    ensure!(Instant::now() < until, "{failure}\n{}", self.cluster.logs())
-                }
-            }
-            tokio::time::sleep(POLL).await;
-        }
+            let found = coordinator.get(key, Consistency::Linearizable).await;
+            Ok(found.map_err(|failure| NotYet(failure.to_string()))?)
+        });
+        found.await.with_context(|| self.cluster.logs())
     }
 
     /// Adds keys from this number on until that is rejected. Returns the first that was not added.
@@ -149,13 +142,13 @@ impl Rig {
         what: &str,
         holds: impl AsyncFn(&mut Self) -> Result<bool>,
     ) -> Result<()> {
-        let until = Instant::now() + ENDS_WITHIN;
-        while !holds(self).await? {
+        let reached = try_within(DISK_DEADLINE, async || {
+            let is_reached = holds(self).await?;
             self.ensure_running()?;
-            ensure!(Instant::now() < until, "never: {what}\n{}", self.cluster.logs());
-            tokio::time::sleep(POLL).await;
-        }
-        self.ensure_running()?;
+            ensure!(is_reached, NotYet(what.to_owned()));
+            Ok(())
+        });
+        reached.await.with_context(|| self.cluster.logs())?;
         self.show(what)
     }
 
@@ -270,7 +263,7 @@ async fn a_start_without_space_leaves_nothing_behind_and_loses_nothing() -> Resu
     let free = rig.volumes[0].free_bytes()?;
     for _ in 0..2 {
         rig.spawn_all()?;
-        let status = rig.cluster.wait_exit(MemberId(1), ENDS_WITHIN)?;
+        let status = rig.cluster.wait_exit(MemberId(1), DISK_DEADLINE)?;
         let log = rig.cluster.logs();
         ensure!(status.code() == Some(1) && log.contains("No space left on device"), "{log}");
         ensure!(rig.volumes[0].free_bytes()? >= free, "the failed start keeps space");
@@ -333,7 +326,7 @@ async fn a_leader_whose_disk_fails_stops_and_the_others_go_on() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let load = Load::start(&cluster, CLIENTS);
     for ((call, error, when), id) in FAULTS.into_iter().zip(cluster.ids()) {
-        cluster.stop(id, ENDS_WITHIN)?;
+        cluster.stop(id, DEADLINE)?;
         let trace = format!("trace={call}");
         let inject = format!("inject={call}:error={error}:when={when}+");
         // As a grandchild, so that the coordinator itself is the child that is waited for.
@@ -356,18 +349,22 @@ async fn a_leader_whose_disk_fails_stops_and_the_others_go_on() -> Result<()> {
 
 /// Makes a member lead, unless its disk fails before.
 async fn lead(cluster: &Cluster, id: MemberId) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while cluster.wait_leader().await? != id && cluster.coordinator(id).status().await.is_ok() {
-        ensure!(Instant::now() < until, "member {id} does not lead\n{}", cluster.logs());
-        // Whatever it says: who leads is asked next.
-        quorate(cluster, &["member", "transfer", &id.to_string()])?;
-    }
-    Ok(())
+    cluster
+        .until(async || {
+            if cluster.wait_leader().await? == id || cluster.coordinator(id).status().await.is_err()
+            {
+                return Ok(());
+            }
+            // Its result is ignored: the next poll shows who leads.
+            quorate(cluster, &["member", "transfer", &id.to_string()])?;
+            bail!(NotYet(format!("member {id} does not lead")))
+        })
+        .await
 }
 
 /// The process ends by itself, in time, with exit code 1 and a message.
 fn ensures_stopped(cluster: &mut Cluster, id: MemberId, says: &str) -> Result<()> {
-    let status = cluster.wait_exit(id, ENDS_WITHIN)?;
+    let status = cluster.wait_exit(id, DISK_DEADLINE)?;
     let log = cluster.log(id);
     ensure!(status.code() == Some(1), "it ended with {status}; {log}");
     ensure!(log.contains("this coordinator has stopped") && log.contains(says), "{log}");

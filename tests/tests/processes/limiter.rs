@@ -4,54 +4,44 @@ use std::{cell::Cell, net::SocketAddr, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_node::config::ReservedPort;
-use quorate_tests::cluster::binary;
+use quorate_testkit::internal::{soon, until};
+use quorate_tests::{calls, cluster::binary};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
     process::{Child, Command},
-    time::{sleep, timeout},
+    time::sleep,
 };
 
 const USERS: usize = 100;
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Returns the status and the body.
-async fn request(at: SocketAddr, line: &str) -> Result<(u16, String)> {
-    let mut stream = TcpStream::connect(at).await?;
-    stream
-        .write_all(format!("{line} HTTP/1.1\r\nhost: {at}\r\nconnection: close\r\n\r\n").as_bytes())
-        .await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
-    let (head, body) = response.split_once("\r\n\r\n").context("no HTTP response")?;
-    Ok((head.split(' ').nth(1).context("a status")?.parse()?, body.to_owned()))
-}
+/// The pause between two rounds of requests during a restart.
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Retries until the response has this status. Returns its body, and the number of other responses.
-async fn until(at: SocketAddr, line: &str, status: u16) -> (String, u64) {
+async fn request(at: SocketAddr, line: &str, status: u16) -> (String, u64) {
     let mut failures = 0;
-    loop {
-        match request(at, line).await {
-            Ok((found, body)) if found == status => return (body, failures),
-            _ => failures += 1,
+    until(&format!("{line} at {at} has status {status}"), async || {
+        match calls::http(at, line).await {
+            Ok((found, body)) if found == status => Some((body, failures)),
+            _ => {
+                failures += 1;
+                None
+            }
         }
-        sleep(POLL_INTERVAL).await;
-    }
+    })
+    .await
 }
 
 async fn serves_shards(at: SocketAddr) {
-    until(at, "GET /ready", 200).await;
+    request(at, "GET /ready", 200).await;
     let owns = |line: &str| line.starts_with("quorate_shards_owned") && !line.ends_with(" 0");
-    while !until(at, "GET /metrics", 200).await.0.lines().any(owns) {
-        sleep(POLL_INTERVAL).await;
-    }
+    let owns_shards = async || request(at, "GET /metrics", 200).await.0.lines().any(owns);
+    until("the copy owns shards", owns_shards).await;
 }
 
 /// Counts one use for each user. Only a failed request, whose outcome is unknown, may add another.
 async fn round(at: SocketAddr, counts: &mut [u64]) -> Result<()> {
     for (user, count) in counts.iter_mut().enumerate() {
-        let (body, unknown) = until(at, &format!("POST /use/{user}"), 200).await;
+        let (body, unknown) = request(at, &format!("POST /use/{user}"), 200).await;
         let expected = *count + 1..=*count + 1 + unknown;
         *count = body.trim().parse()?;
         ensure!(expected.contains(count), "user {user} has {count} uses, not {expected:?}");
@@ -62,11 +52,13 @@ async fn round(at: SocketAddr, counts: &mut [u64]) -> Result<()> {
 async fn stop(copy: &mut Child) -> Result<()> {
     let pid = copy.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("a pid")?;
     kill_process(pid, Signal::TERM)?;
-    ensure!(copy.wait().await?.success(), "a copy that has saved all exits with 0");
+    let status = soon("the copy exits", copy.wait()).await?;
+    ensure!(status.success(), "a copy that has saved all exits with 0");
     Ok(())
 }
 
-async fn run() -> Result<()> {
+#[tokio::test]
+async fn the_limiter_is_exact_through_a_rolling_restart_and_stops_of_all_copies() -> Result<()> {
     let data = tempfile::tempdir()?;
     let reserved = (0..6).map(|_| ReservedPort::new()).collect::<Result<Vec<_>, _>>()?;
     let ports: Vec<_> = reserved.iter().map(ReservedPort::address).collect();
@@ -94,7 +86,7 @@ async fn run() -> Result<()> {
         let traffic = async {
             while !is_back.get() {
                 round(http[(copy + 1) % 3], &mut counts).await?;
-                sleep(POLL_INTERVAL).await;
+                sleep(ROUND_INTERVAL).await;
             }
             Ok(())
         };
@@ -111,12 +103,7 @@ async fn run() -> Result<()> {
     let _copies = start_all().await?;
     round(http[2], &mut counts).await?;
 
-    until(http[0], "PUT /limits/0/1", 200).await;
-    until(http[1], "POST /use/0", 429).await;
+    request(http[0], "PUT /limits/0/1", 200).await;
+    request(http[1], "POST /use/0", 429).await;
     Ok(())
-}
-
-#[tokio::test]
-async fn the_limiter_is_exact_through_a_rolling_restart_and_stops_of_all_copies() -> Result<()> {
-    timeout(Duration::from_secs(300), run()).await.context("the service made no progress")?
 }

@@ -4,23 +4,22 @@
 use std::{
     fs::{self, OpenOptions},
     path::PathBuf,
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_core::MemberId;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     command::{quorate, start},
     crash::Load,
+    wait::NotYet,
 };
 use rustix::process::Signal;
 
 const CLIENTS: u32 = 6;
 /// Acknowledged writes before and after each step.
 const WRITES: u64 = 150;
-/// How long a member that may not start takes to find out, and one that may stop takes to do it.
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
 const ID: MemberId = MemberId(3);
 
 /// What a member loses while it is away.
@@ -42,7 +41,7 @@ async fn a_member_that_lost_its_tail_its_disk_or_its_vote_rejoins_under_load() -
         load.go_on(WRITES, &cluster).await?;
         lose(&mut cluster, &load, loss).await.with_context(|| format!("{loss:?}"))?;
         cluster.spawn(ID)?;
-        let status = cluster.wait_exit(ID, ENDS_WITHIN)?;
+        let status = cluster.wait_exit(ID, DEADLINE)?;
         let log = cluster.log(ID);
         ensure!(status.code() == Some(1), "{loss:?}: it ended with {status}; {log}");
         ensure!(log.contains("quorate member rejoin"), "{loss:?}: {log}");
@@ -67,7 +66,7 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
         }
         Loss::Tail => {
             // Asked to stop it settles its journal, which would bring back what its log has lost.
-            ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
+            ensure!(cluster.stop(ID, DEADLINE)?.success(), "it stops");
             let names =
                 fs::read_dir(&data)?.filter_map(|it| it.ok()?.file_name().into_string().ok());
             let newest = names.filter(|name| name.starts_with("log")).max().context("no log")?;
@@ -75,7 +74,7 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
             file.set_len(file.metadata()?.len() / 2)?;
         }
         Loss::Vote => {
-            ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
+            ensure!(cluster.stop(ID, DEADLINE)?.success(), "it stops");
             let old = fs::read(data.join("durability"))?;
             cluster.spawn(ID)?;
             // It votes for others, and for itself.
@@ -84,7 +83,7 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
                 lead(cluster, id).await?;
                 load.go_on(WRITES, cluster).await?;
             }
-            ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
+            ensure!(cluster.stop(ID, DEADLINE)?.success(), "it stops");
             fs::write(data.join("durability"), old)?;
         }
     }
@@ -93,14 +92,17 @@ async fn lose(cluster: &mut Cluster, load: &Load, loss: Loss) -> Result<()> {
 
 /// Makes a member lead, however often it must be asked.
 async fn lead(cluster: &Cluster, id: MemberId) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
     let target = cluster.coordinator(id).status().await?.member.to_string();
-    while cluster.wait_leader().await? != id {
-        ensure!(Instant::now() < until, "member {id} does not lead\n{}", cluster.logs());
-        // Whatever it says: who leads is asked next.
-        quorate(cluster, &["member", "transfer", &target])?;
-    }
-    Ok(())
+    cluster
+        .until(async || {
+            if cluster.wait_leader().await? == id {
+                return Ok(());
+            }
+            // Its result is ignored: the next poll shows who leads.
+            quorate(cluster, &["member", "transfer", &target])?;
+            bail!(NotYet(format!("member {id} does not lead")))
+        })
+        .await
 }
 
 /// Runs the command, and the member as soon as it may start.
@@ -112,11 +114,7 @@ fn rejoin(cluster: &mut Cluster, back_as: u64) -> Result<()> {
     // There may be one of an earlier time.
     let is_noted =
         || fs::read_to_string(&note).is_ok_and(|it| it.contains(&format!("= {back_as}")));
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while !is_noted() {
-        ensure!(Instant::now() < until, "no {} in time", note.display());
-        std::thread::sleep(POLL);
-    }
+    until_blocking(&format!("{} has the new id", note.display()), is_noted);
     cluster.spawn(ID)?;
     let ran = rejoining.ended()?;
     let rows = ran.json().with_context(|| cluster.logs())?;
@@ -126,7 +124,8 @@ fn rejoin(cluster: &mut Cluster, back_as: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_died_is_replaced_under_load_and_the_new_one_counts() -> Result<()> {
+async fn a_dead_leader_is_replaced_under_load_by_a_member_that_counts_for_the_quorum() -> Result<()>
+{
     let mut cluster = Cluster::start(3).await?;
     let (dead, new) = (MemberId(3), MemberId(4));
     lead(&cluster, dead).await?;
@@ -156,32 +155,35 @@ async fn a_leader_that_died_is_replaced_under_load_and_the_new_one_counts() -> R
 
     // The dead one comes back, is told, and ends.
     cluster.spawn(dead)?;
-    let status = cluster.wait_exit(dead, ENDS_WITHIN)?;
+    let status = cluster.wait_exit(dead, DEADLINE)?;
     let log = cluster.log(dead);
     ensure!(status.code() == Some(1) && log.contains("member 3 was removed"), "{status}: {log}");
     Ok(())
 }
 
-/// A leader counts on whom it heard within the longest election timeout: so long that the paused
-/// learner answers as far as the leader knows, and only lags.
-const PATIENT: &str = "\
+/// A leader considers a member reachable for the longest election timeout after its last response.
+/// That is made so long that the paused learner still counts as reachable, and only lags.
+const LONG_ELECTION_TIMEOUT: &str = "\
 [raft]
 election_ms_min = 600
 election_ms_max = 20000
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_that_answers_and_lags_is_not_promoted() -> Result<()> {
-    let mut cluster = Cluster::start_with(1, PATIENT).await?;
+async fn a_reachable_learner_that_lags_is_not_promoted() -> Result<()> {
+    let mut cluster = Cluster::start_with(1, LONG_ELECTION_TIMEOUT).await?;
     let (leader, learner) = (cluster.coordinator(MemberId(1)), MemberId(2));
     cluster.newcomer(learner)?;
     let (peer, client) = (cluster.peer(learner).to_string(), cluster.endpoint(learner).to_string());
     quorate(&cluster, &["member", "add", "2", "--peer", &peer, "--client", &client])?.json()?;
     cluster.spawn(learner)?;
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while state(&cluster, learner)? != "learner" {
-        ensure!(Instant::now() < until, "it does not join\n{}", cluster.logs());
-    }
+    cluster
+        .until(async || {
+            let state = state(&cluster, learner)?;
+            ensure!(state == "learner", NotYet(format!("the new member is {state:?}")));
+            Ok(())
+        })
+        .await?;
     cluster.wait_caught_up(learner).await?;
 
     cluster.signal(learner, Signal::STOP)?;

@@ -1,21 +1,17 @@
 //! A restarted member asks the voters whether its data is current. An older copy is refused, and nothing acknowledged
 //! is lost; current data is admitted, also if the voters have changed meanwhile.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
 use quorate_core::MemberId;
+use quorate_testkit::internal::{DEADLINE, until};
 use quorate_tests::{
-    cluster::{Cluster, POLL},
-    command::{quorate, start},
+    cluster::Cluster,
+    command::{put, quorate, start},
 };
 
 const ID: MemberId = MemberId(3);
-const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to)?;
@@ -31,24 +27,18 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-fn write(cluster: &Cluster, value: &str) -> Result<()> {
-    let ran = quorate(cluster, &["kv", "put", "orders", value])?;
-    ensure!(ran.code == 0, "{}\n{}", ran.stderr, cluster.logs());
-    Ok(())
-}
-
 /// A cluster whose third member is stopped, and has what it had before the last writes.
 async fn put_back() -> Result<Cluster> {
     let mut cluster = Cluster::start(3).await?;
-    write(&cluster, "1")?;
+    put(&cluster, "orders", "1")?;
     cluster.wait_caught_up(ID).await?;
-    ensure!(cluster.stop(ID, ENDS_WITHIN)?.success(), "it stops");
+    ensure!(cluster.stop(ID, DEADLINE)?.success(), "it stops");
     let older = cluster.folder().join("older");
     copy(cluster.data_dir(ID), &older)?;
     cluster.spawn(ID)?;
     cluster.wait_healthy().await?;
     for value in 2..20 {
-        write(&cluster, &value.to_string())?;
+        put(&cluster, "orders", &value.to_string())?;
     }
     cluster.wait_healthy().await?;
     cluster.kill(ID)?;
@@ -58,7 +48,7 @@ async fn put_back() -> Result<Cluster> {
 }
 
 fn expect_refusal(cluster: &mut Cluster) -> Result<()> {
-    let status = cluster.wait_exit(ID, ENDS_WITHIN)?;
+    let status = cluster.wait_exit(ID, DEADLINE)?;
     let log = cluster.log(ID);
     ensure!(status.code() == Some(1), "it ended with {status}; {log}");
     ensure!(log.contains("member 3 has lost data") && log.contains("member rejoin"), "{log}");
@@ -70,18 +60,18 @@ async fn an_older_copy_is_refused_while_the_others_serve() -> Result<()> {
     let mut cluster = put_back().await?;
     cluster.spawn(ID)?;
     expect_refusal(&mut cluster)?;
-    write(&cluster, "20")
+    put(&cluster, "orders", "20")
 }
 
 /// Without the leader that knew it best, and after all others were restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_copy_elects_nobody() -> Result<()> {
+async fn an_older_copy_does_not_help_to_elect_a_leader() -> Result<()> {
     let mut cluster = put_back().await?;
     let (one, two) = (MemberId(1), MemberId(2));
     let leader = cluster.wait_leader().await?;
     let other = if leader == one { two } else { one };
     cluster.kill(leader)?;
-    ensure!(cluster.stop(other, ENDS_WITHIN)?.success(), "it stops");
+    ensure!(cluster.stop(other, DEADLINE)?.success(), "it stops");
     cluster.spawn(ID)?;
     cluster.spawn(other)?;
     expect_refusal(&mut cluster)?;
@@ -122,7 +112,7 @@ async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
     replace(&mut cluster, 2, 5).await?;
     cluster.spawn(ID)?;
     expect_refusal(&mut cluster)?;
-    write(&cluster, "20")
+    put(&cluster, "orders", "20")
 }
 
 /// Of the voters that it knows, one was removed and the other is down. There is no leader without its vote.
@@ -130,13 +120,13 @@ async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
 async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result<()> {
     let mut cluster = with_third_down().await?;
     replace(&mut cluster, 1, 4).await?;
-    write(&cluster, "1")?;
+    put(&cluster, "orders", "1")?;
     cluster.kill(MemberId(2))?;
-    ensure!(cluster.stop(MemberId(4), ENDS_WITHIN)?.success(), "it stops");
+    ensure!(cluster.stop(MemberId(4), DEADLINE)?.success(), "it stops");
     cluster.spawn(MemberId(4))?;
     cluster.spawn(ID)?;
     cluster.wait_healthy().await?;
-    write(&cluster, "2")
+    put(&cluster, "orders", "2")
 }
 
 /// Its configuration file names only the former addresses.
@@ -151,7 +141,7 @@ async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
     }
     cluster.spawn(ID)?;
     cluster.wait_healthy().await?;
-    write(&cluster, "1")
+    put(&cluster, "orders", "1")
 }
 
 /// Nobody knows where it is, and its log names nobody who is left.
@@ -163,15 +153,12 @@ async fn a_member_that_moved_says_why_it_waits_and_finds_new_voters_by_its_confi
     replace(&mut cluster, 2, 5).await?;
     cluster.relocate(ID, &[])?;
     cluster.spawn(ID)?;
-    let until = Instant::now() + ENDS_WITHIN;
     let expected = [
         "data is current; until then".into(),
         format!("member 1 at {} (", cluster.peer(MemberId(1))),
     ];
-    while !expected.iter().all(|it| cluster.log(ID).contains(it)) {
-        ensure!(Instant::now() < until, "{}", cluster.log(ID));
-        tokio::time::sleep(POLL).await;
-    }
+    let says_why = async || expected.iter().all(|it| cluster.log(ID).contains(it));
+    until("the log says why it waits", says_why).await;
     cluster.kill(ID)?;
     let mut config = fs::read_to_string(cluster.config(ID))?;
     for (old, new) in [(1, 4), (2, 5)] {

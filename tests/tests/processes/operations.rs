@@ -15,7 +15,7 @@ macro_rules! procedures {
         )+
 
         #[test]
-        fn every_procedure_is_tried() -> Result<()> {
+        fn every_runbook_has_a_test() -> Result<()> {
             assert_eq!(story::headings(DOCUMENT)?, [$($heading),+]);
             Ok(())
         }
@@ -23,16 +23,16 @@ macro_rules! procedures {
 }
 
 procedures! {
-    a_cluster_grows: "Grow from one coordinator",
-    coordinators_restart: "Rolling restart",
-    a_lost_disk: "A coordinator lost its disk",
-    another_machine: "Replace a machine",
-    other_addresses: "Change addresses",
-    a_lost_majority: "Disaster recovery after quorum loss",
-    a_restore: "Restore a backup",
-    a_worker_drains: "Drain a worker",
-    a_partition_is_split: "A partition is too large",
-    connections: "Connections are broken",
-    a_pool: "A pool is full",
-    no_place: "Partitions are unassigned",
+    a_cluster_grows_from_one_coordinator: "Grow from one coordinator",
+    coordinators_restart_one_at_a_time: "Rolling restart",
+    a_coordinator_rejoins_after_losing_its_disk: "A coordinator lost its disk",
+    a_machine_is_replaced: "Replace a machine",
+    members_change_their_addresses: "Change addresses",
+    a_cluster_is_recovered_after_quorum_loss: "Disaster recovery after quorum loss",
+    a_backup_is_restored: "Restore a backup",
+    a_worker_is_drained: "Drain a worker",
+    an_oversized_partition_is_split: "A partition is too large",
+    broken_connections_are_diagnosed: "Connections are broken",
+    a_full_pool_is_diagnosed: "A pool is full",
+    unassigned_partitions_are_diagnosed: "Partitions are unassigned",
 }

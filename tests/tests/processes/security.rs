@@ -6,16 +6,15 @@ use std::{fs, net::Ipv4Addr, path::Path, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::{Client, ClientConfig};
 use quorate_core::{MemberId, Name};
+use quorate_testkit::internal::soon;
 use quorate_tests::{cluster::Cluster, story};
 use quorate_tls::{Acceptor, Authority, Certificates, Files, Mode, Purpose};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
-    time::timeout,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_secured_cluster_from_nothing() -> Result<()> {
@@ -34,7 +33,7 @@ fn issue(dir: &Path, authority: &Authority, name: &str, valid: Duration) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alert_is_posted_by_https_to_whom_the_system_trusts() -> Result<()> {
+async fn an_alert_is_posted_over_https_to_a_webhook_with_a_system_trusted_ca() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let hook = issue(dir.path(), &Authority::new("public", DAY)?, "hook", DAY)?;
@@ -52,15 +51,16 @@ async fn an_alert_is_posted_by_https_to_whom_the_system_trusts() -> Result<()> {
     cluster.spawn_under(MemberId(1), &["env", &trusted])?;
     cluster.wait_healthy().await?;
     let client = Client::new(ClientConfig::new([cluster.endpoints()]))?;
+    // Frequent health checks, so that the alert is raised soon.
     client.put_setting(&Name::new("health_interval_ms")?, "100").await?;
 
-    let (stream, _) = timeout(PATIENCE, listener.accept()).await??;
+    let (stream, _) = soon("the webhook is called", listener.accept()).await?;
     let acceptor = Acceptor::of_anybody(Mode::Tls, Certificates::open(hook)?)?;
-    let mut stream = timeout(PATIENCE, acceptor.accept(stream)).await??.stream;
+    let mut stream = soon("the TLS handshake", acceptor.accept(stream)).await?.stream;
     let mut post = String::new();
     while !post.contains("\"revision\":") {
         let mut some = [0; 1024];
-        let count = timeout(PATIENCE, stream.read(&mut some)).await??;
+        let count = soon("the request", stream.read(&mut some)).await?;
         ensure!(count > 0, "it ended after {post}");
         post.push_str(std::str::from_utf8(&some[..count])?);
     }

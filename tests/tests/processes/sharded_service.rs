@@ -3,17 +3,16 @@
 use std::{
     net::SocketAddr,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_node::config::ReservedPort;
-use quorate_tests::{cluster::binary, command::finish};
+use quorate_testkit::internal::{soon, until};
+use quorate_tests::{cluster::binary, command::finish, wait::until_ok};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    time::{sleep, timeout},
 };
 
 const CARTS: u64 = 12;
@@ -21,10 +20,8 @@ const CARTS: u64 = 12;
 /// Adds an item, following redirects. Only what the service has certainly not applied is retried.
 async fn add_item(mut at: SocketAddr, cart: u64) -> Result<u64> {
     loop {
-        let Ok(mut stream) = TcpStream::connect(at).await else {
-            sleep(Duration::from_millis(50)).await;
-            continue;
-        };
+        let connect = async || TcpStream::connect(at).await.ok();
+        let mut stream = until("the service listens", connect).await;
         let request =
             format!("POST /carts/{cart} HTTP/1.1\r\nhost: {at}\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
@@ -39,9 +36,10 @@ async fn add_item(mut at: SocketAddr, cart: u64) -> Result<u64> {
 }
 
 /// Waits until `partition list` shows these shares, sorted.
-async fn shares(endpoint: SocketAddr, expected: &[usize]) -> Result<()> {
-    loop {
-        let mut command = Command::new(binary()?);
+fn shares(endpoint: SocketAddr, expected: &[usize]) -> Result<()> {
+    let binary = binary()?;
+    until_ok(|| {
+        let mut command = Command::new(&binary);
         let listed =
             finish(command.args(["--endpoints", &endpoint.to_string(), "partition", "list"]))?;
         let mut owners: Vec<_> =
@@ -49,14 +47,14 @@ async fn shares(endpoint: SocketAddr, expected: &[usize]) -> Result<()> {
         owners.sort_unstable();
         let mut shares: Vec<_> = owners.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
         shares.sort_unstable();
-        if shares == expected && !listed.stdout.contains("releasing") {
-            return Ok(());
-        }
-        sleep(Duration::from_millis(200)).await;
-    }
+        let is_settled = shares == expected && !listed.stdout.contains("releasing");
+        ensure!(is_settled, "the shares are not {expected:?}: {listed:?}");
+        Ok(())
+    })
 }
 
-async fn run() -> Result<()> {
+#[tokio::test]
+async fn carts_are_counted_through_a_graceful_stop_and_a_wiped_disk() -> Result<()> {
     let data = tempfile::tempdir()?;
     let reserved = (0..9).map(|_| ReservedPort::new()).collect::<Result<Vec<_>, _>>()?;
     let ports: Vec<_> = reserved.iter().map(ReservedPort::address).collect();
@@ -79,27 +77,23 @@ async fn run() -> Result<()> {
     let mut copies = (0..3).map(start).collect::<Result<Vec<_>>>()?;
     let round = async |at: SocketAddr, expected: u64| {
         for cart in 0..CARTS {
-            let items = add_item(at, cart).await?;
+            let items = soon("the item is added", add_item(at, cart)).await?;
             ensure!(items == expected, "cart {cart} has {items} items, not {expected}");
         }
         Ok(())
     };
-    shares(clients[0], &[21, 21, 22]).await?;
+    shares(clients[0], &[21, 21, 22])?;
     round(http[0], 1).await?;
 
     let pid = copies[0].id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("a pid")?;
     kill_process(pid, Signal::TERM)?;
-    ensure!(copies[0].wait().await?.success(), "a graceful stop exits with 0");
-    shares(clients[1], &[32, 32]).await?;
+    let status = soon("the copy exits", copies[0].wait()).await?;
+    ensure!(status.success(), "a graceful stop exits with 0");
+    shares(clients[1], &[32, 32])?;
     round(http[1], 2).await?;
 
     std::fs::remove_dir_all(data.path().join("0"))?;
     copies[0] = start(0)?;
-    shares(clients[0], &[21, 21, 22]).await?;
+    shares(clients[0], &[21, 21, 22])?;
     round(http[0], 3).await
-}
-
-#[tokio::test]
-async fn carts_are_counted_through_a_graceful_stop_and_a_wiped_disk() -> Result<()> {
-    timeout(Duration::from_secs(150), run()).await.context("the service made no progress")?
 }

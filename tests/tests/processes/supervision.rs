@@ -55,7 +55,7 @@ fn offline_commands_find_the_data_directory_of_the_unit() -> Result<()> {
 }
 
 #[test]
-fn systemd_takes_the_unit() -> Result<()> {
+fn systemd_accepts_the_unit_file() -> Result<()> {
     if quorate_skip::missing_programs(&["systemd-analyze"]) {
         return Ok(());
     }
@@ -72,7 +72,7 @@ fn systemd_takes_the_unit() -> Result<()> {
 }
 
 #[test]
-fn the_container_listens_to_others_and_runs_what_the_unit_runs() -> Result<()> {
+fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() -> Result<()> {
     let (file, unit) = (read("container/Containerfile")?, read("systemd/quorate.service")?);
     let variables = file.lines().filter_map(|line| {
         let (name, value) = line.trim_start_matches("ENV").trim().split_once('=')?;

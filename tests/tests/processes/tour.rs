@@ -24,11 +24,11 @@ fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
 }
 
 #[test]
-fn calls_without_grpc_show_what_they_tell() -> Result<()> {
+fn the_http_calls_run_as_typed() -> Result<()> {
     story::follow("docs/guides/http.md", "Calls")
 }
 
 #[test]
-fn the_first_steps_show_what_they_tell() -> Result<()> {
+fn the_readme_demo_runs_as_typed() -> Result<()> {
     story::follow("README.md", "The demo")
 }

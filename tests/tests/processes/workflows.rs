@@ -17,11 +17,8 @@ use quorate_proto::v1::{
     WatchRequest, connection_service_client::ConnectionServiceClient,
     partition_service_client::PartitionServiceClient, record, watch_request::Start,
 };
-use quorate_tests::{
-    calls::{DEADLINE, timed},
-    cluster::Cluster,
-    command::quorate,
-};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::{calls::timed, cluster::Cluster, command::quorate};
 use serde_json::Value;
 
 /// How many workflows were recorded.

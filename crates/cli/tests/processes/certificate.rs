@@ -7,7 +7,7 @@ use quorate_tls::{Credentials, Files};
 use crate::harness::{NOWHERE, run};
 
 #[test]
-fn certificates_are_made_and_renewed_beside_their_authority() {
+fn certificates_are_issued_and_renewed_in_the_directory_of_their_ca() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("made").display().to_string();
     let certificate =

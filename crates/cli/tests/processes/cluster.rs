@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, fields};
 
 #[test]
-fn coordinators_and_measurements() {
+fn status_member_and_bench_commands_work_on_a_healthy_cluster() {
     let cluster = Cluster::start();
     status(&cluster);
     members(&cluster);

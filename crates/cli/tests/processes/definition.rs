@@ -7,9 +7,10 @@ use std::{
     thread,
 };
 
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use serde_json::Value;
 
-use crate::harness::{Cluster, PATIENCE, Running, command, eventually};
+use crate::harness::{Cluster, Running, command};
 
 const ENTRY: &str = "networks/net/options";
 
@@ -28,9 +29,9 @@ fn file(cluster: &Cluster, version: &str, policy: &str) -> String {
 /// A cluster at its newest feature level, with version 1 of the network.
 fn start() -> Cluster {
     let cluster = Cluster::start();
-    eventually("the feature level is raised", || {
+    until_blocking("the feature level is raised", || {
         let members = cluster.json(&["status"]);
-        members.iter().all(|row| row["level"] == row["level_known"]).then_some(())
+        members.iter().all(|row| row["level"] == row["level_known"])
     });
     cluster.json(&["network", "apply", &file(&cluster, "v1", "")]);
     cluster
@@ -83,8 +84,8 @@ fn apply_and_kill(cluster: &Cluster, file: &str, bytes: u64) {
     let proxy = listener.local_addr().unwrap().to_string();
     let args = ["--endpoints", &proxy, "--timeout", "20s", "network", "apply", file];
     let apply = Running::start(command().args(args));
-    let (client, _) = eventually("the command connects", || listener.accept().ok());
-    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    let (client, _) = until_blocking("the command connects", || listener.accept().ok());
+    client.set_read_timeout(Some(DEADLINE)).unwrap();
     let server = TcpStream::connect(cluster.endpoints.split(',').next().unwrap()).unwrap();
     thread::scope(|scope| {
         scope.spawn(|| io::copy(&mut &server, &mut &client));

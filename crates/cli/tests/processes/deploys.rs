@@ -6,8 +6,10 @@ use std::{
     net::TcpStream,
 };
 
+use quorate_testkit::internal::until_blocking;
+
 use crate::{
-    harness::{Running, eventually, run},
+    harness::{Running, run},
     seeds::Site,
 };
 
@@ -21,14 +23,14 @@ fn is_ready(site: &Site, machine: usize) -> Option<()> {
 
 fn start(site: &Site, machine: usize, variables: &[(&str, &str)]) -> Running {
     let running = site.serve_with(machine, variables);
-    eventually("readiness", || is_ready(site, machine));
+    until_blocking("readiness", || is_ready(site, machine));
     running
 }
 
 /// Three seeds with one key.
 fn form(site: &Site, variables: &[(&str, &str)]) -> [Running; 3] {
     let running = [0, 1, 2].map(|machine| site.serve_with(machine, variables));
-    (0..3).for_each(|machine| eventually("readiness", || is_ready(site, machine)));
+    (0..3).for_each(|machine| until_blocking("readiness", || is_ready(site, machine)));
     site.run(0, &["kv", "put", "orders", "7"]).text(0);
     running
 }
@@ -60,6 +62,7 @@ fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
 #[test]
 fn a_stopping_voter_passes_its_vote_on_and_raises_no_alert() {
     let site = Site::new();
+    // Frequent health checks, so that a false alert would be raised during the test.
     let mut running = form(&site, &[("QUORATE_HEALTH_HEALTH_INTERVAL_MS", "100")]);
     let _learner = start(&site, 3, &[]);
     assert!(running[1].stop().success());
@@ -79,7 +82,7 @@ fn a_stopping_voter_passes_its_vote_on_and_raises_no_alert() {
 }
 
 #[test]
-fn members_that_were_shrunk_away_stay_out_until_they_are_emptied() {
+fn members_removed_by_a_shrink_rejoin_only_after_a_wipe() {
     let site = Site::new();
     let mut running = form(&site, &[]);
     let ids = [0, 1, 2].map(|machine| id_of(&site, machine));
@@ -93,9 +96,7 @@ fn members_that_were_shrunk_away_stay_out_until_they_are_emptied() {
     assert_eq!(running[2].ended().code(), Some(1));
     for _ in 0..2 {
         running[2] = site.serve(2);
-        eventually("the refusal", || {
-            site.run(2, &["status"]).stderr.contains("shrink").then_some(())
-        });
+        until_blocking("the refusal", || site.run(2, &["status"]).stderr.contains("shrink"));
         assert_eq!(is_ready(&site, 2), None);
         assert!(running[2].stop().success());
     }
@@ -114,7 +115,7 @@ fn a_small_learner_lowers_no_quota_and_leaves_when_the_data_outgrows_it() {
     let small = [("QUORATE_NODE_MEMORY_BYTES", "67108864")];
     let mut learner = start(&site, 3, &small);
     let has_reported = || site.json(0, &["quota", "list"])?[0]["bytes_max"].as_u64();
-    eventually("the default quota", has_reported);
+    until_blocking("the default quota", has_reported);
     assert!(running[2].stop().success());
     assert_eq!(site.json(0, &["member", "list"]).unwrap()[3]["state"], "learner");
     running[2] = start(&site, 2, &[]);
@@ -126,7 +127,7 @@ fn a_small_learner_lowers_no_quota_and_leaves_when_the_data_outgrows_it() {
 
     fs::remove_dir_all(site.data(3)).unwrap();
     let _refused = site.serve_with(3, &small);
-    eventually("the refusal", || site.run(3, &["status"]).stderr.contains("memory").then_some(()));
+    until_blocking("the refusal", || site.run(3, &["status"]).stderr.contains("memory"));
     site.await_members(3, 1, 4);
     run(&endpoint, &["kv", "put", "after", "-"], &value).text(0);
 }

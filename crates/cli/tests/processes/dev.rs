@@ -2,10 +2,11 @@
 
 use std::{net::TcpListener, path::Path};
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, NOWHERE, Running, command, eventually, run, runs, signal};
+use crate::harness::{Cluster, NOWHERE, Running, command, pid, run, runs, signal};
 
 #[test]
 fn a_temporary_cluster_leaves_nothing_behind() {
@@ -53,12 +54,12 @@ fn a_port_in_use_is_a_clear_error() {
 #[test]
 fn the_leader_is_killed_and_it_goes_on() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
-    let pids: Vec<u32> = members(&cluster).map(|member| pid(&member)).collect();
+    let pids: Vec<u32> = cluster.members().iter().map(pid).collect();
     assert!(pids.iter().all(|pid| runs(*pid)));
     cluster.run(&["kv", "put", "a", "before"]).text(0);
 
     let leader = leader(&cluster);
-    let killed = members(&cluster).find(|member| member["member_id"] == leader).unwrap();
+    let killed = cluster.member(leader.as_u64().unwrap()).clone();
     signal(pid(&killed), Signal::KILL);
     let next = cluster.running.json_where(|line| line["event"] == "leader");
     assert_ne!(next["member_id"], leader);
@@ -75,9 +76,9 @@ fn the_leader_is_killed_and_it_goes_on() {
 fn back(cluster: &Cluster, config: &Path) {
     let mut again = Running::start(command().arg("serve").arg("--config").arg(config));
     cluster.running.json_where(|line| line["event"] == "back");
-    eventually("all have the same state", || {
+    until_blocking("all have the same state", || {
         let rows = cluster.json(&["status"]);
-        rows.iter().all(|row| row["revision"] == 3).then_some(())
+        rows.iter().all(|row| row["revision"] == 3)
     });
     assert!(again.stop().success());
 }
@@ -101,20 +102,12 @@ fn the_demo_shows_who_lost_a_partition_and_who_has_it_now() {
 #[test]
 fn children_do_not_outlive_a_killed_parent() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
-    let pids: Vec<u32> = members(&cluster).map(|member| pid(&member)).collect();
+    let pids: Vec<u32> = cluster.members().iter().map(pid).collect();
     let dir = cluster.dir().to_owned();
     signal(cluster.running.child.id(), Signal::KILL);
     assert!(!cluster.running.ended().success());
-    eventually("the children end", || (!pids.iter().any(|pid| runs(*pid))).then_some(()));
+    until_blocking("the children end", || !pids.iter().any(|pid| runs(*pid)));
     std::fs::remove_dir_all(dir).unwrap();
-}
-
-fn members(cluster: &Cluster) -> impl Iterator<Item = Value> {
-    cluster.ready["members"].as_array().unwrap().clone().into_iter()
-}
-
-fn pid(member: &Value) -> u32 {
-    member["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok()).unwrap()
 }
 
 fn leader(cluster: &Cluster) -> Value {

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::harness::{Cluster, Running, command, eventually};
+use quorate_testkit::internal::until_blocking;
+
+use crate::harness::{Cluster, Running, command};
 
 const TEXT: &str = "\x1b[31mred\r\u{9b}\u{202e}\nforged";
 
@@ -41,7 +43,7 @@ fn text_is_escaped_for_people_and_exact_for_programs() {
 
     for line in ["kv list", "history", "network get odd", "network failed net", "network top net"] {
         let words: Vec<_> = line.split(' ').chain(["--wide"]).collect();
-        let shown = eventually(line, || {
+        let shown = until_blocking(line, || {
             Some(cluster.run(&words).text(0).to_owned()).filter(|it| it.contains("[31m"))
         });
         assert!(

@@ -7,10 +7,11 @@ use quorate_etcd_api::etcdserverpb::{
     WatchResponse, kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient,
     watch_request::RequestUnion,
 };
+use quorate_testkit::internal::until_blocking;
 use serde_json::Value;
 use tonic::{Status, transport::Channel};
 
-use crate::harness::{Cluster, NOWHERE, Ran, eventually, run};
+use crate::harness::{Cluster, NOWHERE, Ran, run};
 
 const RAISE: i64 = 1_000_000_000;
 
@@ -121,11 +122,10 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
     let event = etcd.watch_put("small/1", raised).events.remove(0);
     assert_eq!(event.kv.unwrap().version, 3);
     assert!(etcd.watch_put("small/1", revision).compact_revision > RAISE);
-    eventually("all have the same state", || {
+    until_blocking("all have the same state", || {
         let rows = restored.json(&["status"]);
         rows.iter()
             .all(|row| row["state_hash"].is_string() && row["state_hash"] == rows[0]["state_hash"])
-            .then_some(())
     });
 }
 
@@ -173,7 +173,7 @@ fn an_import_authenticates_with_a_certificate_or_a_password() {
 
     let shown: Vec<_> = admin.split(' ').collect();
     cluster.run(&[&shown[..], &["role", "set", "worker", "--allow", "read keys"]].concat()).text(0);
-    eventually("the role is in force", || (offline(&worker).code == Some(0)).then_some(()));
+    until_blocking("the role is in force", || offline(&worker).code == Some(0));
     let ran = offline(&format!("{import} --force --etcd-cert {dev}.pem --etcd-key {dev}.key"));
     assert!(ran.text(0).starts_with("copied and verified 1 key "), "{ran:?}");
 }

@@ -2,9 +2,10 @@
 
 use std::{fs, path::Path};
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 
-use crate::harness::{Cluster, NETWORK, Running, command, eventually, signal};
+use crate::harness::{Cluster, NETWORK, Running, command, signal};
 
 const COMPONENTS: &str = "[log]\nsource = { follow = 'in.log' }\n[test]\nsink = { file = 'out' }\n";
 
@@ -16,11 +17,13 @@ fn worker(cluster: &Cluster, directory: &Path) -> Running {
 }
 
 #[test]
-fn lines_survive_rotation_hangup_and_bad_neighbors() {
+fn file_lines_survive_rotation_sighup_and_bad_lines() {
     let (cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
     let path = |name: &str| directory.path().join(name);
     let output_is = |expected: &str| {
-        eventually(expected, || fs::read_to_string(path("out")).ok().filter(|it| it == expected));
+        until_blocking(expected, || {
+            fs::read_to_string(path("out")).ok().filter(|it| it == expected)
+        });
     };
     let long = "x".repeat(17 << 20);
     fs::write(path("components.toml"), COMPONENTS).unwrap();
@@ -29,7 +32,8 @@ fn lines_survive_rotation_hangup_and_bad_neighbors() {
     let mut first = worker(&cluster, directory.path());
     cluster.json(&["network", "apply", path("net.toml").to_str().unwrap(), "--partitions", "1"]);
     output_is("1\n2\n");
-    let failed = eventually("a dead letter", || cluster.json(&["network", "failed", "net"]).pop());
+    let failed =
+        until_blocking("a dead letter", || cluster.json(&["network", "failed", "net"]).pop());
     assert!(failed.to_string().contains("in.log: the line at offset 2 has"), "{failed}");
 
     fs::rename(path("out"), path("out.1")).unwrap();

@@ -2,10 +2,11 @@
 
 use std::process::Stdio;
 
+use quorate_testkit::internal::until_blocking;
 use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 
-use crate::harness::{Cluster, NETWORK, Running, command, eventually, signal};
+use crate::harness::{Cluster, NETWORK, Running, command, signal};
 
 fn start(cluster: &Cluster, args: &[&str]) -> Running {
     let mut command = command();
@@ -90,8 +91,8 @@ fn a_follower_whose_output_nobody_reads_can_be_interrupted() {
         cluster.run(&["kv", "put", &format!("k{key}"), &value]).text(0);
     }
     // What a pipe holds, of which a whole line does not fit.
-    eventually("the pipe is full", || (ioctl_fionread(&output).unwrap() >= 60_000).then_some(()));
+    until_blocking("the pipe is full", || ioctl_fionread(&output).unwrap() >= 60_000);
     signal(child.id(), Signal::INT);
-    let status = eventually("the command ends", || child.try_wait().unwrap());
+    let status = until_blocking("the command ends", || child.try_wait().unwrap());
     assert!(status.success(), "{status}");
 }

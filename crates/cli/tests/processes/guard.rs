@@ -2,13 +2,15 @@
 
 use std::{fs, io::Write as _, process::Command, time::Duration};
 
+use quorate_testkit::internal::until_blocking;
 use rustix::{
     process::Signal,
     time::{ClockId, clock_gettime},
 };
 
-use crate::harness::{Cluster, Running, command, eventually, runs, signal};
+use crate::harness::{Cluster, Running, command, pid, runs, signal};
 
+/// The TTL of the lock. It is short, since tests wait for it to expire.
 const TTL: Duration = Duration::from_secs(4);
 
 /// Says its process id, then the time again and again. It does not end when it is asked to.
@@ -64,7 +66,7 @@ fn now() -> Duration {
 /// Another one that waits for the lock. When it runs, nothing of the one before may.
 fn contender(cluster: &Cluster) -> Running {
     let contender = Running::start(lock(cluster).args(["--", "cat", "/proc/uptime"]));
-    eventually("it waits", || (cluster.json(&["kv", "list", "lock/a"]).len() == 2).then_some(()));
+    until_blocking("it waits", || cluster.json(&["kv", "list", "lock/a"]).len() == 2);
     contender
 }
 
@@ -76,7 +78,7 @@ fn its_turn(contender: &mut Running) -> Duration {
 }
 
 #[test]
-fn what_a_command_leaves_in_its_group_ends_before_the_lock_is_released() {
+fn the_process_group_of_a_command_is_killed_before_the_lock_is_released() {
     let cluster = Cluster::start();
     let script = "sh -c 'trap \"\" TERM HUP; while :; do sleep 0.05; done' &
         echo $!; read line; echo $line; exit 5";
@@ -91,7 +93,7 @@ fn what_a_command_leaves_in_its_group_ends_before_the_lock_is_released() {
 }
 
 #[test]
-fn a_killed_lock_command_takes_its_command_along() {
+fn killing_quorate_lock_ends_its_command() {
     let cluster = Cluster::start();
     let mut first = Locked::start(&cluster, STUBBORN);
     let guard = first.guard();
@@ -103,11 +105,11 @@ fn a_killed_lock_command_takes_its_command_along() {
     assert!(asked && last > killed, "it may clean up");
     assert!(last < killed + TTL / 2, "at {last:?}, killed at {killed:?}");
     assert!(last < its_turn(&mut contender));
-    eventually("the guard ends", || (!runs(guard) && !runs(first.pid)).then_some(()));
+    until_blocking("the guard ends", || !runs(guard) && !runs(first.pid));
 }
 
 #[test]
-fn a_stopped_lock_command_does_not_keep_its_command() {
+fn suspending_quorate_lock_ends_its_command() {
     let cluster = Cluster::start();
     let mut first = Locked::start(&cluster, STUBBORN);
     let mut contender = contender(&cluster);
@@ -122,7 +124,7 @@ fn a_stopped_lock_command_does_not_keep_its_command() {
 }
 
 #[test]
-fn a_command_ends_with_its_guard_and_in_time_without_a_cluster() {
+fn a_command_ends_when_its_supervisor_is_killed_and_within_the_ttl_of_an_outage() {
     let cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     // A guard hears nothing but its owner; killed, it does not leave the command to itself.
     let mut first = Locked::start(&cluster, STUBBORN);
@@ -138,8 +140,8 @@ fn a_command_ends_with_its_guard_and_in_time_without_a_cluster() {
 
     let mut second = Locked::start(&cluster, STUBBORN);
     let killed = now();
-    for member in cluster.ready["members"].as_array().unwrap() {
-        signal(u32::try_from(member["pid"].as_u64().unwrap()).unwrap(), Signal::KILL);
+    for member in cluster.members() {
+        signal(pid(member), Signal::KILL);
     }
     let (asked, last) = second.end();
     assert!(asked && last > killed && last < killed + TTL, "{last:?} {killed:?}");
@@ -152,7 +154,7 @@ fn shown(terminal: &Running, text: &str) {
 }
 
 #[test]
-fn a_command_may_have_the_terminal() {
+fn a_command_under_a_lock_can_use_the_terminal() {
     if quorate_skip::missing_programs(&["script"]) {
         return;
     }

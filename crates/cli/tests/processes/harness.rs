@@ -9,15 +9,12 @@ use std::{
     process::{Child, ChildStdin, Command, ExitStatus, Stdio},
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
     thread,
-    time::{Duration, Instant},
 };
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-
-/// How long anything may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An endpoint at which nobody listens: the port of the TCP port service multiplexer.
 pub(crate) const NOWHERE: &str = "127.0.0.1:1";
@@ -87,6 +84,7 @@ impl Ran {
 pub(crate) fn run(endpoints: &str, args: &[&str], stdin: &[u8]) -> Ran {
     let mut child = command()
         .env("QUORATE_ENDPOINTS", endpoints)
+        // Longer than the default, since tests share their cores.
         .args(["--timeout", "20s"])
         .args(args)
         .stdin(Stdio::piped())
@@ -99,7 +97,7 @@ pub(crate) fn run(endpoints: &str, args: &[&str], stdin: &[u8]) -> Ran {
     let (pid, (done, ended)) = (child.id(), channel::<()>());
     // Dropping `done` ends the wait; a command that hangs is killed, and its exit code shows it.
     thread::spawn(move || {
-        if ended.recv_timeout(PATIENCE) == Err(RecvTimeoutError::Timeout) {
+        if ended.recv_timeout(DEADLINE) == Err(RecvTimeoutError::Timeout) {
             signal(pid, Signal::KILL);
         }
     });
@@ -145,10 +143,10 @@ impl Running {
     /// The next line; None at the end of the output.
     #[track_caller]
     pub(crate) fn line(&self) -> Option<String> {
-        match self.lines.recv_timeout(PATIENCE) {
+        match self.lines.recv_timeout(DEADLINE) {
             Ok(line) => Some(line),
             Err(RecvTimeoutError::Disconnected) => None,
-            Err(RecvTimeoutError::Timeout) => panic!("no line within {PATIENCE:?}"),
+            Err(RecvTimeoutError::Timeout) => panic!("no line within {DEADLINE:?}"),
         }
     }
 
@@ -174,7 +172,7 @@ impl Running {
     #[track_caller]
     pub(crate) fn ended(&mut self) -> ExitStatus {
         let child = &mut self.child;
-        eventually("the command ends", || child.try_wait().expect("a child of ours"))
+        until_blocking("the command ends", || child.try_wait().expect("a child of ours"))
     }
 }
 
@@ -201,9 +199,9 @@ impl Cluster {
     pub(crate) fn start() -> Self {
         let cluster = Self::start_with(&["--base-port", "0"]);
         // The first revision, which a new cluster writes by itself.
-        eventually("the initial settings", || {
+        until_blocking("the initial settings", || {
             let row = cluster.json(&["settings", "get", "split_enabled"]).remove(0);
-            (row["value"] == 1).then_some(())
+            row["value"] == 1
         });
         cluster
     }
@@ -260,23 +258,39 @@ impl Cluster {
         self.run(&[&["--output", "json"], args].concat()).json()
     }
 
+    /// Runs `worker register` against it, and returns once the worker has registered.
+    pub(crate) fn register(&self, name: &str, args: &[&str]) -> Running {
+        register_at(&self.endpoints, name, args).0
+    }
+
+    /// The members, as the `ready` line lists them.
+    pub(crate) fn members(&self) -> &[Value] {
+        self.ready["members"].as_array().expect("a list")
+    }
+
+    /// One of [`Cluster::members`].
+    pub(crate) fn member(&self, id: u64) -> &Value {
+        self.members().iter().find(|member| member["member_id"] == id).expect("a member's id")
+    }
+
     /// Its directory.
     pub(crate) fn dir(&self) -> &Path {
         Path::new(self.ready["dir"].as_str().expect("text"))
     }
 }
 
-/// Waits until there is a result.
-#[track_caller]
-pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(result) = attempt() {
-            return result;
-        }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
+/// The process id in a line of JSON.
+pub(crate) fn pid(line: &Value) -> u32 {
+    line["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok()).expect("a process id")
+}
+
+/// Runs `worker register`, and returns once it has registered, with the line that says so.
+pub(crate) fn register_at(endpoints: &str, name: &str, args: &[&str]) -> (Running, Value) {
+    let mut command = command();
+    command.env("QUORATE_ENDPOINTS", endpoints).args(["--output", "json"]);
+    let worker = Running::start(command.args(["worker", "register", "--name", name]).args(args));
+    let registered = worker.json_where(|line| line["type"] == "registered");
+    (worker, registered)
 }
 
 /// Sends a signal to a process that a test started.

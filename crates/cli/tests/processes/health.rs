@@ -1,19 +1,16 @@
 //! `events` and `health`: what happened, and what is wrong.
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Running, command, eventually, fields, signal};
+use crate::harness::{Cluster, Running, command, fields, pid, register_at, signal};
 
-/// Its process, too.
+/// Registers a worker whose session expires soon after a kill. Also returns its process id.
 fn register(cluster: &Cluster, name: &str) -> (Running, u32) {
-    let mut command = command();
-    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    command.args(["worker", "register", "--name", name, "--address", "127.0.0.1:7400"]);
-    command.args(["--capacity", "cpu=4", "--ttl", "2s"]);
-    let worker = Running::start(&mut command);
-    let pid = worker.json_where(|line| line["type"] == "registered")["pid"].as_u64();
-    (worker, u32::try_from(pid.unwrap()).unwrap())
+    let args = ["--address", "127.0.0.1:7400", "--capacity", "cpu=4", "--ttl", "2s"];
+    let (worker, registered) = register_at(&cluster.endpoints, name, &args);
+    (worker, pid(&registered))
 }
 
 const NETWORK: &str = "\
@@ -31,7 +28,7 @@ fn told(events: &[Value]) -> Vec<String> {
 }
 
 #[test]
-fn a_lost_worker_and_its_partition_are_told_of() {
+fn events_report_a_lost_worker_and_the_failover_of_its_partition() {
     let cluster = Cluster::start();
     let events = cluster.run(&["events"]);
     assert_eq!(events.text(0).lines().count(), 2, "the settings of a new cluster: {events:?}");
@@ -57,7 +54,7 @@ fn a_lost_worker_and_its_partition_are_told_of() {
     assert_eq!(fields(&recovered), ["by", "reason", "revision", "subject", "text", "time", "type"]);
     assert_eq!((&recovered["by"], &recovered["subject"]), (&"assigner".into(), &"net/0".into()));
 
-    let events = eventually("the takeover in the history", || {
+    let events = until_blocking("the takeover in the history", || {
         let events = cluster.json(&["events"]);
         told(&events).contains(&"partition_recovered net/0".to_owned()).then_some(events)
     });
@@ -93,8 +90,9 @@ fn alerts(cluster: &Cluster, check: &str) -> (Option<i32>, Vec<Value>) {
 }
 
 #[test]
-fn a_partition_that_nobody_takes_is_an_alert_until_somebody_does() {
+fn an_unowned_partition_raises_an_alert_until_it_is_assigned() {
     let cluster = Cluster::start();
+    // So that the alert is raised and cleared within a second, yet not by a single check.
     for (setting, value) in [
         ("health_interval_ms", "100"),
         ("health_failures_min", "2"),
@@ -106,7 +104,7 @@ fn a_partition_that_nobody_takes_is_an_alert_until_somebody_does() {
     let file = cluster.dir().join("net.toml");
     std::fs::write(&file, NETWORK).unwrap();
     cluster.run(&["network", "apply", file.to_str().unwrap()]).text(0);
-    let alert = eventually("the alert", || {
+    let alert = until_blocking("the alert", || {
         let (code, mut found) = alerts(&cluster, "partition_unowned");
         (code == Some(1)).then(|| found.remove(0))
     });
@@ -115,9 +113,9 @@ fn a_partition_that_nobody_takes_is_an_alert_until_somebody_does() {
     assert_eq!(alert["message"], "it has no owner: no worker accepts partitions");
 
     let _worker = register(&cluster, "w1");
-    eventually("the end of the alert", || {
+    until_blocking("the end of the alert", || {
         let (code, found) = alerts(&cluster, "partition_unowned");
-        (code == Some(0) && found.is_empty()).then_some(())
+        code == Some(0) && found.is_empty()
     });
     let told = cluster.json(&["events", "--type", "alert_raised,alert_cleared"]);
     let ours: Vec<_> =

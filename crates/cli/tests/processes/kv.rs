@@ -18,7 +18,7 @@ fn keys_and_values() {
 }
 
 #[test]
-fn keys_with_a_ttl() {
+fn a_ttl_is_validated_shown_and_cleared_by_a_later_put() {
     let cluster = Cluster::start();
     cluster.run(&["kv", "put", "a", "1", "--ttl", "0"]).fails(2, &["more than 0"]);
     cluster.run(&["kv", "put", "a", "1", "--ttl", "900000h"]).fails(2, &["at most 100 years"]);

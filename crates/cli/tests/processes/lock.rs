@@ -2,10 +2,11 @@
 
 use std::{fs, os::unix::process::ExitStatusExt as _, process::Command};
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Running, command, eventually, signal};
+use crate::harness::{Cluster, Running, command, signal};
 
 fn lock(cluster: &Cluster, args: &[&str]) -> Running {
     let mut command: Command = command();
@@ -63,7 +64,7 @@ fn the_queue_is_kept(cluster: &Cluster) {
         ran.fails(1, &["held by another"]);
     }
     let mut second = lock(cluster, &["c", "--", "echo", "second"]);
-    eventually("it waits", || (cluster.json(&["kv", "list", "lock/c"]).len() == 2).then_some(()));
+    until_blocking("it waits", || cluster.json(&["kv", "list", "lock/c"]).len() == 2);
     assert!(second.child.try_wait().unwrap().is_none());
     fs::write(&pipe, "now\n").unwrap();
     assert_eq!(first.line().as_deref(), Some("done"));
@@ -100,9 +101,10 @@ fn who_and_why(cluster: &Cluster) {
 }
 
 #[test]
-fn a_lock_that_nobody_confirms_is_lost_in_time() {
+fn a_lock_whose_lease_cannot_be_renewed_ends_its_command() {
     let mut cluster = Cluster::start();
     let script = "trap 'echo asked' TERM; echo begun; while :; do sleep 0.05; done";
+    // A short TTL, since the test waits for the lease to expire.
     let mut running = lock(&cluster, &["a", "--ttl", "2s", "--", "sh", "-c", script]);
     assert_eq!(running.line().as_deref(), Some("begun"));
     cluster.running.stop();

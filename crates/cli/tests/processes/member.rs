@@ -7,13 +7,14 @@ use std::{
 };
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, NOWHERE, Running, command, eventually, run, signal};
+use crate::harness::{Cluster, NOWHERE, Running, command, pid, run, signal};
 
 #[test]
-fn coordinators_come_go_and_come_back() {
+fn members_are_added_removed_and_rejoined() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     cluster.run(&["kv", "put", "greeting", "hello"]).text(0);
     refusals(&cluster);
@@ -141,11 +142,10 @@ fn who_and_why(cluster: &Cluster) {
 fn come_back(cluster: &Cluster) {
     let config = cluster.dir().join("node3.toml");
     let data = cluster.dir().join("node3");
-    let pid = cluster.ready["members"][2]["pid"].as_u64().and_then(|pid| pid.try_into().ok());
     // Asked to stop it settles its journal, which would bring back what its log has lost.
-    signal(pid.expect("a process id"), Signal::TERM);
+    signal(pid(cluster.member(3)), Signal::TERM);
     let lock = data.join("lock");
-    eventually("it lets go of its data", || {
+    until_blocking("it lets go of its data", || {
         let file = OpenOptions::new().write(true).open(&lock).unwrap();
         let taken = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
         taken.ok()
@@ -179,7 +179,7 @@ fn rejoin(cluster: &Cluster, config: &Path, says: &str) -> Running {
             .arg(config),
     );
     let note = cluster.dir().join("node3/member.toml");
-    eventually("the note is there", || note.exists().then_some(()));
+    until_blocking("the note is there", || note.exists());
     let serving = serve(config);
     assert_eq!(rejoining.line().unwrap(), says);
     assert!(rejoining.ended().success());

@@ -2,12 +2,10 @@
 
 use std::{fs, process::Command};
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::json;
 
-use crate::{
-    harness::{Running, eventually},
-    programs::Chain,
-};
+use crate::{harness::Running, programs::Chain};
 
 /// `tally` appends each message to the state of its key, and refuses everything while the file `broken` exists.
 pub(crate) const TALLY: &str = r#"
@@ -40,7 +38,7 @@ fn state(chain: &Chain, key: &str) -> String {
 }
 
 fn top_shows(chain: &Chain, text: &str) {
-    eventually(text, || chain.0.run(&["network", "top", "n"]).text(0).contains(text).then_some(()));
+    until_blocking(text, || chain.0.run(&["network", "top", "n"]).text(0).contains(text));
 }
 
 #[test]

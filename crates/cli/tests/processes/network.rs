@@ -9,7 +9,7 @@ use crate::harness::{Cluster, fields};
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/networks");
 
 #[test]
-fn networks_partitions_and_connections() {
+fn networks_are_applied_shown_validated_and_deleted() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();
     apply(&cluster, dir.path());

@@ -81,7 +81,7 @@ fn help_and_completions_go_to_standard_output() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn a_closed_output_pipe_is_no_error() {
     let mut child = command()
         .args(["completions", "zsh"])
         .stdout(Stdio::piped())

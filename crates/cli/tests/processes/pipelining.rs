@@ -47,6 +47,7 @@ fn run(words: &[String], read: &str, options: &str) -> Outcome {
         format!("[last]\nstate = true\n{options}\ncommand = ['sh', '-c', '''{script}''']");
     let chain = Chain::start(&["split", "last"], &format!("{SPLIT}{component}"));
     let network = chain.0.dir().join("n.toml");
+    // Only where a message hangs: it fails after one attempt, and sooner than by default.
     let limits = "component = 'last'\nattempts = 1\ntimeout_ms = 5000\n";
     if words.iter().any(|it| it.ends_with("-hang")) {
         let text = fs::read_to_string(&network).unwrap();

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, fs};
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Running, command, eventually};
+use crate::harness::Cluster;
 
 const NET: &str = r#"
 [[processes]]
@@ -33,15 +34,6 @@ to = "c"
 rate = 100
 "#;
 
-fn register(cluster: &Cluster, name: &str, capacity: &str) -> Running {
-    let mut command = command();
-    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    command.args(["worker", "register", "--name", name, "--capacity", capacity]);
-    let worker = Running::start(&mut command);
-    worker.json_where(|line| line["type"] == "registered");
-    worker
-}
-
 /// Where the moves of a plan go.
 fn goes(plan: &Value) -> BTreeMap<String, String> {
     let waves = plan["waves"].as_array().unwrap();
@@ -59,7 +51,7 @@ fn owners(cluster: &Cluster) -> Option<BTreeMap<String, String>> {
 }
 
 #[test]
-fn what_is_planned_is_what_happens() {
+fn a_plan_predicts_the_actual_placement() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("net.toml");
@@ -72,15 +64,17 @@ fn what_is_planned_is_what_happens() {
     assert!(text.text(0).contains("no worker accepts partitions"), "{text:?}");
     assert_eq!(cluster.json(&["network", "list"]), Vec::<Value>::new(), "nothing was applied");
 
-    let _large = register(&cluster, "large", "cpu=2.5");
-    let _small = register(&cluster, "small", "cpu=1");
+    let _large = cluster.register("large", &["--capacity", "cpu=2.5"]);
+    let _small = cluster.register("small", &["--capacity", "cpu=1"]);
     let planned = &cluster.json(&plan)[0];
     assert_eq!(planned["outcome"], "created");
     let goes_to = goes(&planned["placement"]);
     let count = |name: &str| goes_to.values().filter(|to| *to == name).count();
     assert_eq!((count("large"), count("small")), (2, 1), "as much as each gives");
     cluster.run(&["network", "apply", file, "--partitions", "3"]).text(0);
-    eventually("the plan is what happens", || owners(&cluster).filter(|owners| *owners == goes_to));
+    until_blocking("the plan is what happens", || {
+        owners(&cluster).filter(|owners| *owners == goes_to)
+    });
 
     let again = cluster.run(&plan);
     assert!(again.text(0).starts_with("Network net would not change: 3 processes"), "{again:?}");
@@ -92,22 +86,23 @@ fn what_is_planned_is_what_happens() {
 }
 
 #[test]
-fn what_the_leader_did_is_told_with_its_reason() {
+fn explain_shows_a_move_by_the_balancer_with_its_reason() {
     let cluster = Cluster::start();
+    // Otherwise the balancer leaves new grants in place for five minutes.
     for (setting, value) in [("balance_interval_ms", "100"), ("balance_cooldown_ms", "0")] {
         cluster.run(&["settings", "set", setting, value]).text(0);
     }
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("net.toml");
     fs::write(&file, NET).unwrap();
-    let _first = register(&cluster, "first", "cpu=3");
+    let _first = cluster.register("first", &["--capacity", "cpu=3"]);
     cluster.run(&["network", "apply", file.to_str().unwrap(), "--partitions", "3"]).text(0);
-    eventually("the only worker has all", || owners(&cluster));
+    until_blocking("the only worker has all", || owners(&cluster));
     let told = cluster.run(&["network", "explain", "net"]);
     assert!(!told.text(0).contains("Done by the leader"), "nothing was done yet: {told:?}");
 
-    let _second = register(&cluster, "second", "cpu=3");
-    let moved = eventually("the other worker gets one", || {
+    let _second = cluster.register("second", &["--capacity", "cpu=3"]);
+    let moved = until_blocking("the other worker gets one", || {
         owners(&cluster)?.into_iter().find_map(|(id, owner)| (owner == "second").then_some(id))
     });
     for explain in [["network", "explain", "net"], ["partition", "explain", &moved]] {

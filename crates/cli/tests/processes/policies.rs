@@ -5,17 +5,10 @@ use std::fs;
 use quorate_client::{Client, ClientConfig};
 use quorate_core::{LoadId, PartitionId, SessionId};
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until_blocking;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, NETWORK, NOWHERE, Running, command, eventually, run};
-
-fn register(cluster: &Cluster, name: &str, more: &[&str]) -> Running {
-    let mut command = command();
-    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    let worker = Running::start(command.args(["worker", "register", "--name", name]).args(more));
-    worker.json_where(|line| line["type"] == "registered");
-    worker
-}
+use crate::harness::{Cluster, NETWORK, NOWHERE, Running, command, register_at, run};
 
 /// Applies a network of two partitions, and returns its file.
 fn apply(cluster: &Cluster, name: &str, ownership: &str) -> String {
@@ -28,9 +21,9 @@ fn apply(cluster: &Cluster, name: &str, ownership: &str) -> String {
 
 #[track_caller]
 fn owners_become(cluster: &Cluster, expected: &Value) {
-    eventually(&format!("the owners are {expected}"), || {
+    until_blocking(&format!("the owners are {expected}"), || {
         let rows = cluster.json(&["partition", "list"]);
-        (rows.iter().map(|it| it["owner"].clone()).collect::<Value>() == *expected).then_some(())
+        rows.iter().map(|it| it["owner"].clone()).collect::<Value>() == *expected
     });
 }
 
@@ -38,12 +31,12 @@ fn owners_become(cluster: &Cluster, expected: &Value) {
 fn a_cordon_and_a_pin_outlast_restarts() {
     let cluster = Cluster::start();
     assert!(cluster.run(&["worker", "cordon", "w2"]).stderr.contains("there is no worker w2"));
-    let (mut first, mut second) = (register(&cluster, "w1", &[]), register(&cluster, "w2", &[]));
+    let (mut first, mut second) = (cluster.register("w1", &[]), cluster.register("w2", &[]));
     apply(&cluster, "net", "");
     owners_become(&cluster, &json!(["w1", "w1"]));
     second.stop();
     assert_eq!(cluster.json(&["worker", "cordons"]), [json!({ "name": "w2" })]);
-    let _second = register(&cluster, "w2", &[]);
+    let _second = cluster.register("w2", &[]);
     assert_eq!(cluster.json(&["worker", "list"])[1]["state"], "draining");
 
     cluster.run(&["partition", "pin", "net/0", "net/1"]).text(0);
@@ -51,7 +44,7 @@ fn a_cordon_and_a_pin_outlast_restarts() {
     cluster.run(&["worker", "uncordon", "w2"]).fails(3, &["NOT_FOUND"]);
     first.stop();
     owners_become(&cluster, &json!(["w2", "w2"]));
-    let _first = register(&cluster, "w1", &[]);
+    let _first = cluster.register("w1", &[]);
     owners_become(&cluster, &json!(["w1", "w1"]));
     assert!(
         cluster.run(&["partition", "explain", "net/0"]).text(0).contains("pinned to worker w1")
@@ -63,11 +56,12 @@ fn a_cordon_and_a_pin_outlast_restarts() {
 #[test]
 fn a_restart_grace_is_shown_with_its_deadline_and_an_operator_ends_it() {
     let cluster = Cluster::start();
-    let mut first = register(&cluster, "w1", &[]);
+    let mut first = cluster.register("w1", &[]);
+    // Longer than the test, so that only the operator can end it.
     let file = apply(&cluster, "net", "restart_grace_ms = 600000");
     owners_become(&cluster, &json!(["w1", "w1"]));
     first.stop();
-    let _second = register(&cluster, "w2", &[]);
+    let _second = cluster.register("w2", &[]);
     let shown: [&[&str]; 2] = [&["partition", "explain", "net/0"], &["network", "plan", &file]];
     for command in shown {
         let hold = cluster.json(command)[0]["holds"][0].clone();
@@ -88,18 +82,18 @@ fn a_restart_grace_is_shown_with_its_deadline_and_an_operator_ends_it() {
 #[test]
 fn a_worker_gets_only_the_networks_that_it_serves() {
     let cluster = Cluster::start();
-    let _ours = register(&cluster, "ours", &["--networks", "own"]);
+    let _ours = cluster.register("ours", &["--networks", "own"]);
     apply(&cluster, "foreign", "");
     apply(&cluster, "own", "");
     owners_become(&cluster, &json!([null, null, "ours", "ours"]));
-    let _theirs = register(&cluster, "theirs", &["--networks", "foreign"]);
+    let _theirs = cluster.register("theirs", &["--networks", "foreign"]);
     owners_become(&cluster, &json!(["theirs", "theirs", "ours", "ours"]));
 }
 
 #[test]
 fn reported_loads_are_listed_beside_the_declared_ones() {
     let cluster = Cluster::start();
-    let _worker = register(&cluster, "w1", &[]);
+    let _worker = cluster.register("w1", &[]);
     apply(&cluster, "net", "");
     owners_become(&cluster, &json!(["w1", "w1"]));
     let session =
@@ -111,8 +105,8 @@ fn reported_loads_are_listed_beside_the_declared_ones() {
         client.report_loads(session, vec![load]).await.unwrap();
     });
     for list in [["partition", "list"], ["worker", "list"]] {
-        eventually("the report is written", || {
-            (cluster.json(&list)[0]["observed_load_ppm"] == 950_000).then_some(())
+        until_blocking("the report is written", || {
+            cluster.json(&list)[0]["observed_load_ppm"] == 950_000
         });
         assert!(cluster.run(&list).text(0).contains("95.0%"));
     }
@@ -123,6 +117,7 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
     let (dir, ports) =
         (tempfile::tempdir().unwrap(), [(); 2].map(|()| ReservedPort::new().unwrap()));
     let [client, peer] = ports.each_ref().map(ReservedPort::address);
+    // Frequent checks without grace periods, so that alerts are raised and acted on promptly.
     let config = format!(
         r#"
         node.id = 1
@@ -150,25 +145,19 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
     let endpoint = client.to_string();
     let text = |args: &[&str]| run(&endpoint, args, b"").text(0).to_owned();
     text(&["status", "--wait", "60s"]);
-    let workers = ["w1", "w2"].map(|name| {
-        let register = ["--output", "json", "worker", "register", "--name", name, "--ttl", "2s"];
-        let worker = Running::start(command().args(["--endpoints", &endpoint]).args(register));
-        worker.json_where(|line| line["type"] == "registered");
-        worker
-    });
+    // A short TTL, since the test waits for both sessions to expire.
+    let workers = ["w1", "w2"].map(|name| register_at(&endpoint, name, &["--ttl", "2s"]).0);
     drop(workers);
-    eventually("both have expired", || {
-        (!text(&["worker", "list"]).contains("active")).then_some(())
-    });
+    until_blocking("both have expired", || !text(&["worker", "list"]).contains("active"));
     text(&["network", "apply", dir.path().join("net.toml").to_str().unwrap()]);
-    eventually("all actions are among the events", || {
+    until_blocking("all actions are among the events", || {
         let events = text(&["--output", "json", "events"]);
         let outcomes = [
             "the action cordon ran",
             "the action cordon failed: more than half",
             "the action command failed: exit status: 7",
         ];
-        outcomes.iter().all(|it| events.contains(it)).then_some(())
+        outcomes.iter().all(|it| events.contains(it))
     });
     assert_eq!(text(&["--output", "json", "worker", "cordons"]).lines().count(), 1);
     assert_eq!(fs::read_to_string(dir.path().join("ran")).unwrap(), "net/0\n");
@@ -177,7 +166,7 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
 #[test]
 fn a_pin_follows_a_partition_that_a_merge_renumbers() {
     let cluster = Cluster::start();
-    let (_first, _second) = (register(&cluster, "w1", &[]), register(&cluster, "w2", &[]));
+    let (_first, _second) = (cluster.register("w1", &[]), cluster.register("w2", &[]));
     let file = apply(&cluster, "net", "");
     let third = "[[processes]]\nid = \"c\"\ncomponent = \"test\"\n";
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("= 2", "= 3") + third).unwrap();
@@ -193,12 +182,12 @@ fn a_pin_follows_a_partition_that_a_merge_renumbers() {
 fn a_move_that_would_break_required_spread_is_refused_and_explained() {
     let cluster = Cluster::start();
     let _workers = [("a1", "zone=a"), ("a2", "zone=a"), ("b1", "zone=b")]
-        .map(|(name, zone)| register(&cluster, name, &["--labels", zone]));
+        .map(|(name, zone)| cluster.register(name, &["--labels", zone]));
     let replicas = NETWORK.replace("component", "anti_affinity = \"g\"\ncomponent");
     let file = cluster.dir().join("net.toml");
     fs::write(&file, format!("[ownership]\nspread = \"required\"\n{replicas}")).unwrap();
     cluster.json(&["network", "apply", file.to_str().unwrap(), "--partitions", "2"]);
-    let id = eventually("both are placed", || {
+    let id = until_blocking("both are placed", || {
         let rows = cluster.json(&["partition", "list"]);
         let in_b = rows.iter().find(|it| it["owner"] == "b1")?["id"].as_str()?.to_owned();
         rows.iter().all(|it| it["state"] == "assigned").then_some(in_b)

@@ -1,8 +1,9 @@
 //! `pool` and `allocation`.
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::json;
 
-use crate::harness::{Cluster, Running, command, eventually};
+use crate::harness::{Cluster, Running, command, register_at};
 
 #[test]
 fn pools_are_created_shared_and_deleted() {
@@ -21,11 +22,7 @@ fn pools_are_created_shared_and_deleted() {
         ])
     };
     assert!(create("cpu=4,memory=8GiB").text(0).starts_with("pool batch saved at revision"));
-    let mut worker = command();
-    worker.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    worker.args(["worker", "register", "--name", "w1", "--ttl", "2s"]);
-    let mut worker = Running::start(&mut worker);
-    let registered = worker.json_where(|line| line["type"] == "registered");
+    let (mut worker, registered) = register_at(&cluster.endpoints, "w1", &["--ttl", "2s"]);
     let session = registered["session"].as_str().unwrap();
 
     let request = |amount: &str| {
@@ -34,7 +31,7 @@ fn pools_are_created_shared_and_deleted() {
         rows[0]["id"].as_str().unwrap().to_owned()
     };
     let (first, second) = (request("cpu=2"), request("cpu=2.5"));
-    let rows = eventually("the first is granted", || {
+    let rows = until_blocking("the first is granted", || {
         let rows = cluster.json(&["allocation", "list", "--pool", "batch"]);
         (rows[0]["state"] == "granted").then_some(rows)
     });
@@ -61,13 +58,13 @@ fn pools_are_created_shared_and_deleted() {
     cluster.run(&["pool", "delete", "batch"]).fails(1, &["2 allocations"]);
     cluster.run(&["allocation", "release", &first, "--epoch", "0.1"]).fails(1, &["STALE_EPOCH"]);
     cluster.run(&["allocation", "release", &first]).text(0);
-    eventually("the second is granted", || {
+    until_blocking("the second is granted", || {
         let rows = cluster.json(&["allocation", "list"]);
-        (rows.len() == 1 && rows[0]["state"] == "granted").then_some(())
+        rows.len() == 1 && rows[0]["state"] == "granted"
     });
     // What the session holds goes with it.
     worker.stop();
-    eventually("all is free", || cluster.json(&["allocation", "list"]).is_empty().then_some(()));
+    until_blocking("all is free", || cluster.json(&["allocation", "list"]).is_empty());
     cluster.run(&["pool", "delete", "batch"]).text(0);
     cluster.run(&["pool", "delete", "batch"]).fails(3, &["no pool batch"]);
 }
@@ -88,7 +85,7 @@ fn a_network_that_names_a_pool_requires_what_its_partitions_need() {
     assert!(shown.text(0).contains(says), "{}", shown.text(0));
     let shown = &cluster.json(&["network", "get", "nightly"])[0];
     assert_eq!((&shown["pool"], &shown["tenant"]), (&json!("batch"), &json!("reports")));
-    let rows = eventually("all is asked for", || {
+    let rows = until_blocking("all is asked for", || {
         let rows = cluster.json(&["allocation", "list"]);
         (rows.len() == 3).then_some(rows)
     });
@@ -110,9 +107,9 @@ fn a_network_that_names_a_pool_requires_what_its_partitions_need() {
     worker.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
     worker.args(["worker", "register", "--name", "w1", "--ttl", "2s"]);
     let mut worker = Running::start(&mut worker);
-    eventually("all is granted", || {
+    until_blocking("all is granted", || {
         let rows = cluster.json(&["allocation", "list", "--pool", "batch"]);
-        rows.iter().all(|row| row["state"] == "granted").then_some(())
+        rows.iter().all(|row| row["state"] == "granted")
     });
     cluster.run(&["network", "delete", "nightly"]).text(0);
     assert!(cluster.json(&["allocation", "list"]).is_empty());

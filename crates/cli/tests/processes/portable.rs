@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 
-use crate::harness::{Cluster, Running, command, eventually, signal};
+use crate::harness::{Cluster, Running, command, signal};
 
 fn portable() -> Command {
     let mut command = command();
@@ -18,6 +19,7 @@ fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
     cluster.run(&["kv", "put", "key", "value"]).text(0);
     assert_eq!(cluster.run(&["kv", "get", "key"]).text(0), "value\n");
 
+    // A short TTL, since the test waits for the session to expire.
     let mut holder = portable();
     holder.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
     let mut holder =
@@ -31,9 +33,7 @@ fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
     holder.json_where(|line| line["type"] == "valid" && line["boot_ms"].as_u64() > until_ms);
 
     signal(holder.child.id(), Signal::STOP);
-    eventually("the session to expire", || {
-        cluster.json(&["session", "list"]).is_empty().then_some(())
-    });
+    until_blocking("the session to expire", || cluster.json(&["session", "list"]).is_empty());
     signal(holder.child.id(), Signal::CONT);
     assert_eq!(holder.ended().code(), Some(4));
 }

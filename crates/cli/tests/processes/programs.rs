@@ -7,8 +7,9 @@ use std::{
 };
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 
-use crate::harness::{Cluster, Ran, Running, command, eventually, runs};
+use crate::harness::{Cluster, Ran, Running, command, runs};
 
 const COMPONENTS: &str = r#"
 [out]
@@ -101,7 +102,7 @@ impl Chain {
     }
 
     fn lines(&self, file: &str, at_least: usize) -> Vec<String> {
-        eventually(file, || {
+        until_blocking(file, || {
             let text = fs::read_to_string(self.0.dir().join(file)).ok()?;
             (text.matches('\n').count() >= at_least).then(|| text.lines().map(Into::into).collect())
         })
@@ -113,7 +114,7 @@ impl Chain {
 
     #[track_caller]
     fn assert_failed(&self, reasons: &[&str]) {
-        let failed = eventually("dead letters", || {
+        let failed = until_blocking("dead letters", || {
             Some(self.0.json(&["network", "failed", "n"])).filter(|it| it.len() >= reasons.len())
         });
         let found: Vec<_> = failed.iter().map(|row| row["why"].as_str().unwrap()).collect();
@@ -123,7 +124,7 @@ impl Chain {
 }
 
 #[test]
-fn sloppy_replies_are_understood_and_json_is_unchanged() {
+fn replies_are_parsed_leniently_and_json_is_unchanged() {
     let chain = Chain::start(&["lines"], "");
     let _worker = chain.worker();
     let json = r#"{"z":945.2706955539223,"a":[25000000000000000001,1.10]}"#;
@@ -152,7 +153,7 @@ fn a_program_that_ignores_sigterm_is_killed() {
     let _worker = chain.worker();
     let pid = chain.lines("pid", 1)[0].parse().unwrap();
     chain.0.run(&["worker", "drain", "w"]).text(0);
-    eventually("it is killed", || (!runs(pid)).then_some(()));
+    until_blocking("it is killed", || !runs(pid));
 }
 
 #[test]
@@ -193,8 +194,8 @@ fn a_graceful_stop_loses_no_accepted_post() {
     let chain =
         Chain::start(&["posts", "gate", "out"], &format!("[posts]\nsource.http = '{address}'"));
     let post = |number: usize| {
-        let mut stream = eventually("it listens", || TcpStream::connect(address).ok());
-        stream.set_read_timeout(Some(crate::harness::PATIENCE)).unwrap();
+        let mut stream = until_blocking("it listens", || TcpStream::connect(address).ok());
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
         write!(stream, "POST / HTTP/1.0\r\ncontent-length: 2\r\n\r\n{number}").unwrap();
         let mut response = String::new();
         stream.read_to_string(&mut response).unwrap();

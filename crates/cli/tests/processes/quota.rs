@@ -3,10 +3,12 @@
 use std::{fs, path::Path, thread};
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until_blocking;
 
-use crate::harness::{Running, command, eventually, run};
+use crate::harness::{Running, command, run};
 
 /// A cluster of one coordinator that may use 64 MiB.
+/// That makes the default quota small enough to fill. Frequent health checks raise its alert soon.
 fn serve(dir: &Path, client: &str, peer: &str) -> Running {
     let text = format!(
         "[node]\nid = 1\nmemory_bytes = 67108864\n\
@@ -27,7 +29,7 @@ fn a_full_store_rejects_growth_alerts_and_recovers() {
     let run = |args: &[&str]| run(&client, args, b"");
     let json = |args: &[&str]| run(&[&["--output", "json"], args].concat()).json();
     let store = || json(&["quota", "list"]).remove(0);
-    eventually("the default quota", || (store()["bytes_max"] == 2 << 20).then_some(()));
+    until_blocking("the default quota", || store()["bytes_max"] == 2 << 20);
     let above = run(&["quota", "set", "1GiB"]);
     assert!(above.stderr.contains("memory of member 1 holds only 2.0 MiB"));
     assert!(run(&["quota", "set", "100KiB"]).text(0).contains("100.0 KiB"));
@@ -51,12 +53,12 @@ fn a_full_store_rejects_growth_alerts_and_recovers() {
         let health = run(&["health"]);
         String::from_utf8_lossy(&health.stdout).contains("store_quota")
     };
-    eventually("the alert", || has_alert().then_some(()));
+    until_blocking("the alert", has_alert);
     run(&["lock", "job", "--", "true"]).text(0);
 
     run(&["--exactly-once", "kv", "delete", "--prefix", "k/"]).text(0);
     put("more").text(0);
-    eventually("the alert clears", || (!has_alert()).then_some(()));
+    until_blocking("the alert clears", || !has_alert());
     assert_eq!(json(&["quota", "reset"])[0]["bytes_max"], 2 << 20);
 
     run(&["quota", "set", "1KiB", "--network", "net"]).text(0);

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeSet, fs};
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 
 use crate::{
-    harness::{Cluster, Ran, Running, command, eventually, signal},
+    harness::{Cluster, Ran, Running, command, pid, signal},
     messages::TALLY,
 };
 
@@ -57,7 +58,7 @@ fn workers_of_a_secured_cluster_secure_their_links() {
         let partitions = secured.json(&["partition", "list"]);
         partitions.iter().filter_map(|it| it["owner"].as_str().map(str::to_owned)).collect()
     };
-    eventually("each worker has a part", || (owners().len() == 2).then_some(()));
+    until_blocking("each worker has a part", || owners().len() == 2);
     // Each visit goes through all parts before it is counted.
     let running = &secured.cluster.running;
     let counted = |than: u64| {
@@ -86,15 +87,15 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     worker.env("QUORATE_ENDPOINTS", &secured.cluster.endpoints).args(["--ca", &secured.ca]);
     let mut worker =
         Running::start(worker.args(shown).args(["worker", "register", "--name", "batch-1"]));
-    eventually("it is registered", || {
+    until_blocking("it is registered", || {
         let workers = secured.json(&["worker", "list"]);
-        workers.iter().any(|it| it["name"] == "batch-1").then_some(())
+        workers.iter().any(|it| it["name"] == "batch-1")
     });
     assert!(worker.stop().success());
 
     let backup = file("backup");
     secured.run(&["snapshot", "save", &backup]).text(0);
-    let config = secured.cluster.ready["members"][0]["config"].as_str().unwrap();
+    let config = secured.cluster.members()[0]["config"].as_str().unwrap();
     let restored = ["snapshot", "restore", &backup, "--config", config, "--data-dir", &file("new")];
     let told = secured.run(&restored);
     assert!(told.text(0).contains("kept with their roles and tokens: 2 accounts"), "{told:?}");
@@ -150,6 +151,7 @@ fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_kil
     secured.run(&["account", "set", "job", "--role", "job"]).text(0);
     secured.run(&["account", "token", "job", "--file", &file("token")]).text(0);
     secured.run(&["network", "apply", &file("n.toml")]).text(0);
+    // A short TTL for a quick takeover after the kill, and a dead-letter queue that two messages fill.
     let worker = |name| {
         let mut run = command();
         run.current_dir(secured.cluster.dir()).env("QUORATE_ENDPOINTS", &secured.cluster.endpoints);
@@ -162,21 +164,17 @@ fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_kil
         )
     };
     let shows = |args: &[&str], text: &str| {
-        eventually(text, || {
-            String::from_utf8_lossy(&secured.run(args).stdout).contains(text).then_some(())
-        });
+        until_blocking(text, || String::from_utf8_lossy(&secured.run(args).stdout).contains(text));
     };
 
     // Two messages are dead letters. The full queue holds the others, and their batch, in flight.
     let first = worker("w1");
     shows(&["--output", "json", "health"], "dead-letter queue is full");
     drop(first);
-    let leader = eventually("a leader", || {
+    let leader = until_blocking("a leader", || {
         secured.json(&["status"]).into_iter().find(|it| it["role"] == "leader")
     });
-    let member = usize::try_from(leader["member_id"].as_u64().unwrap()).unwrap();
-    let pid = secured.cluster.ready["members"][member - 1]["pid"].as_u64().unwrap();
-    signal(u32::try_from(pid).unwrap(), Signal::KILL);
+    signal(pid(secured.cluster.member(leader["member_id"].as_u64().unwrap())), Signal::KILL);
 
     fs::remove_file(file("broken")).unwrap();
     let mut second = worker("w2");

@@ -8,10 +8,11 @@ use quorate_node::{
     config::{ReservedPort, SecurityMode, ServerConfig},
     internal::{Sockets, serve},
 };
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use serde_json::Value;
 use tokio::{net::TcpListener, runtime::Runtime, sync::watch, task::JoinHandle};
 
-use crate::harness::{NOWHERE, PATIENCE, Ran, Running, command, eventually, run};
+use crate::harness::{NOWHERE, Ran, Running, command, run};
 
 /// Four machines with one configuration file. The first three are the seeds.
 pub(crate) struct Site {
@@ -77,7 +78,7 @@ impl Site {
     /// Waits until machine 0 lists this many voters and learners, the highest with this id.
     #[track_caller]
     pub(crate) fn await_members(&self, voters: usize, learners: usize, highest: u64) -> Vec<Value> {
-        eventually("the members", || {
+        until_blocking("the members", || {
             let rows = self.json(0, &["member", "list"])?;
             let count = |state: &str| rows.iter().filter(|row| row["state"] == state).count();
             let found = (count("voter"), count("learner"), rows.last()?["member_id"].as_u64()?);
@@ -87,7 +88,7 @@ impl Site {
 
     #[track_caller]
     pub(crate) fn await_value(&self, machine: usize, key: &str, value: &str) {
-        eventually("the value", || {
+        until_blocking("the value", || {
             let ran = self.run(machine, &["kv", "get", key]);
             (ran.code == Some(0)).then(|| assert_eq!(ran.text(0).trim(), value))
         });
@@ -100,7 +101,7 @@ impl Site {
     /// Starts a coordinator in this process. Only machine 0 has a client socket.
     fn embed(&self, runtime: &Runtime, machine: usize, server: ServerConfig) -> Starting {
         let bind = |port: &ReservedPort| runtime.block_on(TcpListener::bind(port.address()));
-        let peer = eventually("a free port", || bind(&self.peers[machine]).ok());
+        let peer = until_blocking("a free port", || bind(&self.peers[machine]).ok());
         let client = (machine == 0).then(|| bind(&self.clients[0]).unwrap());
         let (report, waits_for) = watch::channel(String::new());
         let sockets = Sockets::new(peer, client, None);
@@ -116,20 +117,20 @@ struct Starting {
 
 impl Starting {
     fn finish(self, runtime: &Runtime) -> Result<Node, StartError> {
-        let started = runtime.block_on(async { tokio::time::timeout(PATIENCE, self.task).await });
+        let started = runtime.block_on(async { tokio::time::timeout(DEADLINE, self.task).await });
         started.unwrap_or_else(|_| panic!("it waits for {}", *self.waits_for.borrow())).unwrap()
     }
 
     #[track_caller]
     fn await_reason(&self, text: &str) {
         let mut last = String::new();
-        eventually(text, || {
+        until_blocking(text, || {
             let reason = self.waits_for.borrow().clone();
             if reason != last {
                 eprintln!("waiting for {reason}");
             }
             last = reason;
-            last.contains(text).then_some(())
+            last.contains(text)
         });
     }
 
@@ -147,9 +148,9 @@ fn one_file_founds_joins_and_rejoins() {
     site.run(0, &["member", "rejoin", "--config", &file]).fails(2, &["empty data directory"]);
 
     let _first = [site.serve(0), site.serve(1)];
-    eventually("status names the missing seed", || {
+    until_blocking("status names the missing seed", || {
         let says = site.run(0, &["status"]).stderr;
-        (says.contains("being formed") && says.contains(&site.seeds()[2])).then_some(())
+        says.contains("being formed") && says.contains(&site.seeds()[2])
     });
     let third = site.serve(2);
     site.await_members(3, 0, 3);
@@ -161,7 +162,7 @@ fn one_file_founds_joins_and_rejoins() {
     fs::remove_dir_all(site.data(2)).unwrap();
     let _third = site.serve(2);
     // The fourth may hold the vote meanwhile, if it was still starting.
-    let seed = eventually("the seed's vote", || {
+    let seed = until_blocking("the seed's vote", || {
         site.await_members(3, 1, 5).pop().filter(|member| member["state"] == "voter")
     });
     assert_eq!(seed["peer_address"], site.seeds()[2]);
@@ -223,7 +224,7 @@ fn members_without_a_client_address_are_listed_and_checked() {
     let role_of = |rows: &[Value], id: u64| {
         rows.iter().find(|row| row["member_id"] == id).map(|row| row["role"].clone())
     };
-    eventually("status shows all three", || {
+    until_blocking("status shows all three", || {
         let rows = site.json(0, &["status"])?;
         let count = |role: &str| rows.iter().filter(|row| row["role"] == role).count();
         (count("leader") == 1 && count("follower") == 2).then_some(())
@@ -231,7 +232,7 @@ fn members_without_a_client_address_are_listed_and_checked() {
     assert!(!site.run(0, &["health"]).text(0).contains("member_unheard"));
 
     runtime.block_on(third.shutdown());
-    eventually("status shows the stopped member", || {
+    until_blocking("status shows the stopped member", || {
         (role_of(&site.json(0, &["status"])?, third_id.get())? == "unreachable").then_some(())
     });
     runtime.block_on(second.shutdown());
@@ -252,10 +253,10 @@ fn a_start_can_be_cancelled_at_any_moment() {
         std::thread::sleep(Duration::from_millis(delay_ms));
         starting.cancel(&runtime);
         let dir = site.data(1);
-        eventually("a free data directory", || quorate_node::storage::check_unused(&dir).ok());
+        until_blocking("a free data directory", || quorate_node::storage::check_unused(&dir).ok());
     }
     let node = site.embed(&runtime, 1, alone).finish(&runtime).unwrap();
-    eventually("a leader", || node.coordinator().status().leader);
+    until_blocking("a leader", || node.coordinator().status().leader);
     runtime.block_on(node.shutdown());
 }
 

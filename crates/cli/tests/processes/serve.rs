@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use quorate_testkit::internal::until_blocking;
+
 use crate::harness::{Cluster, NOT_OPTIMISED, NOWHERE, Ran, Running, command, run};
 
 fn config(dir: &Path, text: &str) -> String {
@@ -47,18 +49,18 @@ fn bad_configurations_are_usage_errors_that_name_the_field() {
 }
 
 #[test]
-fn it_stops_when_asked_even_before_there_is_a_cluster() {
+fn serve_stops_gracefully_before_the_cluster_has_formed() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), CONFIG);
     let data = dir.path().join("data");
     let mut serving =
         Running::start(command().args(["serve", "--config", &file]).arg("--data-dir").arg(&data));
-    crate::harness::eventually("the flag's directory is used", || data.exists().then_some(()));
+    until_blocking("the flag's directory is used", || data.exists());
     assert!(serving.stop().success());
 }
 
 #[test]
-fn a_damaged_store_is_an_error_and_not_an_empty_one() {
+fn a_corrupt_store_is_an_error_and_is_not_treated_as_empty() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), CONFIG);
     // The data directory cannot be one, because a file has its name.

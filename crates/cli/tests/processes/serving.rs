@@ -19,6 +19,7 @@ use quorate_etcd_api::etcdserverpb::{
 };
 use quorate_node::config::ReservedPort;
 use quorate_proto::v1::{self, pipelined_call, store_service_client::StoreServiceClient};
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tonic::{
@@ -27,7 +28,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::harness::{PATIENCE, Running, command, eventually, run};
+use crate::harness::{Running, command, run};
 
 const MIB: usize = 1 << 20;
 /// All keys below `fill/`, for etcd's JSON gateway.
@@ -49,7 +50,7 @@ struct Member {
 impl Member {
     fn start(descriptors: u32) -> Self {
         let member = Self::start_with(descriptors, false);
-        eventually("it is ready", || member.get("/ready").map(drop));
+        until_blocking("it is ready", || member.get("/ready").map(drop));
         member
     }
 
@@ -91,7 +92,7 @@ impl Member {
     fn channel(&self, address: SocketAddr) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
         let endpoint = endpoint.initial_stream_window_size(1 << 16);
-        eventually("a connection", || self.runtime.block_on(endpoint.connect()).ok())
+        until_blocking("a connection", || self.runtime.block_on(endpoint.connect()).ok())
     }
 
     fn metric(&self, name: &str) -> usize {
@@ -120,18 +121,16 @@ impl Member {
         let endpoint = self.client.to_string();
         run(&endpoint, &["kv", "put", "small", "1"], b"").text(0);
         run(&endpoint, &["lock", "job", "--", "true"], b"").text(0);
-        eventually("a reader is disconnected", || {
+        until_blocking("a reader is disconnected", || {
             self.assert_within_memory();
             self.get("/v1/store/range?selector=small").unwrap();
             self.get("/ready").unwrap();
-            (self.metric("quorate_slow_readers_disconnected_total") > 0).then_some(())
+            self.metric("quorate_slow_readers_disconnected_total") > 0
         });
     }
 
     fn assert_frees_all_memory(&self) {
-        eventually("all is freed", || {
-            (self.metric("quorate_response_memory_bytes") == 0).then_some(())
-        });
+        until_blocking("all is freed", || self.metric("quorate_response_memory_bytes") == 0);
         self.assert_within_memory();
     }
 }
@@ -139,7 +138,7 @@ impl Member {
 /// Sends a request and reads nothing. HTTP/1.0 has no chunks to parse.
 fn send(address: SocketAddr, path: &str, body: &str) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(DEADLINE))?;
     let (verb, length) = (if body.is_empty() { "GET" } else { "POST" }, body.len());
     let head = format!("{verb} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}");
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
@@ -179,13 +178,13 @@ fn unread_lists_stay_within_memory_and_give_way_to_a_client_that_reads() {
         scope.spawn(|| member.assert_outlasts_stalled_readers());
         // A reader is disconnected only for another that waits, and the first ones may have timed out.
         let mut later = Vec::new();
-        eventually("a stalled list gives way", || {
+        until_blocking("a stalled list gives way", || {
             later.push(stall(1, member.http, "/v1/store/range?selector.prefix=fill/", ""));
             thread::sleep(Duration::from_millis(500));
-            (member.metric("quorate_slow_readers_disconnected_total") > 0).then_some(())
+            member.metric("quorate_slow_readers_disconnected_total") > 0
         });
         let list =
-            eventually("a list", || member.runtime.block_on(client.range(etcd_range())).ok());
+            until_blocking("a list", || member.runtime.block_on(client.range(etcd_range())).ok());
         assert_eq!(list.into_inner().kvs.len(), 96);
     });
 
@@ -210,14 +209,16 @@ fn an_unread_pipeline_stays_within_memory_and_blocks_no_other_heavy_read() {
         stream::iter([v1::PipelineRequest { calls: calls.collect() }]).chain(stream::pending());
     let client = || StoreServiceClient::new(member.channel(member.client));
     let unread = member.runtime.block_on(client().pipeline(requests)).unwrap();
-    eventually("responses pile up", || {
+    until_blocking("responses pile up", || {
         let metrics = ["quorate_response_memory_bytes", "quorate_slow_readers_disconnected_total"];
-        metrics.iter().any(|name| member.metric(name) > 0).then_some(())
+        metrics.iter().any(|name| member.metric(name) > 0)
     });
     // How many responses are built before the stream stalls depends on scheduling. The reader is
     // disconnected early only if they fill the pool.
     for _ in 0..3 {
-        eventually("a heavy read", || member.runtime.block_on(client().range(range.clone())).ok());
+        until_blocking("a heavy read", || {
+            member.runtime.block_on(client().range(range.clone())).ok()
+        });
         member.assert_within_memory();
     }
     drop(unread);
@@ -281,7 +282,7 @@ fn etcd_watch(
         let mut responses = client.watch(stream::iter([request])).await.unwrap().into_inner();
         let mut keys = Vec::new();
         while keys.len() < events {
-            let response = tokio::time::timeout(PATIENCE, responses.message()).await.unwrap();
+            let response = tokio::time::timeout(DEADLINE, responses.message()).await.unwrap();
             let found = response.unwrap().unwrap().events.into_iter().filter_map(|it| it.kv);
             keys.extend(found.map(|it| String::from_utf8_lossy(&it.key).into_owned()));
         }
@@ -300,7 +301,7 @@ fn connections_to_all_listeners_leave_descriptors_for_storage_and_probes() {
     };
     put();
     let idle =
-        |address| (0..260).map(move |_| TcpStream::connect_timeout(&address, PATIENCE).unwrap());
+        |address| (0..260).map(move |_| TcpStream::connect_timeout(&address, DEADLINE).unwrap());
     let _clients_and_peers: Vec<_> = idle(member.client).chain(idle(member.peer)).collect();
     let _watchers = stall(260, member.http, "/v1/watch?filter.key_prefix=conf/", "");
     for probe in ["/live", "/ready", "/metrics"] {
@@ -327,9 +328,9 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
             (member.peer, "/quorate.v1.ForwardService/Propose"),
         ] {
             if !is_forming {
-                eventually("it is ready", || member.get("/ready"));
+                until_blocking("it is ready", || member.get("/ready"));
             }
-            eventually("a connection", || TcpStream::connect(address).ok());
+            until_blocking("a connection", || TcpStream::connect(address).ok());
             let status = |content_type: Option<&str>| {
                 let url = format!("http://{address}{path}");
                 let mut request = http::Request::post(url).body(Body::empty()).unwrap();
@@ -343,7 +344,7 @@ fn grpc_paths_refuse_what_a_web_page_can_send() {
                     // The call waits for the cluster until its deadline.
                     request.headers_mut().insert("grpc-timeout", "100m".parse().unwrap());
                 }
-                let call = async { tokio::time::timeout(PATIENCE, client.request(request)).await };
+                let call = async { tokio::time::timeout(DEADLINE, client.request(request)).await };
                 member.runtime.block_on(call).unwrap().unwrap().status().as_u16()
             };
             let types = [

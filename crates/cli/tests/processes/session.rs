@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use quorate_client::{Client, ClientConfig, SessionOptions};
+use quorate_testkit::internal::until_blocking;
 
-use crate::harness::{Cluster, eventually, fields};
+use crate::harness::{Cluster, fields};
 
 #[test]
 fn sessions_are_listed_while_they_are_alive() {
@@ -27,9 +28,9 @@ fn sessions_are_listed_while_they_are_alive() {
     assert!(table.text(0).contains(&row), "{}", table.text(0));
 
     runtime.block_on(session.close()).unwrap();
-    eventually("the session to end", || {
+    until_blocking("the session to end", || {
         let listed = cluster.json(&["session", "list"]);
-        listed.iter().all(|row| row["id"] != session.id().to_string()).then_some(())
+        listed.iter().all(|row| row["id"] != session.id().to_string())
     });
 }
 
@@ -41,6 +42,7 @@ fn an_evicted_session_expires_although_it_is_kept_alive() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _inside = runtime.enter();
     let client = Client::new(ClientConfig::new(cluster.endpoints.split(','))).unwrap();
+    // A short TTL, since the test waits for the session to expire.
     let options = SessionOptions::new(Duration::from_secs(5));
     let session = runtime.block_on(client.open_session(options)).unwrap();
     let id = session.id().to_string();
@@ -48,8 +50,8 @@ fn an_evicted_session_expires_although_it_is_kept_alive() {
     let evicted = cluster.json(&["session", "evict", &id]);
     assert_eq!(fields(&evicted[0]), ["revision", "session", "ttl_ms"]);
     assert_eq!(evicted[0]["session"], id);
-    eventually("the session to expire", || {
-        cluster.json(&["session", "list"]).iter().all(|row| row["id"] != id).then_some(())
+    until_blocking("the session to expire", || {
+        cluster.json(&["session", "list"]).iter().all(|row| row["id"] != id)
     });
     assert!(!session.is_valid());
     assert!(cluster.run(&["events"]).text(0).contains("was evicted"));

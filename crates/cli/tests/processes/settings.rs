@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::Value;
 
-use crate::harness::{Cluster, Running, command, eventually};
+use crate::harness::Cluster;
 
 #[test]
 fn settings_are_listed_changed_and_reset() {
@@ -37,15 +38,6 @@ fn settings_are_listed_changed_and_reset() {
     cluster.run(&["settings", "get", "no_such"]).fails(3, &["no setting no_such"]);
 }
 
-fn register(cluster: &Cluster, name: &str) -> Running {
-    let mut command = command();
-    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    command.args(["worker", "register", "--name", name]);
-    let worker = Running::start(&mut command);
-    worker.json_where(|line| line["type"] == "registered");
-    worker
-}
-
 /// How many partitions each worker owns; None while one has no owner.
 fn owned(cluster: &Cluster) -> Option<BTreeMap<String, usize>> {
     let mut owned = BTreeMap::new();
@@ -56,7 +48,7 @@ fn owned(cluster: &Cluster) -> Option<BTreeMap<String, usize>> {
 }
 
 #[test]
-fn what_should_be_elsewhere_is_shown_asked_for_and_moved() {
+fn rebalancing_is_previewed_run_on_request_and_run_automatically() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("net.toml");
@@ -65,13 +57,13 @@ fn what_should_be_elsewhere_is_shown_asked_for_and_moved() {
         writeln!(spec, "[[processes]]\nid = \"p{at}\"\ncomponent = \"test\"\n").unwrap();
     }
     fs::write(&file, spec).unwrap();
-    let _old = register(&cluster, "old");
+    let _old = cluster.register("old", &[]);
     cluster.run(&["network", "apply", file.to_str().unwrap(), "--partitions", "4"]).text(0);
-    eventually("all are granted", || owned(&cluster).filter(|it| it.get("old") == Some(&4)));
+    until_blocking("all are granted", || owned(&cluster).filter(|it| it.get("old") == Some(&4)));
     let text = cluster.run(&["balance", "--dry-run"]);
     assert!(text.text(0).starts_with("No partition needs to move."), "{text:?}");
 
-    let _new = register(&cluster, "new");
+    let _new = cluster.register("new", &[]);
     // By itself the leader moves nothing that was granted lately.
     let plan = &cluster.json(&["balance", "--dry-run"])[0];
     let moves = plan["waves"][0].as_array().unwrap();
@@ -84,13 +76,14 @@ fn what_should_be_elsewhere_is_shown_asked_for_and_moved() {
             it.get("old") == Some(&old) && it.get("new") == Some(&new)
         }
     };
-    eventually("one has moved", || owned(&cluster).filter(has(3, 1)));
+    until_blocking("one has moved", || owned(&cluster).filter(has(3, 1)));
 
+    // The balancer may now move partitions that were just granted.
     cluster.run(&["settings", "set", "balance_cooldown_ms", "0"]).text(0);
     // Above 1000, so that the periodic pass moves it.
     cluster.run(&["settings", "set", "balance_interval_ms", "1001"]).text(0);
     cluster.run(&["maintenance", "off"]).text(0);
-    eventually("the leader does the rest", || owned(&cluster).filter(has(2, 2)));
+    until_blocking("the leader does the rest", || owned(&cluster).filter(has(2, 2)));
     let text = cluster.run(&["balance"]);
     assert!(text.text(0).starts_with("No partition needs to move."), "{text:?}");
     let history = cluster.json(&["history"]);

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, fs, io::Write as _};
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Cluster, Ran, Running, command, eventually},
+    harness::{Cluster, Ran, Running, command},
     messages::TALLY,
     programs::Chain,
 };
@@ -38,7 +39,7 @@ fn stored_keys(cluster: &Cluster) -> Vec<String> {
 #[track_caller]
 fn await_state(cluster: &Cluster, process: &str, expected: &str) {
     let state = || entries(cluster, &format!("state/{process}/")).remove("");
-    eventually(expected, || state().filter(|it| it == expected));
+    until_blocking(expected, || state().filter(|it| it == expected));
 }
 
 fn fill(cluster: &Cluster, prefix: &str, keys: usize) {
@@ -66,6 +67,7 @@ fn a_prefix_beyond_one_transaction_is_deleted_in_steps() {
     for (prefix, keys) in [("a/", 50), ("a0", 1), ("b/", 7)] {
         fill(&cluster, prefix, keys);
     }
+    // So that one prefix exceeds a transaction, and the other just fits.
     run(&cluster, "settings set transaction_reads_max 7").text(0);
     let [large, small] =
         ["a/", "b/"].map(|it| row(&cluster, &format!("kv delete --prefix networks/n/{it}")));
@@ -108,9 +110,7 @@ fn a_running_source_is_rewound_and_a_running_process_is_reset() {
 
     assert!(row(cluster, "network delete n --with-state")["keys"].as_u64() >= Some(3));
     assert_eq!(stored_keys(cluster), [""; 0]);
-    eventually("the worker withdraws its reports", || {
-        entries(cluster, "").is_empty().then_some(())
-    });
+    until_blocking("the worker withdraws its reports", || entries(cluster, "").is_empty());
     run(cluster, "network delete n --with-state").fails(3, &["no network n"]);
 }
 
@@ -154,9 +154,7 @@ fn nothing_runs_on_half_moved_state() {
         .fails(1, &["stays suspended until `quorate network rename n tally tally2`"]);
     assert_eq!(entries(cluster, "state/tally/").len(), 1);
     run(cluster, "network reset n tally2").fails(1, &["unfinished command", rename]);
-    eventually("the alert's cause", || {
-        run(cluster, "network top n").text(0).contains(rename).then_some(())
-    });
+    until_blocking("the alert's cause", || run(cluster, "network top n").text(0).contains(rename));
 
     run(cluster, "network rename n tally2 tally").text(0);
     assert_eq!(entries(cluster, "state/"), before);
@@ -164,6 +162,7 @@ fn nothing_runs_on_half_moved_state() {
     assert_ne!(worker.json_where(|line| line["event"] == "started")["process"], "tally2");
 
     run(cluster, rename).fails(1, &["stays suspended"]);
+    // The renamed keys now fit.
     run(cluster, "settings set key_bytes_max 5000").text(0);
     assert_eq!(row(cluster, rename)["moved"], 1);
     cluster.run_with(&["network", "send", "n", "tally2"], b"d\n").text(0);
@@ -173,6 +172,7 @@ fn nothing_runs_on_half_moved_state() {
 
 #[test]
 fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_workers() {
+    // A small in-flight limit, so that connections are full when the commands run.
     const NETWORK: &str = "
         policy = { partitions = 3 }
         connection = { messages_in_flight_max = 8 }
@@ -201,7 +201,7 @@ fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_wo
     for line in
         ["network reset n --all", "network rename n copy relay", "network rename n tally sum"]
     {
-        eventually("a message is counted", || entries(cluster, "state/").pop_first());
+        until_blocking("a message is counted", || entries(cluster, "state/").pop_first());
         run(cluster, line).text(0);
     }
     await_state(cluster, "sum", &lines.concat());
@@ -243,7 +243,7 @@ done''']
     assert!(is_refused(run(cluster, "network rename n copy relay")));
     chain.write("open", "");
     run(cluster, "network rename n copy relay").text(0);
-    eventually("the firing is finished", || entries(cluster, "timers/").is_empty().then_some(()));
+    until_blocking("the firing is finished", || entries(cluster, "timers/").is_empty());
     await_state(cluster, "count", "x");
 
     fs::remove_file(cluster.dir().join("open")).unwrap();
@@ -274,7 +274,7 @@ fn a_paused_network_reads_nothing_across_restarts_and_commands() {
     assert_eq!(row(cluster, "network resume n")["changed"], true);
     await_state(cluster, "total", "abcd");
     let lag = || cluster.json(&["network", "top", "n"]).into_iter().find(|it| it["lag_bytes"] == 0);
-    assert_eq!(eventually("the lag", lag)["process"], "input");
+    assert_eq!(until_blocking("the lag", lag)["process"], "input");
     run(cluster, "network resume nn").fails(3, &["no network nn"]);
     run(cluster, "network pause nn").fails(3, &["no network nn"]);
 }

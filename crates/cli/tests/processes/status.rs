@@ -3,17 +3,16 @@
 use std::{fs, path::Path, time::Instant};
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, PATIENCE, Running, command, eventually, run, signal};
+use crate::harness::{Cluster, Running, command, pid, run, signal};
 
 /// The process of a member, and its address.
 fn member(cluster: &Cluster, id: u64) -> (u32, String) {
-    let members = cluster.ready["members"].as_array().unwrap();
-    let member = members.iter().find(|member| member["member_id"] == id).unwrap();
-    let pid = member["pid"].as_u64().and_then(|pid| u32::try_from(pid).ok());
-    (pid.unwrap(), member["endpoint"].as_str().unwrap().to_owned())
+    let member = cluster.member(id);
+    (pid(member), member["endpoint"].as_str().unwrap().to_owned())
 }
 
 /// Exit code and rows.
@@ -30,7 +29,7 @@ fn roles(rows: &[Value]) -> Vec<(u64, &str)> {
 }
 
 #[test]
-fn a_lost_majority_is_shown_by_everything() {
+fn status_health_and_reads_report_a_lost_quorum() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     let leader = cluster.ready["leader_id"].as_u64().unwrap();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
@@ -50,7 +49,7 @@ fn a_lost_majority_is_shown_by_everything() {
     assert!(roles(&rows).contains(&(others[0], "unreachable")), "{rows:?}");
 
     signal(member(&cluster, others[1]).0, Signal::KILL);
-    let (rows, said) = eventually("the survivor has noticed", || {
+    let (rows, said) = until_blocking("the survivor has noticed", || {
         let (code, rows, said) = status(&cluster.endpoints, &[]);
         (code == Some(4)).then_some((rows, said))
     });
@@ -88,7 +87,7 @@ fn config(dir: &Path, id: usize, addresses: &[[String; 3]]) -> String {
 }
 
 #[test]
-fn a_cluster_that_forms_says_for_whom_it_waits() {
+fn a_forming_cluster_names_the_members_that_it_waits_for() {
     let dir = tempfile::tempdir().unwrap();
     let free: Vec<_> = (0..9).map(|_| ReservedPort::new().unwrap()).collect();
     let at = |at: usize| free[at].address().to_string();
@@ -99,7 +98,7 @@ fn a_cluster_that_forms_says_for_whom_it_waits() {
     };
     let _first = serve(1);
     let endpoint = &addresses[0][0];
-    let (code, rows, said) = eventually("it says that it waits", || {
+    let (code, rows, said) = until_blocking("it says that it waits", || {
         let (code, rows, said) = status(endpoint, &[]);
         (rows[0]["role"] == "forming").then_some((code, rows, said))
     });
@@ -114,7 +113,7 @@ fn a_cluster_that_forms_says_for_whom_it_waits() {
 
     let began = Instant::now();
     assert_eq!(status(endpoint, &["--wait", "500ms"]).0, Some(4));
-    assert!(began.elapsed() < PATIENCE / 2);
+    assert!(began.elapsed() < DEADLINE / 2, "the duration after --wait is ignored");
     let _others = [serve(2), serve(3)];
     let (code, rows, said) = status(endpoint, &["--wait"]);
     assert_eq!(code, Some(0), "{said}");

@@ -1,22 +1,20 @@
 //! `worker`, `partition move`, and what a worker sees of its own.
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, NETWORK, Running, command, eventually, signal};
+use crate::harness::{Cluster, NETWORK, Running, command, signal};
 
+/// With a short TTL, since tests wait for the sessions of killed workers to expire.
 fn register(cluster: &Cluster, name: &str) -> Running {
     register_with(cluster, name, &["--ttl", "5s"])
 }
 
 fn register_with(cluster: &Cluster, name: &str, args: &[&str]) -> Running {
-    let mut command = command();
-    command.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    command.args(["worker", "register", "--name", name, "--address", "127.0.0.1:7400"]);
-    command.args(["--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a"]).args(args);
-    let worker = Running::start(&mut command);
-    worker.json_where(|line| line["type"] == "registered");
-    worker
+    let profile =
+        ["--address", "127.0.0.1:7400", "--capacity", "cpu=4,memory=8GiB", "--labels", "zone=a"];
+    cluster.register(name, &[&profile, args].concat())
 }
 
 /// Waits until it says this of a partition.
@@ -58,7 +56,7 @@ fn guarded(cluster: &Cluster, partition: &str, epoch: &str) {
 }
 
 #[test]
-fn workers_take_give_back_leave_and_are_missed() {
+fn workers_acquire_and_release_partitions_leave_and_expire() {
     let cluster = Cluster::start();
     // Only this test moves anything, however long it takes.
     cluster.run(&["settings", "set", "balance_enabled", "0"]).text(0);
@@ -121,9 +119,9 @@ fn workers_take_give_back_leave_and_are_missed() {
     first.json_where(|line| line["type"] == "left");
     assert!(first.ended().success());
     assert_eq!(cluster.json(&["worker", "list"]), Vec::<Value>::new());
-    eventually("nobody owns anything", || {
+    until_blocking("nobody owns anything", || {
         let partitions = cluster.json(&["partition", "list"]);
-        partitions.iter().all(|partition| partition["owner"].is_null()).then_some(())
+        partitions.iter().all(|partition| partition["owner"].is_null())
     });
 }
 
@@ -132,6 +130,7 @@ fn workers_take_give_back_leave_and_are_missed() {
 fn a_connection_is_reported_listed_shown_and_retried() {
     let cluster = Cluster::start();
     let file = cluster.dir().join("net.toml");
+    // The backoff outlasts the test, so that only `connection retry` causes another attempt.
     std::fs::write(&file, format!("[connection]\nbackoff_ms = 3_600_000\n\n{NETWORK}")).unwrap();
     cluster.json(&["network", "apply", file.to_str().unwrap(), "--partitions", "2"]);
     let listed = cluster.json(&["connection", "list", "--state", "pending,failed"]);
@@ -204,15 +203,14 @@ fn a_worker_that_lost_its_session_waits_for_its_name() {
     std::fs::write(&components, "[test]\ncommand = ['cat']\n").unwrap();
     let mut run = command();
     run.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json", "worker", "run"]);
+    // A short TTL, since the test waits for the session to expire.
     run.args(["--name", "w", "--listen", "127.0.0.1:0", "--ttl", "4s", "--components"]);
     let worker = Running::start(run.arg(components));
     worker.json_where(|line| line["event"] == "registered");
     signal(worker.child.id(), Signal::STOP);
     // Beyond the time for which it waits at its start.
     std::thread::sleep(std::time::Duration::from_secs(8));
-    eventually("it is down", || {
-        (cluster.json(&["worker", "list"])[0]["state"] == "down").then_some(())
-    });
+    until_blocking("it is down", || cluster.json(&["worker", "list"])[0]["state"] == "down");
     // Killed, so that its session holds the name for a while.
     drop(register(&cluster, "w"));
     signal(worker.child.id(), Signal::CONT);
@@ -221,12 +219,12 @@ fn a_worker_that_lost_its_session_waits_for_its_name() {
 
 /// Waits until the workers own these numbers of partitions, in any order.
 fn shares_become(cluster: &Cluster, expected: &[u64]) {
-    eventually(&format!("shares of {expected:?}"), || {
+    until_blocking(&format!("shares of {expected:?}"), || {
         let workers = cluster.json(&["worker", "list"]);
         let active = workers.iter().filter(|worker| worker["state"] == "active");
         let mut shares: Vec<_> = active.map(|it| it["partitions"].as_u64().unwrap()).collect();
         shares.sort_unstable_by(|a, b| b.cmp(a));
-        (shares == expected).then_some(())
+        shares == expected
     });
 }
 

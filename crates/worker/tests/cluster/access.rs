@@ -8,15 +8,13 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_client::{Client, Code, security::Security, senders};
 use quorate_core::{Epoch, SessionId};
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
+use quorate_testkit::internal::{DEADLINE, soon, until};
 use quorate_tls_core::{Connector, Expected};
 use quorate_worker::{
     Caller, CallerError, CallerOptions, RequestError, WorkerError, WorkerEvent,
     flow::{RunId, Sender},
 };
-use tokio::{
-    sync::mpsc,
-    time::{sleep, timeout},
-};
+use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{
     Request, Status, Streaming,
@@ -26,11 +24,10 @@ use tonic::{
 
 use crate::{
     name,
-    rig::{Rig, until},
+    rig::Rig,
     secured::{DAY, SENDER, account_name},
 };
 
-const PATIENCE: Duration = Duration::from_secs(90);
 const LACKS: &str = "lacks the permission \"write networks:net\"";
 
 /// The worker that runs the network `net`, which is `pass -> sink`.
@@ -75,7 +72,7 @@ impl Target {
         rig.apply("", &["pass", "sink"]).await;
         let caller = rig.caller("pass").await;
         let sent = caller.send("", "first").await.unwrap();
-        timeout(PATIENCE, sent.finished()).await.unwrap().unwrap();
+        soon("the message finishes", sent.finished()).await.unwrap();
         let client = &rig.cluster.client;
         let workers = client.list_workers().await.unwrap();
         let worker = &workers.value[0].worker.value;
@@ -102,7 +99,7 @@ impl Target {
 
     async fn connect(&self, own: &Security, to: Expected) -> Result<Channel, transport::Error> {
         let certificates = own.certificates().unwrap().clone();
-        let connector = Connector::secured(HttpConnector::new(), certificates, &to, PATIENCE);
+        let connector = Connector::secured(HttpConnector::new(), certificates, &to, DEADLINE);
         Endpoint::from_shared(self.address.clone())?
             .connect_with_connector(connector.unwrap())
             .await
@@ -137,7 +134,7 @@ impl Target {
         let channel = self.connect(&credentials.security, Expected::Host).await.unwrap();
         let mut incoming = LinkServiceClient::new(channel).link(request).await?.into_inner();
         loop {
-            let frame = timeout(PATIENCE, incoming.message()).await.unwrap()?.unwrap();
+            let frame = soon("a frame", incoming.message()).await?.unwrap();
             if !frame.accepted.is_empty() {
                 return Ok(Link { _frames: frames, incoming });
             }
@@ -152,7 +149,7 @@ impl Target {
 impl Link {
     async fn end(mut self) -> Status {
         loop {
-            match timeout(PATIENCE, self.incoming.message()).await.expect("the link ends") {
+            match soon("the link ends", self.incoming.message()).await {
                 Ok(frame) => assert!(frame.is_some(), "it ends with a reason"),
                 Err(status) => return status,
             }
@@ -251,7 +248,7 @@ async fn an_open_link_ends_with_its_permission_token_or_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_is_told_what_it_lacks_and_recovers() {
+async fn a_denied_caller_learns_the_missing_permission_and_recovers() {
     let target = Target::start().await;
     let (rig, cluster) = (&target.rig, &target.rig.cluster);
     cluster.allow("app", &[]).await;
@@ -264,12 +261,12 @@ async fn a_caller_is_told_what_it_lacks_and_recovers() {
     cluster.allow("app", &SENDER).await;
     let caller = target.caller(&client).await.unwrap();
     let send = async |data: &'static str| {
-        timeout(PATIENCE, caller.send("", data).await.unwrap().finished()).await.unwrap()
+        soon("the message finishes", caller.send("", data).await.unwrap().finished()).await
     };
     rig.set_down(true);
     let in_flight = caller.send("", "in flight").await.unwrap();
     cluster.allow("app", &["read all"]).await;
-    for result in [timeout(PATIENCE, in_flight.finished()).await.unwrap(), send("denied").await] {
+    for result in [soon("the message fails", in_flight.finished()).await, send("denied").await] {
         assert!(
             matches!(&result, Err(RequestError::Denied(why)) if why.contains(LACKS)),
             "{result:?}"
@@ -285,13 +282,14 @@ async fn a_caller_is_told_what_it_lacks_and_recovers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_flow_on_an_established_link_without_coordinators() {
     let mut rig = Rig::without_workers().await;
+    // The session must outlast the part of the test that has no coordinator.
     rig.cluster.ttl = Duration::from_secs(60);
     rig.worker("w1");
     let Target { rig, .. } = Target::of(rig).await;
     let caller = rig.caller("pass").await;
     let send = async || {
         let sent = caller.send("", "x").await.unwrap();
-        timeout(PATIENCE, sent.finished()).await.unwrap().unwrap();
+        soon("the message finishes", sent.finished()).await.unwrap();
     };
     send().await;
     rig.cluster.node.shutdown().await;
@@ -319,7 +317,7 @@ async fn a_revoked_worker_stops_its_processes_and_says_why() {
     let Target { rig: Rig { mut cluster, .. }, .. } = Target::start().await;
     cluster.client.delete_account(&account_name("worker")).await.unwrap();
     let worker = cluster.workers.remove("w1").unwrap();
-    let error = timeout(PATIENCE, worker.task).await.unwrap().unwrap().unwrap_err();
+    let error = soon("the worker ends", worker.task).await.unwrap().unwrap_err();
     assert!(
         matches!(&error, WorkerError::Cluster(it) if it.code() == Code::PermissionDenied),
         "{error}"

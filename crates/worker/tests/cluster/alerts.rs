@@ -7,11 +7,9 @@ use quorate_core::{
     Resources,
     component::{COMPONENT_VALUE, component_label},
 };
+use quorate_testkit::internal::until;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stuck_processes_dropped_outputs_and_failing_sources_are_reported() {
@@ -42,6 +40,7 @@ async fn a_worker_that_neither_accepts_links_nor_releases_is_reported() {
         capacity: Resources::default(),
         labels,
     };
+    // A long TTL, so that this worker keeps its partition under load.
     let mut ownership =
         client.own_partitions(&name("mute"), profile, SessionOptions::new(Duration::from_secs(30)));
     ownership.next().await.unwrap();

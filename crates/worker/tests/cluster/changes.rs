@@ -9,6 +9,7 @@ use quorate_core::{
     ConnectionPolicy, NetworkSpec, Parallelism, PartitionId, PartitionPolicy, Process as Described,
     ProcessEdge, Record as Stored,
 };
+use quorate_testkit::internal::DEADLINE;
 use quorate_worker::{Components, Failure, Message, Output, Process, Record, Source};
 use tokio::time::{Instant, sleep};
 
@@ -18,8 +19,6 @@ const KEYS: u64 = 50;
 /// One message in so many is refused.
 const REFUSED: u64 = 1_000;
 const MOVES: usize = 20;
-/// How long nothing may be finished.
-const PATIENCE: Duration = Duration::from_secs(30);
 /// How often messages were looked at.
 static SEEN: AtomicU64 = AtomicU64::new(0);
 /// How many messages the source may have handed in by now.
@@ -151,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// Waits until so many messages are finished.
+/// Waits until so many messages are finished. The deadline restarts at any progress.
 async fn finished(cluster: &Cluster, wanted: u64) {
     let (mut last, mut last_at) = (0, Instant::now());
     while last < wanted {
@@ -159,7 +158,7 @@ async fn finished(cluster: &Cluster, wanted: u64) {
         if now > last {
             (last, last_at) = (now, Instant::now());
         }
-        if last_at.elapsed() > PATIENCE {
+        if last_at.elapsed() > DEADLINE {
             panic!("{last} of {wanted} are finished\n{}", cluster.describe().await);
         }
         sleep(Duration::from_millis(10)).await;

@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 
 use quorate_client::entries;
+use quorate_testkit::internal::until;
 
-use crate::rig::{Rig, until};
+use crate::rig::Rig;
 
 /// What `network failed --retry` does.
 async fn retry(rig: &Rig) {
@@ -60,6 +61,7 @@ async fn a_blocking_queue_loses_nothing_and_can_be_retried_while_it_blocks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_message_is_kept_whole() {
     let rig = Rig::start().await;
+    // So that the dead letter must be split over many entries.
     rig.set("value_bytes_max", "100000").await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
     rig.apply("", &["sink"]).await;
@@ -77,6 +79,7 @@ async fn the_largest_message_is_kept_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_messages_fail_alone() {
     let rig = Rig::start().await;
+    // So that a message key of 300 bytes is too long for the store.
     rig.set("key_bytes_max", "200").await;
     for line in ["hang".into(), "panic".into(), "x".repeat(17 << 20)] {
         rig.controls.input.lock().push_back(line);
@@ -128,7 +131,7 @@ async fn messages_on_a_removed_connection_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_renamed_source_had_accepted_is_kept_and_a_retry_counts_it_once() {
+async fn in_flight_messages_of_a_renamed_source_are_kept_and_a_retry_counts_them_once() {
     let rig = Rig::start().await;
     rig.set_down(true);
     rig.feed(0..30);

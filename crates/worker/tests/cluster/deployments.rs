@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use quorate_client::internal::{Waited, await_pause, deployment_status, submit_once};
+use quorate_testkit::internal::until;
 use quorate_worker::{Caller, CallerOptions};
 use tokio::task::block_in_place;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 const BEFORE: [&str; 3] = ["log", "count", "sink"];
 const AFTER: [&str; 4] = ["log", "pass", "count", "sink"];
@@ -57,7 +55,7 @@ async fn a_step_is_inserted_under_a_backlog_by_a_caller_with_a_short_deadline() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_stopped_or_killed_worker_left_is_finished_under_the_old_definition() {
+async fn in_flight_messages_of_a_stopped_or_killed_worker_finish_under_the_old_definition() {
     for (source, is_killed) in [("log", false), ("log", true), ("posts", false)] {
         let mut rig = with_backlog(&[source, "count", "sink"]).await;
         if is_killed {

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::entries;
+use quorate_testkit::internal::until;
 
-use crate::rig::{Rig, until};
+use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_counts_once_behind_timestamps_and_batches() {

@@ -2,12 +2,10 @@
 
 use std::{fs, io::Write as _, time::Duration};
 
+use quorate_testkit::internal::until;
 use quorate_worker::internal::{Lag, reported_lag};
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 pub(crate) async fn reports(rig: &Rig, lag: Lag) {
     let reported = async || reported_lag(&rig.cluster.client, &name("net")).await.unwrap();

@@ -1,12 +1,13 @@
 //! Links at the level of HTTP/2 frames.
 
+use quorate_testkit::internal::until;
 use quorate_worker::Components;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
 
-use crate::{Cluster, rig::until};
+use crate::Cluster;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

@@ -51,6 +51,7 @@ use crate::secured::{DAY, Pki, SENDER};
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// The time to live of workers' sessions.
+/// It is short, since tests wait for the sessions of killed workers to expire.
 const TTL: Duration = Duration::from_secs(1);
 
 fn name(text: &str) -> Name {
@@ -108,6 +109,7 @@ impl Cluster {
         let security = secure(&pki, &mut server);
         let node = Box::pin(Node::serve_on(server, listeners)).await.unwrap();
         let config = ClientConfig::new([members[0].client.clone()]);
+        // A longer timeout than the default, since tests share their cores.
         let client =
             Client::secured(config.with_timeout(Duration::from_secs(30)), security).unwrap();
         let (workers, events) = (BTreeMap::new(), Arc::default());

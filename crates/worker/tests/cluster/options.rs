@@ -1,13 +1,12 @@
 //! What a network says for its workers: configuration, ports and sharing.
 
-use std::{collections::BTreeSet, path::Path, time::Duration};
+use std::{collections::BTreeSet, path::Path};
 
 use quorate_client::network_file::{Format, parse_with_options};
+use quorate_testkit::internal::{DEADLINE, until};
 use quorate_worker::{Caller, CallerOptions, Components, Failure, Message, Output, Process};
 
 use crate::{Cluster, name};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 const NETWORK: &str = r#"
     [[processes]]
@@ -67,7 +66,7 @@ impl Process for Answer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outputs_go_where_the_network_says() {
+async fn outputs_are_routed_by_the_configured_ports_and_keys() {
     let mut cluster = Cluster::start().await;
     let read = |text: &str| parse_with_options(text, Format::Toml, Path::new("net.toml")).unwrap();
     let (spec, options) = read(NETWORK);
@@ -81,7 +80,7 @@ async fn outputs_go_where_the_network_says() {
     let sort = name("sort");
     let caller = Caller::new(&cluster.client, &net, &sort, CallerOptions::default());
     let caller = caller.await.unwrap();
-    let ask = async |number: u64| caller.request("", number.to_string(), PATIENCE).await.unwrap();
+    let ask = async |number: u64| caller.request("", number.to_string(), DEADLINE).await.unwrap();
     assert_eq!(ask(99).await, "low");
     let mut answered = BTreeSet::new();
     for number in 100..120 {
@@ -94,6 +93,6 @@ async fn outputs_go_where_the_network_says() {
     // A process that is configured otherwise begins anew.
     let (_, options) = read(&NETWORK.replace("least = 100", "least = 200"));
     cluster.client.put_flow_options(&net, &options).await.unwrap();
-    while ask(150).await != "low" {}
+    until("the new configuration applies", async || ask(150).await == "low").await;
     cluster.end().await;
 }

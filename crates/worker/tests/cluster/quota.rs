@@ -3,11 +3,9 @@
 use std::{num::NonZeroU64, sync::atomic::Ordering};
 
 use quorate_client::internal::deployment_status;
+use quorate_testkit::internal::until;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_waits_for_the_quota_and_counts_each_message_once() {

@@ -1,15 +1,12 @@
 //! Requests into a network: each is answered, or fails with its reason.
 
-use std::time::Duration;
-
 use futures::future::join_all;
+use quorate_testkit::internal::DEADLINE;
 use quorate_worker::{
     Caller, CallerOptions, Components, Failure, Message, Output, Process, RequestError,
 };
 
 use crate::{Cluster, name};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Adds one.
 struct Increment;
@@ -46,20 +43,20 @@ async fn with_network(mut cluster: Cluster) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_at_once_are_all_answered() {
+async fn a_thousand_concurrent_requests_all_get_their_response() {
     let cluster = with_network(Cluster::start().await).await;
     let (network, process) = (name("net"), name("a"));
     let caller = Caller::new(&cluster.sender, &network, &process, CallerOptions::default());
     let caller = caller.await.unwrap();
     let request = |number: u64| {
         let caller = caller.clone();
-        async move { caller.request("", number.to_string(), PATIENCE).await }
+        async move { caller.request("", number.to_string(), DEADLINE).await }
     };
     let answers = join_all((0..1_000).map(request)).await;
     for (number, answer) in (0_u64..).zip(answers) {
         assert_eq!(answer.unwrap(), (number + 2).to_string());
     }
-    let refused = caller.request("", "no number", PATIENCE).await.unwrap_err();
+    let refused = caller.request("", "no number", DEADLINE).await.unwrap_err();
     assert!(
         matches!(&refused, RequestError::Failed(why) if why.contains("invalid digit")),
         "{refused}"
@@ -82,10 +79,10 @@ async fn outlive_a_worker(cluster: Cluster) {
     let (network, process) = (name("net"), name("a"));
     let caller = Caller::new(&cluster.sender, &network, &process, CallerOptions::default());
     let caller = caller.await.unwrap();
-    assert_eq!(caller.request("", "1", PATIENCE).await.unwrap(), "3");
+    assert_eq!(caller.request("", "1", DEADLINE).await.unwrap(), "3");
     let requests = (0..1_000_u64).map(|number| {
         let caller = caller.clone();
-        tokio::spawn(async move { caller.request("", number.to_string(), PATIENCE).await })
+        tokio::spawn(async move { caller.request("", number.to_string(), DEADLINE).await })
     });
     let requests: Vec<_> = requests.collect();
     cluster.kill("w2").await;

@@ -20,14 +20,16 @@ use quorate_node::{
     network::{Planned, plan_apply},
     plan::Strategies,
 };
+use quorate_testkit::internal::until;
 use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerOptions, Components, Failure, Message, Output,
     Process, Record, Source, internal::DeadLetter,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::{Cluster, name, timers::Alarm};
 
+/// How often a source looks for input, and how long a batch waits.
 const POLL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]
@@ -146,9 +148,13 @@ impl Rig {
             controls: Arc::default(),
             file: String::new(),
         };
+        // Tests wait for the sessions of killed workers to expire, but no other may expire under load.
         rig.cluster.ttl = Duration::from_secs(5);
+        // Many tests stop a worker whose messages cannot finish, and would wait for this each time.
         rig.cluster.limits.move_max = Duration::from_millis(100);
+        // A dead-letter queue that a few messages fill.
         rig.cluster.limits.failed_messages_max = 20;
+        // Frequent health checks, so that alerts are raised and cleared soon.
         rig.set("health_interval_ms", "100").await;
         rig
     }
@@ -279,13 +285,4 @@ impl Rig {
     pub(crate) async fn alerts(&self, id: &str, cause: &str) {
         until(id, async || self.alert(id).await.is_some_and(|it| it.contains(cause))).await;
     }
-}
-
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let wait = async {
-        while !holds().await {
-            sleep(POLL * 5).await;
-        }
-    };
-    assert!(timeout(Duration::from_secs(90), wait).await.is_ok(), "timed out: {what}");
 }

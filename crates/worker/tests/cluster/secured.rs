@@ -12,9 +12,10 @@ use quorate_client::{
 };
 use quorate_core::{AccountName, Role, Token};
 use quorate_node::config::{self, SecurityMode};
+use quorate_testkit::internal::until;
 use quorate_tls_core::{Authority, Purpose, Secret};
 
-use crate::{Cluster, name, rig::until};
+use crate::{Cluster, name};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// What it takes to send into the network `net`.

@@ -5,12 +5,10 @@ use std::{
     sync::atomic::Ordering,
 };
 
+use quorate_testkit::internal::until;
 use quorate_worker::WorkerEvent;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 /// Messages in each phase.
 const ROUND: u64 = 1_000;

@@ -1,10 +1,8 @@
 //! Sources with positions and saved state: each message counts once, whatever becomes of workers.
 
-use std::time::Duration;
-
 use quorate_core::Record as Stored;
+use quorate_testkit::internal::until;
 use quorate_worker::{Components, Failure, Message, Output, Process, Record, Source};
-use tokio::time::{Instant, sleep};
 
 use crate::{Cluster, name};
 
@@ -66,27 +64,20 @@ async fn counts_are_exact_though_workers_die_and_partitions_move() {
     for worker in ["w1", "w2"] {
         cluster.worker(worker, components());
     }
-    let began = Instant::now();
-    let mut step = 0;
-    loop {
-        let sum: u64 = counts(&cluster).await.iter().sum();
-        if sum >= RECORDS * step / 5 {
-            match step {
-                1 => cluster.kill("w1").await,
-                2 => cluster.worker("w3", components()),
-                3 => {
-                    let partitions = [0, 1]
-                        .map(|index| quorate_core::PartitionId { network: name("net"), index });
-                    cluster.client.move_partitions(partitions.into(), None).await.unwrap();
-                }
-                5 => break,
-                _ => {}
-            }
-            step += 1;
-        }
-        assert!(began.elapsed() < Duration::from_secs(100), "{sum} of {RECORDS} were counted");
-        sleep(Duration::from_millis(20)).await;
-    }
+    let reach = async |cluster: &Cluster, fifths: u64| {
+        let wanted = RECORDS * fifths / 5;
+        let is_reached = async || counts(cluster).await.iter().sum::<u64>() >= wanted;
+        until(&format!("{wanted} of {RECORDS} are counted"), is_reached).await;
+    };
+    reach(&cluster, 1).await;
+    cluster.kill("w1").await;
+    reach(&cluster, 2).await;
+    cluster.worker("w3", components());
+    reach(&cluster, 3).await;
+    let partitions = [0, 1].map(|index| quorate_core::PartitionId { network: name("net"), index });
+    cluster.client.move_partitions(partitions.into(), None).await.unwrap();
+    reach(&cluster, 4).await;
+    reach(&cluster, 5).await;
     assert_eq!(counts(&cluster).await, [RECORDS / 5; 5]);
     cluster.end().await;
 }

@@ -4,11 +4,9 @@ use std::{num::NonZeroU64, time::Duration};
 
 use quorate_client::{SessionOptions, WorkerProfile, entries};
 use quorate_core::component::COMPONENT_LABEL;
+use quorate_testkit::internal::until;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 async fn count(rig: &Rig, area: &str) -> u64 {
     rig.cluster.client.count(entries(format!("networks/net/{area}/"))).await.unwrap().value
@@ -76,6 +74,7 @@ async fn a_redelivered_forget_does_not_erase_later_state() {
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_fit_lowered_limits_and_a_refused_value_fails_alone() {
     let rig = Rig::start().await;
+    // So that a commit needs several transactions, and a state of 5,000 bytes is refused.
     rig.set("transaction_operations_max", "24").await;
     rig.set("value_bytes_max", "2000").await;
     rig.feed(0..300);
@@ -108,6 +107,7 @@ async fn a_corrupt_record_stops_the_process_until_it_is_deleted() {
 async fn beside_a_released_worker_marks_are_written_and_a_corrupt_one_counts_nothing_twice() {
     let mut rig = Rig::without_workers().await;
     let client = rig.cluster.client.clone();
+    // A long TTL, so that this worker stays registered under load.
     let session = client.open_session(SessionOptions::new(Duration::from_secs(60))).await.unwrap();
     let labels = [(format!("{COMPONENT_LABEL}other"), "known".into())].into();
     let profile = WorkerProfile { address: "127.0.0.1:1".into(), labels, ..Default::default() };

@@ -13,17 +13,16 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use quorate_client::network_file::{Format, parse_definition};
 use quorate_core::PartitionId;
+use quorate_testkit::internal::{soon, until};
 use quorate_worker::{
     Caller, CallerOptions, Components, Failure, Message, Output, Process, Record, Sending, Source,
     WorkerEvent,
 };
-use tokio::{
-    task::block_in_place,
-    time::{sleep, timeout},
-};
+use tokio::{task::block_in_place, time::sleep};
 
-use crate::{Cluster, name, rig::until};
+use crate::{Cluster, name};
 
+/// Short, so that a call can outlast it without a long wait.
 const MOVE_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
@@ -68,6 +67,7 @@ async fn start(chain: &[&str], more: &str) -> (Cluster, Arc<Calls>) {
 
 async fn start_with(chain: &[&str], more: &str, move_max: Duration) -> (Cluster, Arc<Calls>) {
     let (mut cluster, calls) = (Cluster::start().await, Arc::<Calls>::default());
+    // A long TTL, so that only the test moves partitions.
     (cluster.ttl, cluster.limits.move_max) = (Duration::from_secs(60), move_max);
     let mut text = "[policy]\npartitions = 1\n".to_owned();
     for id in chain {
@@ -151,7 +151,7 @@ async fn only_the_cancelled_call_is_repeated() {
         cluster.stop("w1").await;
         calls.is_released.store(true, Ordering::SeqCst);
         let finished = try_join_all(sent.into_iter().map(Sending::finished));
-        timeout(Duration::from_secs(90), finished).await.unwrap().unwrap();
+        soon("all messages finish", finished).await.unwrap();
         assert_eq!(calls.count("await"), 2, "{more}");
         assert_eq!(calls.begun.lock().len(), 302, "{more}");
         cluster.end().await;
@@ -160,10 +160,11 @@ async fn only_the_cancelled_call_is_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_does_not_wait_for_a_caller_that_has_ended() {
+    // A stop that waited for `move_max` would miss the deadline.
     let (mut cluster, _) = start_with(&["step1"], "", Duration::from_secs(3_600)).await;
     let caller = caller(&cluster).await;
     caller.send("", "last").await.unwrap().finished().await.unwrap();
     drop(caller);
-    timeout(Duration::from_secs(90), cluster.stop("w1")).await.unwrap();
+    soon("the worker stops", cluster.stop("w1")).await;
     cluster.end().await;
 }

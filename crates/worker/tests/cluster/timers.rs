@@ -6,12 +6,11 @@ use std::{
 };
 
 use quorate_client::entries;
+use quorate_testkit::internal::{DEADLINE, until};
 use quorate_worker::{Caller, Failure, Message, Output, Process};
 use tokio::time::sleep;
 
-use crate::rig::{Controls, Rig, until};
-
-const PATIENCE: Duration = Duration::from_secs(90);
+use crate::rig::{Controls, Rig};
 
 /// Obeys the words of a message, and answers with its state. A firing adds 1 to the state, and sends its name and a random number.
 pub(crate) struct Alarm(pub(crate) Arc<Controls>);
@@ -123,7 +122,8 @@ async fn a_timer_that_is_reset_or_cancelled_while_it_is_queued_does_not_fire() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_move_amid_many_firings_repeats_none() {
     let mut rig = Rig::without_workers().await;
-    rig.cluster.limits.move_max = PATIENCE;
+    // The rig shortens this, but here the stop must finish every firing.
+    rig.cluster.limits.move_max = DEADLINE;
     rig.worker("w1");
     // Neither a commit nor a cleanup fits into one transaction.
     rig.set("transaction_operations_max", "200").await;
@@ -194,7 +194,7 @@ async fn values_expire_also_if_they_are_older_than_the_setting_or_no_worker_runs
     rig.cluster.stop("w1").await;
     sleep(Duration::from_millis(1_100)).await;
     rig.worker("w2");
-    assert_eq!(caller.request("0", "read", PATIENCE).await.unwrap(), "0");
+    assert_eq!(caller.request("0", "read", DEADLINE).await.unwrap(), "0");
     assert_eq!(count(&rig, "state").await, 0);
     until("old steps are deleted", async || count(&rig, "expiry").await == 1).await;
 
@@ -204,7 +204,7 @@ async fn values_expire_also_if_they_are_older_than_the_setting_or_no_worker_runs
     tell(&caller, 500, "save").await;
     rig.cluster.stop("w3").await;
     rig.worker("w4");
-    assert_eq!(caller.request("0", "read", PATIENCE).await.unwrap(), "7");
+    assert_eq!(caller.request("0", "read", DEADLINE).await.unwrap(), "7");
     assert!(count(&rig, "expiry").await <= 5, "a key has no entry of its own");
     rig.cluster.end().await;
 }

@@ -142,7 +142,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 }
 
 #[test]
-fn a_good_text_is_read() {
+fn a_valid_exposition_is_parsed() {
     let text = "# HELP a help\n# TYPE a gauge\na{x=\"1\",y=\"a \\\"b\\\" \\\\ }\"} 2\na 3\n\
                 # HELP h help\n# TYPE h histogram\nh_bucket{le=\"1\"} 1\nh_bucket{le=\"+Inf\"} 4\n\
                 h_sum 1.5\nh_count 4\n";
@@ -156,7 +156,7 @@ fn a_good_text_is_read() {
 }
 
 #[test]
-fn a_bad_text_is_refused() {
+fn an_invalid_exposition_is_rejected() {
     let head = "# HELP a help\n# TYPE a counter\n";
     for bad in
         ["a 1", "a -1\n", "a x\n", "b 1\n", "a 1\na 1\n", "a{x=1} 1\n", "a{x=\"1} 1\n", "a{} 1\n"]

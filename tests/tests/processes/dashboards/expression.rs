@@ -119,7 +119,7 @@ fn selectors_are_found_with_their_labels() {
 }
 
 #[test]
-fn what_a_scrape_does_not_have_is_found() {
+fn metrics_and_labels_missing_from_a_scrape_are_reported() {
     let text = "# HELP quorate_a help\n# TYPE quorate_a gauge\nquorate_a{x=\"1\"} 2\n";
     let scrape = Scrape::parse(text).unwrap();
     let bad = |expression: &'static str, label: &'static str| {

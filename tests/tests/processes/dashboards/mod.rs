@@ -34,7 +34,7 @@ async fn scrape() -> Scrape {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_dashboard_shows_metrics_that_there_are() {
+async fn the_dashboard_uses_only_exported_metrics() {
     let (dashboard, scrape) = (read("grafana/quorate.json"), scrape().await);
     assert!(dashboard["schemaVersion"].as_u64().unwrap() >= 39);
     let variables = dashboard["templating"]["list"].as_array().unwrap();
@@ -69,7 +69,7 @@ async fn the_dashboard_shows_metrics_that_there_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rules_are_about_metrics_that_there_are() {
+async fn alert_rules_use_only_exported_metrics() {
     let (rules, scrape) = (read("prometheus/alerts.yml"), scrape().await);
     let mut names = BTreeSet::new();
     for rule in rules["groups"][0]["rules"].as_array().unwrap() {
@@ -90,7 +90,7 @@ async fn the_rules_are_about_metrics_that_there_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_are_counted_by_every_method_that_there_is() {
+async fn every_rpc_method_has_a_request_counter() {
     let (scrape, folder) = (scrape().await, root().join("proto"));
     let files = fs::read_dir(folder.join("quorate/v1")).expect("a readable folder");
     let files: Vec<_> = files.map(|file| file.expect("a readable entry").path()).collect();
@@ -109,7 +109,7 @@ async fn calls_are_counted_by_every_method_that_there_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documents_name_metrics_that_there_are() {
+async fn the_docs_name_only_exported_metrics() {
     let scrape = scrape().await;
     // The generated reference also has the metrics of embedders, which this scrape lacks.
     let reference = fs::read_to_string(root().join("docs/reference/metrics.md")).expect("a file");

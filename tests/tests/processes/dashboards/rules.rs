@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use crate::dashboards::root;
 
 #[test]
-fn alerts_are_raised_when_they_should_be() {
+fn alert_rules_pass_their_promtool_tests() {
     if quorate_skip::missing_programs(&["promtool"]) {
         return;
     }

@@ -1,8 +1,8 @@
 //! A coordinator and a worker to which everything happened that metrics tell of, and what they show.
 
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::Result;
 use quorate_core::{
     ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, Load, LoadId, MemberId, Name,
     NetworkSpec, Operation, PartitionId, PartitionPolicy, Pool, Process, ProcessEdge, Record,
@@ -13,17 +13,12 @@ use quorate_node::{
     Node,
     config::{Config, Listeners, Security, SecurityMode, ServerConfig},
 };
+use quorate_testkit::internal::{DEADLINE, soon};
+use quorate_tests::calls::metrics_page;
 use quorate_tls::{Authority, Purpose};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
 use crate::dashboards::worker;
-
-/// Generous: waited for only when something is wrong.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts both, makes everything happen to them, and gives what they show then.
 pub(crate) async fn scraped() -> Result<String> {
@@ -36,7 +31,7 @@ pub(crate) async fn scraped() -> Result<String> {
     let node = Node::serve_on(server, listeners).await?;
     let happened = happen(&node).await;
     let of_worker = worker::scraped(&member.client).await;
-    let text = get(node.metrics_address()).await;
+    let text = metrics_page(node.metrics_address()).await;
     node.shutdown().await;
     happened?;
     Ok(text? + &of_worker?)
@@ -65,18 +60,19 @@ fn name(text: &str) -> Name {
 }
 
 async fn done(node: &Node, command: Command) -> Result<Reply> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + DEADLINE;
     let mut contact = node.coordinator().in_contact();
-    timeout(PATIENCE, contact.wait_for(|there| *there)).await??;
+    soon("contact with a leader", contact.wait_for(|there| *there)).await?;
     let committed = node.coordinator().propose(command, deadline).await?;
     committed.outcome.result.map_err(|rejection| anyhow::anyhow!("{rejection}"))
 }
 
 /// Workers, a network with a connection, a pool, and an alert about a worker that is lost.
 async fn happen(node: &Node) -> Result<()> {
-    until(node, "the newest level", |state| state.level() == Level::NEWEST).await?;
-    until(node, "the disk budget", |state| disk_budget(state).is_some()).await?;
+    until_state(node, "the newest level", |state| state.level() == Level::NEWEST).await?;
+    until_state(node, "the disk budget", |state| disk_budget(state).is_some()).await?;
     done(node, set_quota(QuotaId::Prefix("a/".into()), Some(1 << 20))).await?;
+    // The lost worker raises an alert at the first health check, and the janitor acts without delay.
     for (setting, value) in [
         ("health_interval_ms", "100"),
         ("health_failures_min", "1"),
@@ -110,7 +106,7 @@ async fn happen(node: &Node) -> Result<()> {
     let pool = Pool { capacity, tenants, ..Pool::default() };
     done(node, Command::PutPool { name: name("pool"), pool }).await?;
     done(node, Command::CloseSession { id: lost }).await?;
-    until(node, "an alert", |state| state.records_of(Kind::Alert).next().is_some()).await?;
+    until_state(node, "an alert", |state| state.records_of(Kind::Alert).next().is_some()).await?;
     let partition = PartitionId { network: name("net"), index: 0 };
     let loads = vec![(LoadId::Partition(partition), Load { load_ppm: 500_000 })];
     done(node, Command::ReportLoads { loads }).await.map(drop)
@@ -132,25 +128,14 @@ async fn worker(node: &Node, text: &str) -> Result<SessionId> {
     Ok(session)
 }
 
-async fn until(node: &Node, what: &str, holds: impl Fn(&State) -> bool) -> Result<()> {
+/// Checks the state after each change, since an alert may be cleared between two polls.
+async fn until_state(node: &Node, what: &str, holds: impl Fn(&State) -> bool) -> Result<()> {
     let mut applied = node.coordinator().applied();
-    let there = async {
+    soon(what, async {
         while !holds(&node.coordinator().view().state) {
             applied.changed().await?;
         }
-        anyhow::Ok(())
-    };
-    timeout(PATIENCE, there).await.with_context(|| format!("{what} in time"))?
-}
-
-/// Gets what there is at `/metrics`.
-pub(crate) async fn get(address: SocketAddr) -> Result<String> {
-    let mut stream = TcpStream::connect(address).await?;
-    let request = "GET /metrics HTTP/1.1\r\nHost: quorate\r\nConnection: close\r\n\r\n";
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("an answer with a body")?;
-    ensure!(head.starts_with("HTTP/1.1 200"), "{head}");
-    Ok(body.to_owned())
+        Ok(())
+    })
+    .await
 }

@@ -2,18 +2,18 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use quorate_client::{Client, ClientConfig};
 use quorate_core::{ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge};
+use quorate_testkit::internal::soon;
+use quorate_tests::{
+    calls::metrics_page,
+    wait::{NotYet, try_until},
+};
 use quorate_worker::{
     Components, Failure, Message, Output, Record, Source, Worker, WorkerEvent, WorkerOptions,
 };
-use tokio::{
-    sync::oneshot,
-    time::{Duration, sleep, timeout},
-};
-
-use crate::dashboards::running::{PATIENCE, get};
+use tokio::sync::oneshot;
 
 struct Numbers(u64);
 
@@ -58,26 +58,23 @@ pub(crate) async fn scraped(endpoint: &str) -> Result<String> {
             let _ = tell.send(address);
         }
     }));
-    let text = timeout(PATIENCE, async {
-        client.apply_network(&Name::new("messages")?, network()?).await?;
-        for (source, lag) in [("file", "10 bytes"), ("stream", "1 messages")] {
-            client.put(format!("networks/messages/status/lag/{source}/w"), lag).await?;
-        }
-        let address = told.await?;
-        loop {
-            let text = get(address).await?;
-            let is_done = |result: &str| {
-                let labels = format!("network=\"messages\",process=\"even\",result=\"{result}\"");
-                let line = text.lines().find(|line| line.contains(&labels));
-                line.is_some_and(|line| !line.ends_with(" 0"))
-            };
-            if is_done("done") && is_done("failed") {
-                return anyhow::Ok(text);
-            }
-            sleep(Duration::from_millis(50)).await;
-        }
-    });
-    let text = text.await.context("messages in time")?;
+    client.apply_network(&Name::new("messages")?, network()?).await?;
+    for (source, lag) in [("file", "10 bytes"), ("stream", "1 messages")] {
+        client.put(format!("networks/messages/status/lag/{source}/w"), lag).await?;
+    }
+    let address = soon("the worker serves metrics", told).await?;
+    let text = try_until(async || {
+        let text = metrics_page(address).await?;
+        let is_done = |result: &str| {
+            let labels = format!("network=\"messages\",process=\"even\",result=\"{result}\"");
+            let line = text.lines().find(|line| line.contains(&labels));
+            line.is_some_and(|line| !line.ends_with(" 0"))
+        };
+        let has_both = is_done("done") && is_done("failed");
+        ensure!(has_both, NotYet("no message was handled, or none refused".into()));
+        Ok(text)
+    })
+    .await;
     drop(end);
     running.await??;
     text

@@ -8,6 +8,7 @@ use quorate_etcd_api::etcdserverpb as pb;
 use quorate_proto::v1::{
     self, session_service_client::SessionServiceClient, store_service_client::StoreServiceClient,
 };
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{calls, cluster::Cluster, command::quorate};
 use tokio::time::{Instant, sleep};
 use tonic::{
@@ -18,14 +19,14 @@ use tonic::{
 };
 
 use crate::etcd::{
-    Api, eventually, revision, start,
+    Api, revision, start, until_true,
     watches::{Watches, everything},
 };
 
 /// The log is written in the background.
 async fn await_logged_refusal(cluster: &Cluster, id: MemberId, cause: &str) -> Result<()> {
     let is_refusal = |line: &str| line.contains("a call was refused") && line.contains(cause);
-    eventually(cause, async || Ok(cluster.log(id).lines().any(is_refusal))).await
+    until_true(cause, async || Ok(cluster.log(id).lines().any(is_refusal))).await
 }
 
 #[tokio::test]
@@ -123,7 +124,7 @@ async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() ->
         let name = format!(
             r#"quorate_rpc_requests_total{{code="{code}",method="etcdserverpb.{method}"}}"#
         );
-        eventually(&name, async || Ok(cluster.metric(id, &name).await? == count)).await?;
+        until_true(&name, async || Ok(cluster.metric(id, &name).await? == count)).await?;
     }
     Ok(())
 }
@@ -149,6 +150,7 @@ async fn the_limit_of_a_write_can_be_raised() -> Result<()> {
 #[tokio::test]
 async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Result<()> {
     let (cluster, id, api) = start(1, "").await?;
+    // A short history, so that the reader falls behind its start.
     quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
     let own = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id)))?.connect().await?;
     let mut slow = Watches::open(&Api(own)).await?;
@@ -168,6 +170,7 @@ async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Res
 async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_over() -> Result<()>
 {
     let (mut cluster, id, api) = start(1, "").await?;
+    // A short history, which twelve writes turn over.
     quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
     let start_revision = api.put("quiet/a", "1", 0).await? + 1;
     api.put("gone/a", "1", 0).await?;
@@ -195,6 +198,7 @@ async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_o
 #[tokio::test]
 async fn a_large_delete_ends_only_the_watches_of_its_keys() -> Result<()> {
     let (mut cluster, id, api) = start(1, "").await?;
+    // So that a delete of 30 keys is too large for the history.
     quorate(&cluster, &["settings", "set", "command_changes_max", "20"])?.json()?;
     for number in 0..30 {
         api.put(&format!("large/{number}"), "1", 0).await?;
@@ -232,6 +236,7 @@ async fn a_large_delete_ends_only_the_watches_of_its_keys() -> Result<()> {
 
 #[tokio::test]
 async fn each_watch_of_a_stream_counts_against_watchers_max() -> Result<()> {
+    // A limit that a few watches reach.
     let (cluster, id, api) = start(1, "[limits]\nwatchers_max = 3\n").await?;
     let mut stream = Watches::open(&api).await?;
     for _ in 1..3 {
@@ -252,7 +257,7 @@ async fn each_watch_of_a_stream_counts_against_watchers_max() -> Result<()> {
     let counts: Vec<_> =
         stream.finish().await?.iter().map(|(id, events)| (*id, events.len())).collect();
     assert_eq!(counts, [(0, 1), (1, 0), (2, 1), (3, 1)]);
-    eventually("a closed stream frees its places", async || {
+    until_true("a closed stream frees its places", async || {
         let Ok(mut stream) = Watches::open(&api).await else { return Ok(false) };
         Ok(!stream.create(everything()).await?.canceled
             && !stream.create(everything()).await?.canceled)
@@ -266,7 +271,7 @@ async fn a_lease_counts_down_on_a_follower_and_outlives_the_leader_with_its_watc
     let (mut cluster, _, api) = start(3, "").await?;
     let stream = Watches::open(&api).await?;
     let long = api.grant(0, 600).await?;
-    eventually("the TTL falls", async || {
+    until_true("the TTL falls", async || {
         Ok((500..598).contains(&api.time_to_live(long).await?.ttl))
     })
     .await?;
@@ -282,7 +287,7 @@ async fn a_lease_counts_down_on_a_follower_and_outlives_the_leader_with_its_watc
     cluster.kill(cluster.wait_leader().await?)?;
     // A member ends keep-alive streams until it has contact with the new leader; clients reopen them.
     cluster.wait_healthy().await?;
-    eventually("a renewal succeeds", async || Ok(api.renew(lease).await.is_ok())).await?;
+    until_true("a renewal succeeds", async || Ok(api.renew(lease).await.is_ok())).await?;
     // The new leader starts each TTL again, so only renewals carry the lease past this time.
     let until = Instant::now() + Duration::from_secs(TTL.cast_unsigned() + 1);
     while Instant::now() < until {
@@ -308,7 +313,7 @@ async fn a_graceful_stop_ends_a_watch_so_that_its_client_resumes() -> Result<()>
     let mut responses =
         pb::watch_client::WatchClient::new(api.0).watch(requests).await?.into_inner();
     assert!(responses.message().await?.context("no response")?.created);
-    let stop = tokio::task::spawn_blocking(move || cluster.stop(id, Duration::from_secs(60)));
+    let stop = tokio::task::spawn_blocking(move || cluster.stop(id, DEADLINE));
     let status = responses.message().await.unwrap_err();
     assert_eq!(
         (status.code(), status.message()),

@@ -15,11 +15,8 @@ use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use quorate_core::MemberId;
 use quorate_etcd_api::etcdserverpb::{self as pb, request_op};
-use quorate_tests::{
-    calls,
-    cluster::{Cluster, HEALTHY_WITHIN},
-    is_long,
-};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::{calls, cluster::Cluster, is_long};
 use tokio::{
     join,
     time::{Instant, timeout},
@@ -27,11 +24,12 @@ use tokio::{
 };
 
 use crate::etcd::{
-    Api, eventually,
+    Api,
     generator::Generator,
     request::{Request, Response},
     start,
     translation::Translation,
+    until_true,
     watches::Watches,
 };
 
@@ -109,7 +107,7 @@ impl Etcd {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(File::create(&log)?);
         let (process, api) =
             (Self(command.spawn()?), Api(calls::connect(MemberId(1), client)?.channel()));
-        let serves = eventually("etcd serves", async || Ok(api.list("a").await.is_ok())).await;
+        let serves = until_true("etcd serves", async || Ok(api.list("a").await.is_ok())).await;
         serves.with_context(|| fs::read_to_string(log).unwrap_or_default())?;
         Ok((process, api))
     }
@@ -219,9 +217,8 @@ impl Pair {
 
     async fn step(&mut self, request: &Request) -> Result<()> {
         self.counts.requests += 1;
-        let both = timeout(HEALTHY_WITHIN, async {
-            join!(self.etcd.call(request), self.ours.call(request))
-        });
+        let both =
+            timeout(DEADLINE, async { join!(self.etcd.call(request), self.ours.call(request)) });
         let (etcd, ours) = both.await.with_context(|| abridged(request))?;
         let changed_keys = etcd.as_ref().is_ok_and(|it| it.revision() > self.generator.now);
         let etcd = etcd.map(|it| self.etcd.receive(request, it, changed_keys));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
-use quorate_tests::cluster::HEALTHY_WITHIN;
+use quorate_testkit::internal::DEADLINE;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -37,14 +37,14 @@ async fn send(
 
 async fn line(connection: &mut BufReader<TcpStream>) -> Result<String> {
     let mut line = String::new();
-    ensure!(timeout(HEALTHY_WITHIN, connection.read_line(&mut line)).await?? > 0, "closed");
+    ensure!(timeout(DEADLINE, connection.read_line(&mut line)).await?? > 0, "closed");
     Ok(line.trim_end().to_owned())
 }
 
 /// Fails unless the next chunk is exactly one JSON value.
 async fn chunk(connection: &mut BufReader<TcpStream>) -> Result<Value> {
     let mut bytes = vec![0; usize::from_str_radix(&line(connection).await?, 16)? + 2];
-    timeout(HEALTHY_WITHIN, connection.read_exact(&mut bytes)).await??;
+    timeout(DEADLINE, connection.read_exact(&mut bytes)).await??;
     Ok(serde_json::from_slice(&bytes)?)
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn text(
 ) -> Result<(u16, String)> {
     let (code, mut connection) = send(address, request, headers, body).await?;
     let mut body = String::new();
-    timeout(HEALTHY_WITHIN, connection.read_to_string(&mut body)).await??;
+    timeout(DEADLINE, connection.read_to_string(&mut body)).await??;
     Ok((code, body))
 }
 

@@ -6,20 +6,21 @@ use quorate_etcd_api::{
     v3electionpb::{self as election, election_client::ElectionClient},
     v3lockpb::{LockRequest, UnlockRequest, lock_client::LockClient},
 };
-use quorate_tests::{cluster::HEALTHY_WITHIN, command::quorate};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::command::quorate;
 use tokio::{task::JoinHandle, time::timeout};
 use tonic::{Response, Status, transport::Endpoint};
 
-use crate::etcd::{Api, eventually, next, start};
+use crate::etcd::{Api, next, start, until_true};
 
 type Call<T> = JoinHandle<Result<Response<T>, Status>>;
 
 async fn await_queued(api: &Api, key: &str, is_queued: bool) -> Result<()> {
-    eventually(key, async || Ok(api.list(key).await?.is_empty() != is_queued)).await
+    until_true(key, async || Ok(api.list(key).await?.is_empty() != is_queued)).await
 }
 
 async fn outcome<T>(call: Call<T>) -> Result<Result<T, Status>> {
-    Ok(timeout(HEALTHY_WITHIN, call).await??.map(Response::into_inner))
+    Ok(timeout(DEADLINE, call).await??.map(Response::into_inner))
 }
 
 #[tokio::test]
@@ -105,6 +106,7 @@ async fn an_observer_sees_each_leader_and_proclamation_of_an_election() -> Resul
 async fn a_slow_observer_skips_to_the_present_leader() -> Result<()> {
     const LAST: usize = 150;
     let (cluster, id, api) = start(1, "").await?;
+    // A short history, so that the observer falls behind its start.
     quorate(&cluster, &["settings", "set", "history_bytes_max", "1048576"])?.json()?;
     let own = Endpoint::from_shared(format!("http://{}", cluster.endpoint(id)))?.connect().await?;
     let name = election::LeaderRequest { name: "e".into() };

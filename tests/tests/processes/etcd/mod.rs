@@ -19,8 +19,12 @@ use quorate_etcd_api::{
     etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient},
     mvccpb::KeyValue,
 };
-use quorate_tests::cluster::{Cluster, HEALTHY_WITHIN, POLL};
-use tokio::time::{Instant, sleep, timeout};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::{
+    cluster::Cluster,
+    wait::{NotYet, try_until},
+};
+use tokio::time::timeout;
 use tonic::{Status, Streaming, transport::Channel};
 
 /// Configures coordinators that serve etcd's API.
@@ -89,17 +93,11 @@ fn revision(header: Option<pb::ResponseHeader>) -> i64 {
 }
 
 async fn next<T>(stream: &mut Streaming<T>) -> Result<T> {
-    let message = timeout(HEALTHY_WITHIN, stream.message()).await.context("no message in time")?;
+    let message = timeout(DEADLINE, stream.message()).await.context("no message in time")?;
     message?.context("the stream has ended")
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while !holds().await? {
-        if Instant::now() > until {
-            bail!("not within {HEALTHY_WITHIN:?}: {what}");
-        }
-        sleep(POLL).await;
-    }
-    Ok(())
+/// Waits for a condition whose check can fail.
+async fn until_true(what: &str, mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<()> {
+    try_until(async || if holds().await? { Ok(()) } else { bail!(NotYet(what.to_owned())) }).await
 }

@@ -7,16 +7,17 @@ use futures::future::try_join_all;
 use quorate_core::MemberId;
 use quorate_etcd_api::etcdserverpb::{self as pb, request_op::Request};
 use quorate_proto::v1::{StatusRequest, cluster_service_client::ClusterServiceClient};
-use quorate_tests::cluster::{Cluster, HEALTHY_WITHIN};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::cluster::Cluster;
 
-use crate::etcd::{Api, eventually, gateway::text, prepare, start, wire::Wire};
+use crate::etcd::{Api, gateway::text, prepare, start, until_true, wire::Wire};
 
 /// Starts one of two members. It stays in its start until the other one runs.
 pub(crate) async fn alone() -> Result<(Cluster, MemberId)> {
     let (mut cluster, id) = (prepare(2, "")?, MemberId(1));
     cluster.spawn(id)?;
     let address = cluster.endpoint(id);
-    eventually("it listens", async || Ok(get(address, "/livez").await.is_ok())).await?;
+    until_true("it listens", async || Ok(get(address, "/livez").await.is_ok())).await?;
     Ok((cluster, id))
 }
 
@@ -46,11 +47,11 @@ async fn a_starting_member_keeps_clients_away_or_waiting_and_reports_its_status(
     patient.handshake().await?;
     patient.put("localhost", "patient").await?;
     patient.responses(1).await?;
-    eventually("ready", async || Ok(get(address, "/readyz").await? == (200, "ok\n".into())))
+    until_true("ready", async || Ok(get(address, "/readyz").await? == (200, "ok\n".into())))
         .await?;
 
     cluster.kill(MemberId(2))?;
-    eventually("not ready", async || Ok(get(address, "/readyz").await?.0 == 503)).await?;
+    until_true("not ready", async || Ok(get(address, "/readyz").await?.0 == 503)).await?;
     for (path, code, part) in [
         ("/livez?verbose", 200, "[+]serializable_read ok\nok\n"),
         ("/readyz/linearizable_read", 503, "[-]linearizable_read failed"),
@@ -71,9 +72,9 @@ async fn a_starting_member_keeps_clients_away_or_waiting_and_reports_its_status(
 #[tokio::test]
 async fn a_stopping_leader_serves_its_peers_until_it_follows_its_successor() -> Result<()> {
     let (mut cluster, ..) = start(3, "").await?;
-    eventually("a stopping leader follows", async || {
+    until_true("a stopping leader follows", async || {
         let leader = cluster.wait_healthy().await?;
-        cluster.stop(leader, HEALTHY_WITHIN)?;
+        cluster.stop(leader, DEADLINE)?;
         let log = cluster.log(leader);
         cluster.spawn(leader)?;
         Ok(log.rsplit_once("stopping").is_some_and(|it| it.1.contains("in contact with a leader")))

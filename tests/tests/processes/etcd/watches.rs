@@ -7,7 +7,8 @@ use quorate_etcd_api::{
     etcdserverpb::{self as pb, watch_client::WatchClient, watch_request::RequestUnion},
     mvccpb::Event,
 };
-use quorate_tests::cluster::{HEALTHY_WITHIN, POLL};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::wait::POLL;
 use tokio::{
     sync::mpsc::{UnboundedSender, unbounded_channel},
     time::{Instant, timeout},
@@ -86,7 +87,7 @@ impl Watches {
 
     /// All events up to now, by watch.
     pub(crate) async fn finish(mut self) -> Result<BTreeMap<i64, Vec<Event>>> {
-        let until = Instant::now() + HEALTHY_WITHIN;
+        let until = Instant::now() + DEADLINE;
         while Instant::now() < until {
             // etcd ignores the request while a watch is catching up.
             self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))?;
@@ -96,6 +97,6 @@ impl Watches {
                 return Ok(mem::take(&mut self.events));
             }
         }
-        bail!("no progress within {HEALTHY_WITHIN:?}")
+        bail!("no progress within {DEADLINE:?}")
     }
 }

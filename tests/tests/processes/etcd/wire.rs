@@ -6,7 +6,7 @@ use anyhow::{Result, bail, ensure};
 use prost::Message;
 use quorate_etcd_api::etcdserverpb as pb;
 use quorate_proto::v1;
-use quorate_tests::cluster::HEALTHY_WITHIN;
+use quorate_testkit::internal::DEADLINE;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -67,9 +67,9 @@ impl Wire {
     async fn next(&mut self, wanted: u8) -> Result<Vec<u8>> {
         loop {
             let mut head = [0; 9];
-            timeout(HEALTHY_WITHIN, self.0.read_exact(&mut head)).await??;
+            timeout(DEADLINE, self.0.read_exact(&mut head)).await??;
             let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
-            timeout(HEALTHY_WITHIN, self.0.read_exact(&mut payload)).await??;
+            timeout(DEADLINE, self.0.read_exact(&mut payload)).await??;
             match (head[3], head[4]) {
                 (kind, _) if kind == wanted => return Ok(payload),
                 (SETTINGS, 0) => self.0.write_all(&frame(SETTINGS, ACK, &[])).await?,

@@ -9,18 +9,19 @@ mod verdict;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_client::{Client, ClientConfig, SessionOptions};
 use quorate_core::{LogIndex, MemberId, SessionId};
 use quorate_testkit::{Faults, Proxy};
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     crash::Report,
     is_long,
+    wait::{NotYet, try_until},
 };
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, timeout},
 };
 
 use self::{load::Load, repeats::Repeats};
@@ -49,8 +50,10 @@ purge_entries = 1
 batch_commands_max = 16
 ";
 const ENTRIES_AWAY: u64 = 1_200;
-/// Longer than the whole test takes, so that no session ends by the way.
+/// Far longer than a failover, so that no session expires.
 const TTL: Duration = Duration::from_secs(60);
+/// How long a phase, and a request in it, may take. Longer than the deadline, since a phase is
+/// thousands of requests whose responses are lost.
 const PHASE: Duration = Duration::from_secs(120);
 
 /// What was done to the cluster.
@@ -155,17 +158,15 @@ async fn kill_leader(cluster: &mut Cluster, done: &mut Done, repeats: &mut Repea
     done.kills += 1;
     let leader = cluster.wait_leader().await?;
     // A busy one does not always say in time.
-    let until = Instant::now() + HEALTHY_WITHIN;
     let mut purged_at = None;
-    loop {
-        if let Ok(LogIndex(at)) = applied(cluster, leader).await
-            && at >= *purged_at.get_or_insert(at + ENTRIES_AWAY)
-        {
-            break;
-        }
-        ensure!(Instant::now() < until, "no progress after the kill of {victim}");
-        sleep(POLL).await;
-    }
+    try_until(async || {
+        let LogIndex(at) =
+            applied(cluster, leader).await.map_err(|it| NotYet(format!("{it:#}")))?;
+        let wanted = *purged_at.get_or_insert(at + ENTRIES_AWAY);
+        ensure!(at >= wanted, NotYet(format!("entry {at} of {wanted} after the kill of {victim}")));
+        Ok(())
+    })
+    .await?;
     cluster.spawn(victim)?;
     cluster.wait_caught_up(victim).await?;
     let installed = cluster.metric(victim, "quorate_storage_installs_total").await?;
@@ -181,13 +182,15 @@ async fn applied(cluster: &Cluster, id: MemberId) -> Result<LogIndex> {
 
 /// Makes a member the leader, however often it must be asked.
 async fn lead(cluster: &Cluster, id: MemberId) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while cluster.wait_leader().await? != id {
-        ensure!(Instant::now() < until, "member {id} does not lead");
-        // Whatever it says, whether it leads is asked next.
+    try_until(async || {
+        if cluster.wait_leader().await? == id {
+            return Ok(());
+        }
+        // Its result is ignored: the next poll shows who leads.
         let _ = cluster.coordinator(id).lead().await;
-    }
-    Ok(())
+        bail!(NotYet(format!("member {id} does not lead")))
+    })
+    .await
 }
 
 /// What is bound to a session goes with it, all at one revision.

@@ -9,9 +9,10 @@ use quorate_proto::v1::{
     PutRequest, Record, ResponseHeader, Selector, TransactionRequest, WriteContext, guard,
     operation, precondition, selector, store_service_client::StoreServiceClient,
 };
+use quorate_testkit::internal::DEADLINE;
 use quorate_tests::{
     calls::{Coordinator, Failure, timed},
-    cluster::{HEALTHY_WITHIN, POLL},
+    wait::{NotYet, POLL, try_until},
 };
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response};
@@ -186,7 +187,7 @@ impl Repeats {
 
 /// Sends a request until something is known of it.
 async fn send(at: &Coordinator, request: Request) -> Reply {
-    let until = Instant::now() + HEALTHY_WITHIN;
+    let until = Instant::now() + DEADLINE;
     loop {
         let reply = send_once(at, request.clone()).await;
         let Reply::Failure { code, .. } = &reply else { return reply };
@@ -232,14 +233,11 @@ fn reply<T: std::fmt::Debug>(
 
 /// Everything that these requests wrote.
 async fn entries(at: &Coordinator) -> Result<Vec<Record>> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    loop {
-        match at.entries("hand/").await {
-            Ok((_, records)) => return Ok(records),
-            Err(failure) if Instant::now() > until => return Err(failure.into()),
-            Err(_) => sleep(POLL).await,
-        }
-    }
+    try_until(async || {
+        let (_, records) = at.entries("hand/").await.map_err(|it| NotYet(it.to_string()))?;
+        Ok(records)
+    })
+    .await
 }
 
 fn key_of(key: &str) -> Key {

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_at_another_revision_is_lost_and_the_one_it_made_nobodys() {
+    fn a_response_with_a_wrong_revision_counts_as_lost_and_duplicated() {
         let mut answers = answers();
         answers[1].came = wrote(1, None);
         let found = verdict(&answers, &story());
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_was_read_at_another_time_is_lost() {
+    fn a_response_that_contradicts_the_history_counts_as_lost() {
         for (at, came) in [
             (3, wrote(5, Some((3, 2)))),
             (5, wrote(7, None)),

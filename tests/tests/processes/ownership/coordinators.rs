@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use quorate_core::{MemberId, Term};
 use quorate_tests::{
     calls::Status,
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
+    wait::{NotYet, try_until},
 };
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// What happens to coordinators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,15 +91,14 @@ async fn strike(cluster: &mut Cluster, fault: Fault, done: &mut Done) -> Result<
 
 /// Which of these members leads, in a term after `after`.
 async fn leader(cluster: &Cluster, of: &[MemberId], after: Term) -> Result<(MemberId, Term)> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    loop {
+    try_until(async || {
         for id in of {
             let status = cluster.coordinator(*id).status().await.ok().filter(Status::leads);
             if let Some(status) = status.filter(|status| status.term > after) {
                 return Ok((status.member, status.term));
             }
         }
-        ensure!(Instant::now() < until, "no leader among {of:?} in {HEALTHY_WITHIN:?}");
-        sleep(POLL).await;
-    }
+        bail!(NotYet(format!("no leader among {of:?}")))
+    })
+    .await
 }

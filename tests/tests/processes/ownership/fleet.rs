@@ -7,14 +7,14 @@ use std::{
     process::{Child, ChildStdout, Command, ExitStatus, Stdio},
     sync::{Arc, Mutex, PoisonError},
     thread::{self, JoinHandle},
-    time::Instant,
 };
 
 use anyhow::{Context, Result, bail};
 use quorate_core::{Epoch, PartitionId};
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     ownership::Claim,
+    wait::{NotYet, try_until_blocking},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -60,8 +60,7 @@ impl Fleet {
     /// coordinator answers.
     pub(crate) fn start(&mut self, name: &str) -> Result<()> {
         let (_, ttl) = WORKERS.into_iter().find(|(of, _)| *of == name).context("a worker")?;
-        let until = Instant::now() + HEALTHY_WITHIN;
-        while Instant::now() < until {
+        try_until_blocking(|| {
             let mut command = Command::new(&self.binary);
             command.args(["--endpoints", &self.endpoints, "--output", "json"]);
             command.args(["worker", "register", "--name", name, "--ttl", ttl, "--wait", "0"]);
@@ -84,8 +83,8 @@ impl Fleet {
                 Some(4 | 5) => {}
                 _ => bail!("worker {name} ended with {status} instead of being refused"),
             }
-        }
-        bail!("worker {name} was refused for {HEALTHY_WITHIN:?}")
+            bail!(NotYet(format!("worker {name} is refused")))
+        })
     }
 
     /// Starts those again that lost their session though nobody struck them: an election may take
@@ -120,17 +119,16 @@ impl Fleet {
     /// Waits for the end of a worker. Whether it said that it left.
     pub(crate) fn ended(&mut self, name: &str) -> Result<(ExitStatus, bool)> {
         let mut running = self.running.remove(name).context("it runs")?;
-        let until = Instant::now() + HEALTHY_WITHIN;
-        let status = loop {
-            if let Some(status) = running.child.try_wait()? {
-                break status;
-            }
-            if Instant::now() > until {
-                running.child.kill()?;
-                bail!("worker {name} does not end");
-            }
-            thread::sleep(POLL);
-        };
+        let exited = try_until_blocking(|| {
+            Ok(running
+                .child
+                .try_wait()?
+                .ok_or_else(|| NotYet(format!("worker {name} still runs")))?)
+        });
+        if exited.is_err() {
+            running.child.kill()?;
+        }
+        let status = exited?;
         let left = running.reader.join().map_err(|_| anyhow::anyhow!("the reader panicked"))?;
         self.left += usize::from(left);
         Ok((status, left))

@@ -13,11 +13,12 @@ use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientConfig, Reason};
 use quorate_core::{Key, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
 use quorate_tests::{
-    cluster::{Cluster, HEALTHY_WITHIN, POLL},
+    cluster::Cluster,
     ownership::{Write, violations},
+    wait::{NotYet, try_until},
 };
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep};
+use tokio::{runtime::Handle, task::spawn_blocking, time::sleep};
 
 use self::{
     coordinators::Done,
@@ -93,15 +94,12 @@ struct Field {
 impl Field {
     /// Waits until the owners of the partitions are as wanted.
     async fn until_owners(&self, wanted: impl Fn(&[Option<String>]) -> bool) -> Result<()> {
-        let give_up = Instant::now() + HEALTHY_WITHIN;
-        loop {
+        try_until(async || {
             let owners = self.owners().await?;
-            if wanted(&owners) {
-                return Ok(());
-            }
-            ensure!(Instant::now() < give_up, "not in time: {owners:?}");
-            sleep(POLL).await;
-        }
+            ensure!(wanted(&owners), NotYet(format!("the owners are {owners:?}")));
+            Ok(())
+        })
+        .await
     }
 
     async fn owners(&self) -> Result<Vec<Option<String>>> {
@@ -161,8 +159,7 @@ impl Field {
     async fn move_half(&mut self, target: &str) -> Result<()> {
         let half = PARTITIONS / 2;
         let ids = || (0..half).map(|index| PartitionId { network: name("net"), index });
-        let give_up = Instant::now() + HEALTHY_WITHIN;
-        loop {
+        try_until(async || {
             self.fleet.mend()?;
             match self.client.move_partitions(ids().collect(), Some(&name(target))).await {
                 Ok(_) => {}
@@ -172,12 +169,11 @@ impl Field {
             let owners = self.owners().await?;
             let mut moved = owners.iter().take(half as usize);
             let arrived = moved.all(|owner| owner.as_deref() == Some(target));
-            if arrived && owners.iter().all(Option::is_some) {
-                return Ok(());
-            }
-            ensure!(Instant::now() < give_up, "not moved to {target} in time: {owners:?}");
-            sleep(POLL).await;
-        }
+            let is_done = arrived && owners.iter().all(Option::is_some);
+            ensure!(is_done, NotYet(format!("not moved to {target}: {owners:?}")));
+            Ok(())
+        })
+        .await
     }
 
     /// Every fault once, two at a time.
@@ -212,6 +208,7 @@ impl Field {
 async fn no_two_sessions_own_a_partition() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let endpoints = cluster.endpoints();
+    // Calls must outlast the loss of a quorum and the election after it.
     let config = ClientConfig::new(endpoints.split(',')).with_timeout(Duration::from_secs(30));
     let client = Client::new(config)?;
     let (end, recorder) = recorder::start(client.clone());
@@ -221,16 +218,14 @@ async fn no_two_sessions_own_a_partition() -> Result<()> {
         field.fleet.start(worker)?;
     }
     // Killing owners in turn is a crash loop, and a backoff would leave fewer grants to check.
-    let (backoff, give_up) =
-        (Key::setting(&name("partition_crash_backoff")), Instant::now() + HEALTHY_WITHIN);
-    while let Err(error) = client.put(&backoff, "0").await {
-        ensure!(Instant::now() < give_up, "the feature level was not raised: {error}");
-        sleep(POLL).await;
-    }
+    let backoff = Key::setting(&name("partition_crash_backoff"));
+    let not_raised = |error| NotYet(format!("the feature level is not raised: {error}"));
+    try_until(async || Ok(client.put(&backoff, "0").await.map_err(not_raised)?)).await?;
     client.apply_network(&name("net"), spec()).await?;
     field.until_owners(|owners| owners.iter().all(Option::is_some)).await?;
 
-    let striking = tokio::spawn(coordinators::run(cluster));
+    // On a thread of its own: the fleet blocks this one, and futures of async closures are not `Send`.
+    let striking = spawn_blocking(|| Handle::current().block_on(coordinators::run(cluster)));
     field.run().await?;
     let (_cluster, Done { kills, pauses, leader_changes }) = striking.await??;
     field.fleet.mend()?;

@@ -1,6 +1,8 @@
 //! Backups through pipes, restores on one member, and deleted values.
 
-use crate::recovery::site::{Site, eventually};
+use quorate_testkit::internal::until_blocking;
+
+use crate::recovery::site::Site;
 
 #[test]
 fn a_backup_goes_through_pipes_whole_or_fails() {
@@ -36,7 +38,7 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
     site.wipe(1);
     site.wipe(2);
     let waiting = site.serve(2);
-    eventually("it waits", || site.data(2).join("founding").exists());
+    until_blocking("it waits", || site.data(2).join("founding").exists());
     site.start("quorate snapshot restore backup --config 2.toml").fails(1, "in use");
     drop(waiting);
     let restore = "quorate snapshot restore backup --config 2.toml --config 1.toml";
@@ -63,7 +65,7 @@ fn one_initial_member_is_restored_alone_and_another_rejoins() {
     site.succeed("quorate snapshot restore backup --config 2.toml --alone");
     let _second = site.serve(2);
     let rejoin = site.start("quorate member rejoin --config 1.toml");
-    eventually("it is added", || rejoin.stderr().contains("start the coordinator"));
+    until_blocking("it is added", || rejoin.stderr().contains("start the coordinator"));
     // Interrupted, it continues.
     drop(rejoin);
     let _first = site.serve(1);

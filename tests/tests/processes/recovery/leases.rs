@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::recovery::site::{Site, eventually};
+use quorate_testkit::internal::until_blocking;
+
+use crate::recovery::site::Site;
 
 #[test]
 fn a_lock_is_granted_only_after_its_former_holder_has_stopped() {
@@ -13,7 +15,7 @@ fn a_lock_is_granted_only_after_its_former_holder_has_stopped() {
         "exec quorate lock job --ttl 6s --endpoints {} -- sh -c 'while :; do echo old >> log; sleep 0.05; done'",
         site.client(2)
     ));
-    eventually("it holds the lock", || site.path("log").exists());
+    until_blocking("it holds the lock", || site.path("log").exists());
     site.succeed(&format!("quorate kv list --endpoints {}", site.client(1)));
     drop(running);
     site.succeed("quorate recover --config 1.toml --yes");

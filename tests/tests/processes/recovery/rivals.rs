@@ -1,6 +1,8 @@
 //! A restored or recovered member beside members that still run. The simulation has the partitions.
 
-use crate::recovery::site::{Site, eventually};
+use quorate_testkit::internal::until_blocking;
+
+use crate::recovery::site::Site;
 
 const CONTESTED: &str = "another cluster serves";
 const REPLACED: &str = "its cluster was replaced";
@@ -20,7 +22,9 @@ fn a_restore_beside_a_quorum_is_refused_does_not_serve_and_raises_an_alert() {
         site.start("exec quorate serve --config 3.toml --data-dir data/4").fails(1, CONTESTED);
     }
     assert_eq!([1, 2].map(|machine| site.get(machine, "orders")), ["8"; 2]);
-    eventually("the alert", || site.succeed("quorate health || true").contains("rival_cluster"));
+    until_blocking("the alert", || {
+        site.succeed("quorate health || true").contains("rival_cluster")
+    });
 }
 
 #[test]

@@ -6,15 +6,12 @@ use std::{
     process::{Child, Stdio},
     sync::atomic::{AtomicUsize, Ordering},
     thread,
-    time::{Duration, Instant},
 };
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until_blocking;
 use quorate_tests::{cluster::binary, story::MountPoints};
 use serde_json::Value;
-
-/// How long anything may take on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 
 pub(crate) struct Site {
     mounts: MountPoints,
@@ -120,7 +117,7 @@ impl Site {
     #[track_caller]
     pub(crate) fn await_voters(&self, machine: usize, count: usize) {
         let list = format!("quorate member list --endpoints {}", self.client(machine));
-        eventually("the voters", || self.succeed(&list).matches(" voter ").count() == count);
+        until_blocking("the voters", || self.succeed(&list).matches(" voter ").count() == count);
     }
 
     /// Reads a key through one machine.
@@ -169,8 +166,7 @@ impl Process {
 
     #[track_caller]
     pub(crate) fn code(&mut self) -> Option<i32> {
-        eventually("the command ends", || self.child.try_wait().unwrap().is_some());
-        self.child.wait().unwrap().code()
+        until_blocking("the command ends", || self.child.try_wait().unwrap()).code()
     }
 }
 
@@ -182,14 +178,5 @@ impl Drop for Process {
         if thread::panicking() {
             eprintln!("--- {}\n{}{}", self.stdout.display(), self.stdout(), self.stderr());
         }
-    }
-}
-
-#[track_caller]
-pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        thread::sleep(Duration::from_millis(50));
     }
 }

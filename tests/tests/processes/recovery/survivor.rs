@@ -5,9 +5,10 @@ use std::{fs, time::Duration};
 use quorate::Node;
 use quorate_client::{Client, ClientConfig};
 use quorate_node::restore::read_backup;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use tokio::runtime::Runtime;
 
-use crate::recovery::site::{PATIENCE, Site, eventually};
+use crate::recovery::site::Site;
 
 const REPLACED: &str = "its cluster was replaced";
 
@@ -18,7 +19,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
     site.succeed("quorate member transfer 1");
     runtime.block_on(async {
         let client = Client::new(ClientConfig::new([site.client(1)])).unwrap();
-        client.put("acknowledged", "1").timeout(PATIENCE).await.unwrap();
+        client.put("acknowledged", "1").timeout(DEADLINE).await.unwrap();
         drop((second, third));
         client.put("in-doubt", "2").timeout(Duration::from_secs(3)).await.unwrap_err();
     });
@@ -43,7 +44,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
     site.serve(2).fails(1, "quorate member rejoin");
     let _others = [3, 2].map(|machine| {
         let rejoin = site.start(&format!("quorate member rejoin --config {machine}.toml"));
-        eventually("it is added", || rejoin.stderr().contains("start the coordinator"));
+        until_blocking("it is added", || rejoin.stderr().contains("start the coordinator"));
         let serving = site.serve(machine);
         assert_eq!(rejoin.succeeds(), format!("member {machine} is back as a voter\n"));
         serving
@@ -102,7 +103,7 @@ fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
 
     let (_first, learner) = (site.serve(1), site.serve(4));
     let status = format!("quorate status --endpoints {},{}", site.client(1), site.client(4));
-    eventually("both respond", || {
+    until_blocking("both respond", || {
         let mut asked = site.start(&status);
         asked.code() == Some(4) && asked.stderr().contains("recover member")
     });
@@ -152,7 +153,7 @@ fn an_embedded_node_is_recovered_and_restored_without_a_file() {
     let run_all = |check: &dyn Fn(&[Node])| {
         let nodes = runtime.block_on(futures::future::join_all([1, 2, 3].map(|machine| {
             let node = Node::builder("shop", site.data(machine)).listen(site.peer(machine));
-            node.seeds([1, 2, 3].map(|seed| site.peer(seed))).start_timeout(PATIENCE).start()
+            node.seeds([1, 2, 3].map(|seed| site.peer(seed))).start_timeout(DEADLINE).start()
         })));
         let nodes: Vec<_> = nodes.into_iter().map(Result::unwrap).collect();
         check(&nodes);

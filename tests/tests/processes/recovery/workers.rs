@@ -4,10 +4,11 @@ use std::{fs, time::Duration};
 
 use quorate::{Client, Route};
 use quorate_core::Name;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use quorate_worker::{Caller, CallerOptions};
 use tokio::{runtime::Runtime, sync::watch};
 
-use crate::recovery::site::{PATIENCE, Process, Site, eventually};
+use crate::recovery::site::{Process, Site};
 
 const WORKER: &str =
     "exec quorate worker run --name w1 --ttl 3s --listen 127.0.0.1:0 --components c.toml";
@@ -32,7 +33,7 @@ fn worker_commands_register_again_or_exit() {
     let mut worker = site.start(WORKER);
     site.succeed("echo before | quorate network send n out");
     let mut idle = site.start("exec quorate worker register --name w2 --ttl 5m --capacity cpu=0");
-    eventually("it is registered", || idle.stdout().contains("registered"));
+    until_blocking("it is registered", || idle.stdout().contains("registered"));
     site.succeed("quorate worker drain w2");
 
     let runtime = Runtime::new().unwrap();
@@ -46,7 +47,7 @@ fn worker_commands_register_again_or_exit() {
     assert!(idle.code().is_some_and(|code| code != 0));
     site.succeed("echo after | quorate network send n out");
     assert_eq!(fs::read_to_string(site.path("out")).unwrap(), "before\nafter\n");
-    let refused = runtime.block_on(caller.request("", "stale", PATIENCE)).unwrap_err();
+    let refused = runtime.block_on(caller.request("", "stale", DEADLINE)).unwrap_err();
     assert!(refused.to_string().contains("the cluster was restored"), "{refused}");
 
     // An empty cluster has none of its networks: somebody must look at that.
@@ -77,13 +78,13 @@ fn shards_singletons_and_followed_values_continue() {
             std::future::pending().await
         }
     });
-    eventually("both run", || leads.borrow().is_some() && !shards.owned().is_empty());
+    until_blocking("both run", || leads.borrow().is_some() && !shards.owned().is_empty());
 
     let _running = go_back(&site, running);
     site.succeed("quorate kv put limit 2");
-    eventually("the followed value", || *limit.get() == 2);
-    eventually("the singleton", || *leads.borrow() > Some(0));
-    eventually("the shard", || shards.owned().iter().any(|it| it.epoch().restore.get() > 0));
+    until_blocking("the followed value", || *limit.get() == 2);
+    until_blocking("the singleton", || *leads.borrow() > Some(0));
+    until_blocking("the shard", || shards.owned().iter().any(|it| it.epoch().restore.get() > 0));
     runtime.block_on(async { shards.owned()[0].put("cart", "1").await }).unwrap();
-    eventually("the route", || matches!(gateway.try_route("a"), Some(Route::Remote(_))));
+    until_blocking("the route", || matches!(gateway.try_route("a"), Some(Route::Remote(_))));
 }

@@ -10,7 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tests::{cluster::HEALTHY_WITHIN, command::Ran};
+use quorate_testkit::internal::DEADLINE;
+use quorate_tests::command::Ran;
 use serde_json::json;
 
 use crate::released::{
@@ -38,7 +39,7 @@ pub(crate) fn request(address: SocketAddr, line: &str) -> Result<Ran> {
     let (method, rest) = line.split_once(' ').context("a request has a path")?;
     let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(HEALTHY_WITHIN))?;
+    stream.set_read_timeout(Some(DEADLINE))?;
     // HTTP/1.0, so that the response is not chunked.
     let headers = format!("Host: {address}\r\nContent-Length: {}", body.len());
     stream.write_all(format!("{method} {path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes())?;
@@ -46,7 +47,7 @@ pub(crate) fn request(address: SocketAddr, line: &str) -> Result<Ran> {
     let status = lines.next().context("no response")??;
     let code = status.split(' ').nth(1).context("no status")?.parse()?;
     let mut output = Vec::new();
-    let until = Instant::now() + HEALTHY_WITHIN;
+    let until = Instant::now() + DEADLINE;
     for line in lines {
         ensure!(Instant::now() < until, "the response to {path} does not end");
         let line = line?;

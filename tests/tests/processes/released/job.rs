@@ -15,7 +15,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tests::upgrade::worker::{WorkerProcess, eventually};
+use quorate_tests::{upgrade::worker::WorkerProcess, wait::until_ok};
 
 use crate::released::{
     Release,
@@ -143,7 +143,7 @@ async fn a_half_done_job_finishes_from_its_backup() -> Result<()> {
 
 /// Waits until its session has expired.
 fn remove_old_worker(member: &Member) -> Result<()> {
-    eventually(|| member.succeed("worker leave w1").map(drop))
+    until_ok(|| member.succeed("worker leave w1").map(drop))
 }
 
 /// Starts the coordinator and runs the job to its end. `change` runs before the first new worker starts.
@@ -160,7 +160,7 @@ pub(crate) async fn finish(
 
     let worker = member.worker("w2")?;
     let remaining = Expected::before_repair(ACKNOWLEDGED + 1..=LINES).output;
-    let delivered = eventually(|| {
+    let delivered = until_ok(|| {
         let missing = &remaining - &output(member)?;
         ensure!(missing.is_empty(), "not delivered: {missing:?}");
         Ok(())
@@ -207,7 +207,7 @@ pub(crate) fn stall(member: &mut Member) -> Result<WorkerProcess> {
     member.succeed("network apply job.toml")?;
     // A short TTL, because the tests wait for this session to expire.
     let worker = WorkerProcess::start(member.command()?, "w1", "5s")?;
-    let stalled = eventually(|| {
+    let stalled = until_ok(|| {
         let offsets = rows(member, "kv list networks/job/position/", ["value"])?;
         let ready = offsets.iter().filter(|[it]| it.starts_with(&format!("{ACKNOWLEDGED} ")));
         ensure!(ready.count() == SOURCES.len(), "offsets are {offsets:?}");

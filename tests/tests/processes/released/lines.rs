@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tests::upgrade::worker::eventually;
+use quorate_tests::wait::until_ok;
 
 use crate::released::{
     Release,
@@ -71,7 +71,7 @@ fn released_message_commands_do_what_they_did() -> Result<()> {
         let (before, rest) = list.split_at(list.find("$ network top").unwrap_or(list.len()));
         let mut broken = replay(&member, before, Compare::Types)?;
         // Workers report their problems once a second.
-        eventually(|| {
+        until_ok(|| {
             let top = member.succeed("network top lines --once")?.stdout;
             ensure!(
                 top.contains("messages fail") || !rest.contains("messages fail"),

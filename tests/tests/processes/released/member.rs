@@ -9,15 +9,15 @@ use std::{
     path::Path,
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU16, Ordering},
-    time::Instant,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use quorate_node::config::ServerConfig;
 use quorate_tests::{
-    cluster::{HEALTHY_WITHIN, POLL, binary},
+    cluster::binary,
     command::{Ran, finish},
-    upgrade::worker::{TTL, WorkerProcess, command_in, eventually},
+    upgrade::worker::{TTL, WorkerProcess, command_in},
+    wait::{NotYet, try_until_blocking, until_ok},
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -65,7 +65,8 @@ impl Member {
             }
         }
         let [_, a, b, c] = std::process::id().to_be_bytes();
-        let own = Ipv4Addr::new(127, 1 + a % 250, b, c);
+        // Process ids have 22 bits, so `Cluster` uses 127.1 to 127.64. Stories use 127.128 and above.
+        let own = Ipv4Addr::new(127, 65 + a % 63, b, c);
         let port = 7400 + 10 * COUNT.fetch_add(1, Ordering::Relaxed);
         let [client, peer, metrics] = [port, port + 1, port + 2].map(|port| (own, port).into());
         let member = Self {
@@ -135,22 +136,28 @@ impl Member {
     }
 
     fn wait_serving(&mut self) -> Result<()> {
-        let until = Instant::now() + HEALTHY_WITHIN;
-        // A linearizable read.
-        while !self.run("GET /v1/store/range?selector=any").is_ok_and(|read| read.code == 200) {
+        let log = self.folder().join("log");
+        try_until_blocking(|| {
+            // A linearizable read.
+            if self.run("GET /v1/store/range?selector=any").is_ok_and(|read| read.code == 200) {
+                return Ok(());
+            }
             let ended = self.process.as_mut().and_then(|process| process.try_wait().ok()?);
-            let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-            ensure!(ended.is_none(), "the coordinator refuses the data:\n{}", log());
-            ensure!(Instant::now() < until, "no leader in {HEALTHY_WITHIN:?}:\n{}", log());
-            std::thread::sleep(POLL);
-        }
+            ensure!(ended.is_none(), "the coordinator refuses the data");
+            bail!(NotYet("no leader".into()))
+        })
+        .with_context(|| fs::read_to_string(log).unwrap_or_default())?;
         self.first_status = self.call("GET /v1/cluster/status")?;
         // A restored member first reports its memory, which gives the store a quota.
         if self.first_status["level"].as_u64() >= Some(QUOTAS_LEVEL) {
-            while self.call("GET /v1/quota/list")?["quotas"][0]["bytes_max"] == 0 {
-                ensure!(Instant::now() < until, "the store has no quota in {HEALTHY_WITHIN:?}");
-                std::thread::sleep(POLL);
-            }
+            try_until_blocking(|| {
+                let quotas = self.call("GET /v1/quota/list")?;
+                ensure!(
+                    quotas["quotas"][0]["bytes_max"] != 0,
+                    NotYet("the store has no quota".into())
+                );
+                Ok(())
+            })?;
             self.first_status = self.call("GET /v1/cluster/status")?;
         }
         Ok(())
@@ -169,7 +176,7 @@ impl Member {
 
     /// Waits until the feature level is the highest that the coordinator knows.
     pub(crate) fn wait_newest_level(&self) -> Result<()> {
-        eventually(|| {
+        until_ok(|| {
             let status = self.succeed("status")?.json()?;
             ensure!(status[0]["level"] == status[0]["level_known"], "not raised: {status:?}");
             Ok(())

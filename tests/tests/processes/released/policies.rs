@@ -14,7 +14,7 @@
 use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tests::upgrade::worker::eventually;
+use quorate_tests::wait::until_ok;
 use serde_json::json;
 
 use crate::released::{
@@ -79,7 +79,7 @@ fn released_deadlines_pass() -> Result<()> {
     for &release in Release::WITH_POLICIES {
         let mut member = unpack(release)?;
         member.start_at(release.recorded_ms + 2 * DAY_MS)?;
-        eventually(|| {
+        until_ok(|| {
             expect(&member, "kv list code/", ["key"], "code/century, code/renewed")?;
             expect(&member, "allocation list", ["tenant", "state"], "train granted, try waiting")?;
             expect(&member, "partition holds --network stock", ["policy", "worker"], "pin s1")
@@ -147,17 +147,17 @@ pub(crate) fn record(release: Release) -> Result<()> {
     member.run("network apply changed.toml --name job --timeout 2s")?;
     ensure!(is_pending(&member)?, "the change did not wait for the messages in flight");
     worker.kill()?;
-    eventually(|| expect(&member, "session list", ["id"], ""))?;
+    until_ok(|| expect(&member, "session list", ["id"], ""))?;
     let session = place_stock(&member)?;
     member.succeed("pool create gpus --capacity gpu=8 --tenant 'train guarantee=gpu=4' --tenant try --grace 24h")?;
     member.succeed(&format!(
         "allocation request gpus --tenant try --amount gpu=8 --session {session}"
     ))?;
-    eventually(|| expect(&member, "allocation list", ["state"], "granted"))?;
+    until_ok(|| expect(&member, "allocation list", ["state"], "granted"))?;
     member.succeed(&format!(
         "allocation request gpus --tenant train --amount gpu=4 --session {session}"
     ))?;
-    eventually(|| check_as_recorded(&member))?;
+    until_ok(|| check_as_recorded(&member))?;
     // Later, only the state's hash shows these: the list omits holds that the machine's clock has passed.
     ensure!(holds(&member)? == "affinity s2, pin s1, restart_grace s2", "no partition waits");
     member.succeed(&format!("snapshot save {BACKUP}"))?;
@@ -174,7 +174,7 @@ fn place_stock(member: &Member) -> Result<String> {
     let (s1, s2) = (register(member, "s1", "a")?, register(member, "s2", "b")?);
     member.succeed("network apply stock.toml")?;
     let owners = "partition list --network stock";
-    eventually(|| expect(member, owners, ["owner"], "s1, s1, s1, s2"))?;
+    until_ok(|| expect(member, owners, ["owner"], "s1, s1, s1, s2"))?;
     let connections = rows(member, "connection list --network stock", ["id", "from"])?;
     for ([id, _], report) in connections.iter().zip(["--up", "--broken reset"]) {
         member.succeed(&format!("connection report {id} --session {s1} {report}"))?;

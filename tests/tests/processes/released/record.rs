@@ -7,9 +7,9 @@
 //! The lists of commands keep their commands and get the answers of that binary. Afterwards, set the release's
 //! `recorded_ms` to the present time. docs/internals/testing.md has the steps for a new release.
 
-use std::{fs, time::Instant};
+use std::fs;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use quorate_core::MemberId;
 use quorate_proto::v1::{
     ObservedLoad, OpenSessionRequest, RegisterWorkerRequest, ReportLoadsRequest, Resources,
@@ -18,7 +18,7 @@ use quorate_proto::v1::{
 };
 use quorate_tests::{
     calls::{self, Coordinator, timed},
-    cluster::{HEALTHY_WITHIN, POLL},
+    wait::{NotYet, try_until, try_until_blocking},
 };
 
 use crate::released::{
@@ -31,6 +31,7 @@ use crate::released::{
 const RELEASE: Release = Release::ALL[Release::ALL.len() - 1];
 
 /// One command a line. Sessions, workers and loads are written between them, by calls.
+/// The history is kept for 30 days, so that the recorded events do not age out.
 const FIRST: &str = "\
 kv put greeting hello
 kv put greeting 'good day' --reason 'more polite' --label ada
@@ -152,6 +153,7 @@ async fn fill(member: &Member) -> Result<()> {
     report_loads(&coordinator, session).await?;
     wait(member, "watch --snapshot --kind load", "load_ppm", 2)?;
 
+    // Raises a disk alert promptly, and then stops the controllers that would change the recorded state.
     let alert = "settings set health_disk_free_bytes_min 1125899906842624
 settings set health_failures_min 1
 settings set health_interval_ms 100
@@ -160,11 +162,14 @@ settings set health_enabled 1";
     wait(member, "health", "\"check\"", 1)?;
     type_all(member, "settings set health_enabled 0\nsettings set distribute_enabled 0", "")?;
     let address = member.metrics();
-    let until = Instant::now() + HEALTHY_WITHIN;
-    while calls::metric(address, "quorate_checkpoint_index").await? < 1.0 {
-        ensure!(Instant::now() < until, "no checkpoint was made");
+    try_until(async || {
+        if calls::metric(address, "quorate_checkpoint_index").await? >= 1.0 {
+            return Ok(());
+        }
         type_all(member, "kv put many/3 three", "")?;
-    }
+        bail!(NotYet("no checkpoint was made".into()))
+    })
+    .await?;
     type_all(member, LAST, "")?;
     let checkpoint = calls::metric(address, "quorate_checkpoint_index").await?;
     let applied = calls::metric(address, "quorate_applied_index").await?;
@@ -182,15 +187,15 @@ fn type_all(member: &Member, lines: &str, session: &str) -> Result<()> {
 
 /// Until a command shows a text so often.
 fn wait(member: &Member, line: &str, text: &str, times: usize) -> Result<()> {
-    let until = Instant::now() + HEALTHY_WITHIN;
-    loop {
+    try_until_blocking(|| {
         let shown = member.run(line)?.stdout;
-        if shown.matches(text).count() >= times {
-            return Ok(());
-        }
-        ensure!(Instant::now() < until, "{line} does not show {text} {times} times: {shown}");
-        std::thread::sleep(POLL);
-    }
+        let count = shown.matches(text).count();
+        ensure!(
+            count >= times,
+            NotYet(format!("{line} shows {text} {count} of {times} times: {shown}"))
+        );
+        Ok(())
+    })
 }
 
 async fn open_session(coordinator: &Coordinator) -> Result<SessionId> {

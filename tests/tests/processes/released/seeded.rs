@@ -21,7 +21,7 @@ use quorate_etcd_api::etcdserverpb::{
 };
 use quorate_tests::{
     calls::{self, timed},
-    upgrade::worker::eventually,
+    wait::until_ok,
 };
 use tonic::{Code, transport::Channel};
 
@@ -176,7 +176,7 @@ fn check_as_recorded(member: &Member) -> Result<()> {
 /// Each overdue timer fires once, and the others can be cancelled.
 fn finish_alarms(member: &Member) -> Result<()> {
     let worker = member.worker("w4")?;
-    eventually(|| check_alarms(member, "set due", 1)).with_context(|| worker.log())?;
+    until_ok(|| check_alarms(member, "set due", 1)).with_context(|| worker.log())?;
     send_alarms(member, "cancel")?;
     check_alarms(member, "set due cancel", 0)?;
     worker.stop()
@@ -233,7 +233,7 @@ pub(crate) async fn record(release: Release) -> Result<()> {
     send_alarms(&member, "set")?;
     worker.kill()?;
     serve_carts(&member).await?;
-    eventually(|| {
+    until_ok(|| {
         let sessions = member.succeed("session list")?.json()?;
         ensure!(sessions.is_empty(), "sessions remain: {sessions:?}");
         Ok(())

@@ -2,20 +2,18 @@
 
 use std::sync::{Arc, Mutex};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use quorate_client::FlowOptions;
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Pool, PoolPolicy, Process, Resources,
     Tenant,
 };
 use quorate_testkit::TestCluster;
+use quorate_tests::wait::{NotYet, try_until};
 use quorate_worker::{Components, Failure, Message, Output, Worker, WorkerEvent};
-use tokio::{
-    sync::oneshot,
-    time::{Duration, sleep, timeout},
-};
+use tokio::sync::oneshot;
 
-use crate::running::{PATIENCE, options};
+use crate::running::options;
 
 struct Idle;
 
@@ -46,7 +44,7 @@ fn gpus() -> Result<Resources> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_partition_waits_for_what_its_pool_grants() -> Result<()> {
+async fn a_partition_starts_only_after_its_pool_grants_its_needs() -> Result<()> {
     let cluster = TestCluster::start(1).await?;
     let client = cluster.client()?;
     let tenant = Tenant { weight: 1, ..Tenant::default() };
@@ -62,12 +60,12 @@ async fn a_partition_waits_for_what_its_pool_grants() -> Result<()> {
         heard.lock().expect("nobody panics").push(event);
     }));
     let happens = async |what: &str, event: WorkerEvent| {
-        let seen = timeout(PATIENCE, async {
-            while !told.lock().expect("nobody panics").contains(&event) {
-                sleep(Duration::from_millis(10)).await;
-            }
-        });
-        seen.await.with_context(|| format!("{what}: {:?}", told.lock()))
+        try_until(async || {
+            let told = told.lock().expect("nobody panics");
+            ensure!(told.contains(&event), NotYet(format!("{what}: {told:?}")));
+            Ok(())
+        })
+        .await
     };
     let (first, second) = (Name::new("first")?, Name::new("second")?);
     let started = |network: &Name| WorkerEvent::Started {

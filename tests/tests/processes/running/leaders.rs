@@ -2,27 +2,24 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use quorate_core::{
     ConnectionPolicy, MemberId, Name, NetworkSpec, Parallelism, Partition, PartitionPolicy,
     Process, ProcessEdge, Throughput,
 };
 use quorate_node::Coordinator;
-use quorate_testkit::TestCluster;
+use quorate_testkit::{TestCluster, internal::until};
 use quorate_worker::Worker;
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::sync::oneshot;
 
-use crate::running::{CONTROLLERS, PATIENCE, done, load::Load, options};
+use crate::running::{CONTROLLERS, done, load::Load, options};
 
 /// Messages a second: an instance works for a fortieth of its time, or for some more when others use the machine.
 const EVEN: u64 = 5;
 const LEADERS: u64 = 100;
 /// How often each leader looks before the next one comes: it does nothing at its first look.
 const LOOKS: u64 = 3;
-/// They look at once, and nothing rests after a change.
+/// Short intervals and no cooldowns: a change that a new leader would make shows within its term.
 const SETTINGS: [(&str, &str); 7] = [
     ("balance_cooldown_ms", "0"),
     ("balance_interval_ms", "100"),
@@ -48,15 +45,11 @@ fn network() -> Result<NetworkSpec> {
 }
 
 /// Waits until all controllers of a leader have looked.
-async fn look(leader: &Coordinator) -> Result<()> {
+async fn look(leader: &Coordinator) {
     let looks = || CONTROLLERS.map(|it| leader.activity().counts(it).looks);
     let before = looks();
-    let looked = timeout(PATIENCE, async {
-        while looks().iter().zip(before).any(|(now, before)| now - before < LOOKS) {
-            sleep(Duration::from_millis(10)).await;
-        }
-    });
-    looked.await.context("a leader does not look")
+    let has_looked = async || looks().iter().zip(before).all(|(now, before)| now - before >= LOOKS);
+    until("the leader's controllers run", has_looked).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,47 +67,32 @@ async fn a_hundred_leaders_change_nothing_under_even_load() -> Result<()> {
         workers.push((end, tokio::spawn(worker.run(async { drop(ended.await) }, |_| {}))));
     }
     client.apply_network(&Name::new("net")?, network()?).await?;
-    let began = timeout(PATIENCE, async {
-        while load.sent.load(Ordering::SeqCst) < 3 * EVEN {
-            sleep(Duration::from_millis(10)).await;
-        }
-    });
-    began.await.context("nothing is sent")?;
+    until("messages are sent", async || load.sent.load(Ordering::SeqCst) >= 3 * EVEN).await;
     // What exchanges messages comes together first.
     let leader = cluster.coordinator(cluster.leader().await?)?;
-    let settled = timeout(PATIENCE, async {
-        loop {
-            let at = leader.view().state.revision();
-            for _ in 0..LOOKS {
-                look(&leader).await?;
-            }
-            let state = &leader.view().state;
-            let is_measured = state.all::<Throughput>().count() == 2;
-            // More than one instance, from a busy moment, would be taken back later.
-            let mut placed =
-                state.all::<Partition>().flat_map(|(_, partition)| &partition.processes);
-            let has_one_each = placed.all(|process| process.parallelism == 1);
-            if is_measured && has_one_each && done(state, at).is_empty() {
-                return anyhow::Ok(at);
-            }
+    let settled = until("the network settles", async || {
+        let at = leader.view().state.revision();
+        for _ in 0..LOOKS {
+            look(&leader).await;
         }
-    });
-    let settled = settled.await.context("it does not settle")??;
+        let state = &leader.view().state;
+        let is_measured = state.all::<Throughput>().count() == 2;
+        // More than one instance, from a busy moment, would be taken back later.
+        let mut placed = state.all::<Partition>().flat_map(|(_, partition)| &partition.processes);
+        let has_one_each = placed.all(|process| process.parallelism == 1);
+        (is_measured && has_one_each && done(state, at).is_empty()).then_some(at)
+    })
+    .await;
     for turn in 0..LEADERS {
         let next = MemberId(turn % 3 + 1);
         client.transfer_leader(Some(next)).await?;
         let leader = cluster.coordinator(next)?;
-        look(&leader).await?;
+        look(&leader).await;
         let done = done(&leader.view().state, settled);
         assert_eq!(done, Vec::<String>::new(), "leader {turn}");
     }
     load.rate.store(0, Ordering::SeqCst);
-    let arrived = timeout(PATIENCE, async {
-        while load.left() > 0 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    });
-    arrived.await.context("messages are missing")?;
+    until("all messages arrive", async || load.left() == 0).await;
     assert_eq!(load.again.load(Ordering::SeqCst), 0, "nothing was interrupted");
     for (end, running) in workers {
         drop(end);

@@ -15,9 +15,6 @@ use quorate_core::{Revision, State};
 use quorate_node::controller::ControllerName;
 use quorate_worker::WorkerOptions;
 
-/// Generous: waited for only when something is wrong.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// Those that change where and how processes run.
 const CONTROLLERS: [ControllerName; 3] =
     [ControllerName::Balancer, ControllerName::Partitioner, ControllerName::Scaler];
@@ -30,7 +27,8 @@ fn done(state: &State, after: Revision) -> Vec<String> {
     theirs.map(|event| event.origin.reason.to_string()).collect()
 }
 
-/// A worker that others reach on this machine, and that reports ten times a second.
+/// A worker that others reach on this machine, and that reports its load ten times a second, so that
+/// the controllers can react in fractions of a second.
 fn options() -> WorkerOptions {
     let mut options = WorkerOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     options.limits.load_interval = Duration::from_millis(100);

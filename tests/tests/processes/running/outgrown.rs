@@ -3,19 +3,17 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::atomic::Ordering, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, PartitionState, Process,
     ProcessEdge, Resources, Revision,
 };
 use quorate_testkit::TestCluster;
+use quorate_tests::wait::{NotYet, try_until};
 use quorate_worker::{Worker, WorkerOptions};
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::sync::oneshot;
 
-use crate::running::{PATIENCE, done, load::Load, options};
+use crate::running::{done, load::Load, options};
 
 /// Messages a second: two processes need one instance each, then eight each.
 const CALM: u64 = 4;
@@ -65,26 +63,21 @@ async fn becomes(
     partitions: RangeInclusive<usize>,
     what: &str,
 ) -> Result<()> {
-    let (client, mut seen) = (cluster.client()?, String::new());
-    let reached = timeout(PATIENCE, async {
-        loop {
-            let all = client.list_partitions(None).await?.value;
-            let live = all.iter().filter(|(_, it)| it.value.state != PartitionState::Deleted);
-            let owners = live.clone().filter_map(|(_, it)| it.value.owner.clone());
-            let owners: BTreeSet<_> = owners.map(|owner| owner.worker).collect();
-            let has_all = partitions.contains(&live.clone().count())
-                && owners.len() == (*partitions.start()).min(2);
-            if has_all && load.left() <= load.rate.load(Ordering::SeqCst) / 5 {
-                return anyhow::Ok(());
-            }
-            seen = format!("{} on {owners:?}", live.count());
-            sleep(Duration::from_millis(20)).await;
-        }
+    let client = cluster.client()?;
+    let reached = try_until(async || {
+        let all = client.list_partitions(None).await?.value;
+        let live = all.iter().filter(|(_, it)| it.value.state != PartitionState::Deleted);
+        let owners = live.clone().filter_map(|(_, it)| it.value.owner.clone());
+        let owners: BTreeSet<_> = owners.map(|owner| owner.worker).collect();
+        let (live, left) = (live.count(), load.left());
+        let has_all = partitions.contains(&live) && owners.len() == (*partitions.start()).min(2);
+        let keeps_up = left <= load.rate.load(Ordering::SeqCst) / 5;
+        ensure!(has_all && keeps_up, NotYet(format!("{live} on {owners:?}, {left} messages left")));
+        Ok(())
     });
     let reached = reached.await;
     let view = cluster.coordinator(cluster.leader().await?)?.view();
-    let done = done(&view.state, Revision(1));
-    reached.with_context(|| format!("{what}: {seen}, {} messages left, {done:#?}", load.left()))?
+    reached.with_context(|| format!("{what}: {:#?}", done(&view.state, Revision(1))))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,19 +3,17 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use quorate_client::Client;
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge,
 };
 use quorate_testkit::TestCluster;
+use quorate_tests::wait::{NotYet, try_until};
 use quorate_worker::Worker;
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::sync::oneshot;
 
-use crate::running::{PATIENCE, load::Load, options};
+use crate::running::{load::Load, options};
 
 /// Messages a second. One instance is busy for a quarter of its time at first.
 const CALM: u64 = 50;
@@ -49,21 +47,17 @@ async fn follows(
     fits: impl Fn(u32) -> bool,
     what: &str,
 ) -> Result<()> {
-    let mut instances = 0;
-    let reached = timeout(PATIENCE, async {
-        loop {
-            let partitions = client.list_partitions(None).await?.value;
-            let placed = partitions.iter().flat_map(|(_, it)| &it.value.processes);
-            instances = placed.filter(|it| it.id.as_str() == "slow").map(|it| it.parallelism).sum();
-            if fits(instances) && load.left() <= load.rate.load(Ordering::SeqCst) / 10 {
-                return anyhow::Ok(());
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    });
-    let reached = reached.await;
-    reached
-        .with_context(|| format!("{what}: {instances} instances, {} messages left", load.left()))?
+    try_until(async || {
+        let partitions = client.list_partitions(None).await?.value;
+        let placed = partitions.iter().flat_map(|(_, it)| &it.value.processes);
+        let instances: u32 =
+            placed.filter(|it| it.id.as_str() == "slow").map(|it| it.parallelism).sum();
+        let left = load.left();
+        let follows = fits(instances) && left <= load.rate.load(Ordering::SeqCst) / 10;
+        ensure!(follows, NotYet(format!("{what}: {instances} instances, {left} messages left")));
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,11 +15,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::rig::Sidecar;
-use crate::harness::{Cluster, PATIENCE, eventually, runs, signal};
+use crate::harness::{Cluster, pid, runs, signal};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/counter.mjs");
 /// One key for each of the four shards.
@@ -47,7 +48,7 @@ fn kills_pauses_and_restarts_leave_the_counts_exact() {
     for (key, counts) in KEYS.iter().zip(&mut *load.counts.lock().unwrap()) {
         counts.sort_unstable();
         assert_eq!(*counts, (1..=counts.len()).collect::<Vec<_>>(), "{key}");
-        let stored = eventually("the count", || {
+        let stored = until_blocking("the count", || {
             rows(&cluster, &["kv", "get", &format!("counts/{key}")]).pop()
         });
         assert_eq!(stored["value"], counts.len().to_string(), "{key}");
@@ -60,8 +61,8 @@ fn inject_faults(fleet: &mut Fleet<'_>) {
     let leader = fleet.until("a leader", || {
         rows(cluster, &["status"]).into_iter().find(|it| it["role"] == "leader")
     });
-    let leader = members(cluster).find(|it| it["member_id"] == leader["member_id"]).unwrap();
-    signal(leader["pid"].as_u64().unwrap().try_into().unwrap(), Signal::KILL);
+    let leader = cluster.member(leader["member_id"].as_u64().unwrap());
+    signal(pid(leader), Signal::KILL);
     fleet.progresses();
 
     let paused = fleet.owner().program();
@@ -95,7 +96,7 @@ impl Fleet<'_> {
     /// Waits for a result, acting as service manager and load balancer meanwhile.
     #[track_caller]
     fn until<T>(&mut self, what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
-        eventually(what, || {
+        until_blocking(what, || {
             thread::sleep(Duration::from_millis(200));
             for (index, copy) in self.copies.iter_mut().enumerate() {
                 if copy.running.child.try_wait().unwrap().is_some() {
@@ -133,18 +134,16 @@ impl Fleet<'_> {
 }
 
 fn start(cluster: &Cluster, index: usize) -> Sidecar {
-    let http =
-        members(cluster).map(|it| it["metrics"].as_str().unwrap().split('/').nth(2).unwrap());
+    let http = cluster
+        .members()
+        .iter()
+        .map(|it| it["metrics"].as_str().unwrap().split('/').nth(2).unwrap());
     let script = format!("exec node '{EXAMPLE}' 0 {}", http.collect::<Vec<_>>().join(" "));
     Sidecar::start(cluster, &format!("counters --shards 4 --map --name {index}"), &script)
 }
 
 fn worker(index: usize) -> String {
     format!("counters.{index}")
-}
-
-fn members(cluster: &Cluster) -> impl Iterator<Item = &Value> {
-    cluster.ready["members"].as_array().unwrap().iter()
 }
 
 /// Returns a command's rows, or none while the cluster is unavailable.
@@ -174,7 +173,8 @@ impl Load {
         let key = client % KEYS.len();
         for request in (0..usize::MAX).take_while(|_| !self.is_stopped.load(Ordering::Relaxed)) {
             let (path, start) = (format!("{}/{client}-{request}", KEYS[key]), Instant::now());
-            let mut attempts = (client + request..).take_while(|_| start.elapsed() < PATIENCE * 2);
+            // One request can span several faults, each of which may take the whole deadline.
+            let mut attempts = (client + request..).take_while(|_| start.elapsed() < DEADLINE * 2);
             let count = attempts.find_map(|attempt| {
                 thread::sleep(Duration::from_millis(100));
                 let addresses = self.addresses.lock().unwrap().clone();
@@ -197,7 +197,8 @@ impl Load {
 fn post(url: &str) -> Option<String> {
     let (address, path) = url.split_once('/')?;
     let (mut stream, mut response) = (TcpStream::connect(address).ok()?, String::new());
-    stream.set_read_timeout(Some(PATIENCE / 4)).ok()?;
+    // A paused copy never responds, and there must be time left to try others.
+    stream.set_read_timeout(Some(DEADLINE / 4)).ok()?;
     stream.write_all(format!("POST /{path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
     Some(response)

@@ -5,17 +5,19 @@
 mod counter;
 mod rig;
 
+use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use self::rig::{Scripted, Sidecar};
-use crate::harness::{Cluster, NETWORK, NOWHERE, eventually, runs};
+use crate::harness::{Cluster, NETWORK, NOWHERE, runs};
 
 /// Starts a copy of the set `s`, which has one shard, and waits for its registration.
+/// Its TTL and handoff timeout exceed the deadline, so neither can be what ends a wait.
 fn copy(cluster: &Cluster, name: &str, flags: &str) -> Scripted {
     let args = format!("s --shards 1 --name {name} --ttl 90s --handoff-timeout 90s {flags}");
     let copy = Scripted::start(cluster, args.trim());
-    eventually("the copy registers", || {
+    until_blocking("the copy registers", || {
         cluster.json(&["worker", "list"]).into_iter().find(|it| it["name"] == format!("s.{name}"))
     });
     copy
@@ -62,12 +64,13 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     b.reply("released", b.receives("leaving"));
     b.sidecar.exits(0, "");
     a.reply("load", json!({"partition": a.receives("gained")["partition"], "load": 0.5}));
-    eventually("the load", || (partition(&cluster)["observed_load_ppm"] == 500_000).then_some(()));
+    until_blocking("the load", || partition(&cluster)["observed_load_ppm"] == 500_000);
 }
 
 #[test]
 fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
     let cluster = Cluster::start();
+    // As in `copy`, no timeout can be what ends a wait.
     let worker = Scripted::start(&cluster, "n --name w --ttl 90s --handoff-timeout 90s");
     let file = cluster.dir().join("n.toml");
     std::fs::write(&file, NETWORK).unwrap();
@@ -90,7 +93,7 @@ fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
     operate(&cluster, "network delete n");
     assert_eq!(worker.receives("lost")["epoch"], gained["epoch"]);
     worker.reply("released", gained);
-    eventually("the release", || cluster.json(&["partition", "list"]).is_empty().then_some(()));
+    until_blocking("the release", || cluster.json(&["partition", "list"]).is_empty());
     let unowned = json!([{"partition": "n/0", "worker": null, "address": null}]);
     assert_eq!(follower.receives("map")["owners"], unowned);
 }
@@ -120,7 +123,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
         let error = a.receives("error");
         assert!(error["message"].as_str().unwrap().contains(says), "{error}");
     }
-    eventually("the log", || a.sidecar.log().contains("listening on 8080").then_some(()));
+    until_blocking("the log", || a.sidecar.log().contains("listening on 8080"));
     assert_eq!(partition(&cluster)["epoch"], gained["epoch"]);
 
     Sidecar::start(&cluster, "s --shards 2", "").exits(1, "has 1 shards, not 2");
@@ -143,6 +146,7 @@ fn a_program_that_never_releases_is_dead_before_the_next_grant() {
 #[test]
 fn a_program_survives_a_lost_session_only_if_it_releases() {
     let cluster = Cluster::start();
+    // A TTL within the deadline, since the test waits for the session to be lost.
     let mut a = copy(&cluster, "a", "--ttl 20s");
     let first = a.receives("gained");
     operate(&cluster, "worker evict s.a");
@@ -161,6 +165,7 @@ fn a_program_survives_a_lost_session_only_if_it_releases() {
 #[test]
 fn the_program_of_a_suspended_sidecar_is_dead_before_the_next_grant() {
     let cluster = Cluster::start();
+    // A TTL within the deadline, since the test waits for the session to expire.
     let (mut a, b) = owner_and_standby(&cluster, "--ttl 20s");
     a.sidecar.signal(Signal::STOP);
     b.receives("gained");
@@ -174,6 +179,7 @@ const STARTED: &str = r#"echo '{"type":"started","address":"127.0.0.1:1"}'"#;
 #[test]
 fn a_program_that_never_reads_is_killed() {
     let cluster = Cluster::start();
+    // The start timeout must end the first program, and the TTL the second.
     let mut silent =
         Sidecar::start(&cluster, "s --shards 1 --ttl 90s --start-timeout 1s", "sleep 600");
     // The errors about its output fill its input pipe.
@@ -188,6 +194,7 @@ fn a_program_that_never_reads_is_killed() {
 fn a_program_that_exits_frees_its_shards_and_leaves_no_children() {
     let cluster = Cluster::start();
     let script = format!("sleep 600 & echo $! >pid; {STARTED}; grep -q gained; exit 7");
+    // A long TTL, so that expiry cannot be what frees the shard.
     let mut sidecar = Sidecar::start(&cluster, "s --shards 1 --ttl 10m", &script);
     sidecar.exits(7, "the program exited");
     assert!(!runs(sidecar.program()));

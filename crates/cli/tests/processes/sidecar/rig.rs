@@ -11,11 +11,12 @@ use std::{
     thread,
 };
 
+use quorate_testkit::internal::{DEADLINE, until_blocking};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, NOWHERE, PATIENCE, Running, command, eventually, signal};
+use crate::harness::{Cluster, NOWHERE, Running, command, signal};
 
 /// A sidecar whose program is a bash script.
 pub(super) struct Sidecar {
@@ -39,7 +40,7 @@ impl Sidecar {
 
     pub(super) fn program(&self) -> u32 {
         let read = || fs::read_to_string(self.dir.path().join("pid")).ok()?.trim().parse().ok();
-        eventually("the program starts", read)
+        until_blocking("the program starts", read)
     }
 
     pub(super) fn signal(&self, which: Signal) {
@@ -79,7 +80,7 @@ impl Scripted {
         let port = listener.local_addr().unwrap().port();
         let relay = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; cat <&3 & exec cat >&3");
         let sidecar = Sidecar::start(cluster, args, &relay);
-        let (stream, _) = eventually("the program connects", || listener.accept().ok());
+        let (stream, _) = until_blocking("the program connects", || listener.accept().ok());
         let replies = Arc::new(Mutex::new(stream.try_clone().unwrap()));
         let ((sender, events), writer) = (channel(), replies.clone());
         thread::spawn(move || {
@@ -98,7 +99,7 @@ impl Scripted {
 
     #[track_caller]
     pub(super) fn next(&self) -> Value {
-        self.events.recv_timeout(PATIENCE).unwrap()
+        self.events.recv_timeout(DEADLINE).unwrap()
     }
 
     /// Returns the next event, which must have this type.

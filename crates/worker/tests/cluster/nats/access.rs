@@ -46,7 +46,7 @@ async fn denials_are_reported_and_credentials_are_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mutual_tls_a_token_and_a_list_with_a_dead_server() {
+async fn a_connection_works_with_mutual_tls_a_token_and_a_dead_server_in_the_list() {
     let mut rig = Rig::without_workers().await;
     let files = rig.cluster.pki.issue("broker", "localhost", DAY);
     let (ca, (certificate, key)) = (files.ca, files.own.unwrap());

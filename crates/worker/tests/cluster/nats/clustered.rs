@@ -3,10 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until;
 use serde_json::{Value, json};
 
 use super::{Server, in_key_order};
-use crate::rig::{Rig, until};
+use crate::rig::Rig;
 
 /// The servers, with a stream of three replicas. None: the test is skipped.
 async fn cluster(stream: &str, config: &Value) -> Option<(Vec<Server>, [ReservedPort; 3])> {

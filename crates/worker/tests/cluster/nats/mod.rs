@@ -19,14 +19,12 @@ use async_nats::{
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_node::config::ReservedPort;
+use quorate_testkit::internal::until;
 use quorate_worker::internal::reported_problems;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{
-    name,
-    rig::{Rig, until},
-};
+use crate::{name, rig::Rig};
 
 /// A server on loopback, which keeps its port and its files across restarts.
 struct Server {

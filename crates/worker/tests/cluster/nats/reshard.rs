@@ -1,9 +1,10 @@
 //! Exact counts from stream to stream, through resharding, a killed worker and a killed server.
 
+use quorate_testkit::internal::until;
 use serde_json::json;
 
 use super::{Server, in_key_order};
-use crate::rig::{Rig, until};
+use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn counts_are_exact_through_resharding_and_crashes() {

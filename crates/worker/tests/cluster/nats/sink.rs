@@ -1,12 +1,13 @@
 //! The sink stores each message once, and the messages of a key in order.
 
+use quorate_testkit::internal::until;
 use serde_json::json;
 
 use super::{Server, in_key_order};
-use crate::rig::{Rig, until};
+use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_waits_for_a_stream_and_survives_a_killed_server() {
+async fn a_sink_waits_for_its_stream_and_survives_a_killed_server() {
     let Some(mut server) = Server::with_input("").await else { return };
     let rig = Rig::with_file(server.sink("output")).await;
     rig.feed(0..5000);

@@ -13,7 +13,7 @@ const FAILING: &str = "source_failing/net/input";
 const SKIPPED: &str = "input_skipped/net/input";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_waits_for_server_and_stream_and_resumes_after_a_crash() {
+async fn a_source_waits_for_server_and_stream_and_resumes_after_a_crash() {
     let Some(mut server) = Server::stopped("") else { return };
     let mut rig = Rig::with_file(server.source("")).await;
     rig.apply("", &["input", "count", "sink"]).await;
@@ -120,6 +120,7 @@ async fn backpressure_reaches_the_server_and_may_outlast_the_consumer() {
     let rig = Rig::with_file(server.source("")).await;
     server.feed("in.a", 0..10_000).await;
     rig.set_down(true);
+    // A small in-flight limit, so that most of the stream stays unread.
     rig.apply("[connection]\nmessages_in_flight_max = 100", &["input", "count", "sink"]).await;
     rig.reaches("state/count/", 1).await;
     let consumer = server.api("CONSUMER.LIST.IN", Value::Null).await["consumers"][0].take();
@@ -138,6 +139,7 @@ async fn unusable_messages_hold_up_no_others() {
     let Some(server) = Server::with_input("max_payload: 16MB").await else { return };
     let mut rig = Rig::without_workers().await;
     rig.file = server.source("key_field = 'user.id'");
+    // So that a small message is already too large.
     rig.cluster.limits.message_bytes_max = 1000;
     rig.worker("w1");
     let good = r#"{"user":{"id":"ann"}}"#;
