@@ -1,9 +1,6 @@
-//! Plain generated clients, and the few calls that the tests make.
+//! Generated gRPC clients, which do not retry, and shorthands for the calls that the tests make.
 
-use std::time::Duration;
-
-use quorate_core::Revision;
-use quorate_node::Node;
+use quorate_core::{MemberId, Revision};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{ResumeToken, Start, WatchEvent, WatchSpec, WatchedChange},
@@ -13,9 +10,11 @@ use quorate_proto::{
         store_service_client::StoreServiceClient, watch_service_client::WatchServiceClient,
     },
 };
-use tonic::{Code, Status, Streaming, transport::Channel};
-
-use crate::common::PATIENCE;
+use quorate_testkit::{
+    SimCluster,
+    internal::{Channel, soon},
+};
+use tonic::{Code, Status, Streaming};
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
@@ -31,12 +30,7 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) async fn of(node: &Node) -> Self {
-        let endpoint =
-            format!("http://{}", node.client_address()).parse::<tonic::transport::Endpoint>();
-        // The library gives up a connection on which it has cancelled many calls, unless told otherwise.
-        let endpoint = endpoint.unwrap().http2_max_local_error_reset_streams(None::<usize>);
-        let channel = endpoint.connect().await.unwrap();
+    pub(crate) fn new(channel: Channel) -> Self {
         Self {
             store: StoreServiceClient::new(channel.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
@@ -49,11 +43,17 @@ impl Clients {
         }
     }
 
-    pub(crate) async fn all(nodes: impl Iterator<Item = &Node>) -> Vec<Self> {
-        futures::future::join_all(nodes.map(Self::of)).await
+    /// Clients of one member, on a new connection.
+    pub(crate) fn of(cluster: &SimCluster, member: u64) -> Self {
+        Self::new(cluster.channel(MemberId(member)))
     }
 
-    /// Writes an entry; its revision.
+    /// Clients of each running member, in the order of their ids.
+    pub(crate) fn all(cluster: &SimCluster) -> Vec<Self> {
+        cluster.running().map(|id| Self::of(cluster, id.get())).collect()
+    }
+
+    /// Writes an entry, and returns its revision.
     pub(crate) async fn put(&self, key: &str, value: &str) -> Result<Revision, Status> {
         let response = self.store.clone().put(put_request(entry(key), value)).await?;
         Ok(Revision(response.into_inner().header.unwrap().revision))
@@ -87,7 +87,7 @@ impl Clients {
         Ok(self.store.clone().range(request).await?.into_inner())
     }
 
-    /// Reads one entry: its value, and the revision of the answer.
+    /// Reads one entry: its value, and the revision of the response.
     pub(crate) async fn get(
         &self,
         key: &str,
@@ -154,27 +154,25 @@ pub(crate) fn local() -> Option<v1::ReadOptions> {
     Some(v1::ReadOptions { consistency: v1::Consistency::Local.into(), min_revision: 0 })
 }
 
-/// A change stream, taken apart into its steps.
+/// A watch that yields one event at a time.
 pub(crate) struct Watched {
     stream: Streaming<v1::WatchResponse>,
     waiting: std::vec::IntoIter<WatchEvent>,
     pub(crate) resume: Option<ResumeToken>,
 }
 
-/// One revision: for each change its key, what is there now, whether it was created.
+/// The revisions that a watch delivered, each with its changes.
 pub(crate) type Story = Vec<(Revision, Vec<WatchedChange>)>;
 
 impl Watched {
-    /// The next step; an error when the stream ends or nothing comes in time.
+    /// The next event, or the status that the stream ended with.
     pub(crate) async fn next(&mut self) -> Result<WatchEvent, Status> {
         loop {
             if let Some(event) = self.waiting.next() {
                 return Ok(event);
             }
-            let message = tokio::time::timeout(PATIENCE, self.stream.message()).await;
-            let message = message.map_err(|_| Status::aborted("nothing came in time"))??;
-            let message =
-                message.ok_or_else(|| Status::aborted("the stream ended without a word"))?;
+            let message = soon("the watch sends a message", self.stream.message()).await?;
+            let message = message.ok_or_else(|| Status::aborted("it ended without a status"))?;
             self.resume = message.resume.map(ResumeToken::from);
             let events: Vec<_> =
                 message.events.into_iter().map(|event| event.try_into().unwrap()).collect();
@@ -218,15 +216,11 @@ impl Watched {
     }
 }
 
-/// Asserts what an error says.
+/// Asserts an error's code and reason, and returns its details.
 #[track_caller]
 pub(crate) fn assert_error(status: &Status, code: Code, reason: Reason) -> ErrorDetails {
     let details = ErrorDetails::from_status(status);
     let details = details.unwrap_or_else(|| panic!("no details: {status:?}"));
     assert_eq!((status.code(), details.reason), (code, Some(reason)), "{status:?}");
     details
-}
-
-pub(crate) fn within(milliseconds: u64) -> Duration {
-    Duration::from_millis(milliseconds)
 }

@@ -1,19 +1,20 @@
-//! Three coordinators in one process, on real sockets and sled: forming, writing, reading,
-//! leadership, restart.
+//! A cluster through its coordinators' Rust API: writes, reads, leadership transfers and restarts.
 
-use std::time::Duration;
-
-use quorate_core::{Key, MemberId, Record};
+use quorate_core::{Key, Kind, MemberId, Record};
 use quorate_node::coordinator::{Fate, Freshness, Unanswered};
+use quorate_testkit::{SimCluster, internal::simulated, put};
+use tokio::time::Instant;
 
-use crate::common::{deadline, put, restart, restart_all, start_cluster};
+use crate::common::{assert_failed_in_time, deadline, restart};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_member_answers_every_call() {
-    let cluster = start_cluster(3).await;
+/// Guarantee 1.
+#[tokio::test(crate = "simulated")]
+async fn a_write_through_any_member_is_read_through_every_member() {
+    let cluster = SimCluster::serving(3).await;
     for (number, node) in cluster.nodes().enumerate() {
         let key = format!("key-{number}");
-        let committed = node.coordinator().propose(put(&key, "v"), deadline()).await.unwrap();
+        let committed =
+            node.coordinator().propose(put(key.clone(), "v"), deadline()).await.unwrap();
         assert!(committed.outcome.result.is_ok());
         for other in cluster.nodes() {
             let view = other.coordinator().read(Freshness::Linearizable, deadline()).await.unwrap();
@@ -25,9 +26,9 @@ async fn every_member_answers_every_call() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn leadership_moves_where_it_is_sent_from_any_member() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn any_member_can_transfer_leadership_to_any_other() {
+    let cluster = SimCluster::serving(3).await;
     for target in [1, 2, 3, 1] {
         for asked in cluster.nodes() {
             let target = MemberId(target);
@@ -40,20 +41,23 @@ async fn leadership_moves_where_it_is_sent_from_any_member() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_calls_fail_in_time_and_nothing_is_lost_after_a_restart() {
-    let mut cluster = start_cluster(3).await;
+/// Guarantee 2.
+#[tokio::test(crate = "simulated")]
+async fn proposals_and_reads_fail_without_a_quorum_and_no_data_is_lost() {
+    let mut cluster = SimCluster::serving(3).await;
     let first = cluster.nodes().next().unwrap().coordinator().clone();
     first.propose(put("before", "v"), deadline()).await.unwrap();
-    cluster.stop(MemberId(2)).await.unwrap();
-    cluster.stop(MemberId(3)).await.unwrap();
+    cluster.stop(MemberId(2)).await;
+    cluster.stop(MemberId(3)).await;
 
-    let begun = std::time::Instant::now();
+    let began = Instant::now();
     let write = first.propose(put("during", "v"), deadline()).await.unwrap_err();
     assert!(matches!(write, Unanswered::Unavailable { .. }), "{write}");
+    assert_failed_in_time(began);
+    let began = Instant::now();
     let read = first.read(Freshness::Linearizable, deadline()).await.unwrap_err();
     assert!(matches!(read, Unanswered::Unavailable { fate: Fate::NotApplied, .. }), "{read}");
-    assert!(begun.elapsed() < Duration::from_secs(9), "before the deadline of ten seconds");
+    assert_failed_in_time(began);
     let local = first.read(Freshness::Local, deadline()).await.unwrap();
     assert!(local.state.get(&Key::entry("before")).is_some());
 
@@ -66,32 +70,35 @@ async fn without_a_quorum_calls_fail_in_time_and_nothing_is_lost_after_a_restart
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_whole_cluster_comes_back_with_everything() {
-    let mut cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn a_restart_of_all_members_keeps_the_data_and_the_cluster_id() {
+    let mut cluster = SimCluster::serving(3).await;
     for number in 0..50 {
         let node = cluster.nodes().nth(number % 3).unwrap();
-        let committed = node.coordinator().propose(put(&format!("k{number}"), "v"), deadline());
+        let committed = node.coordinator().propose(put(format!("k{number}"), "v"), deadline());
         committed.await.unwrap();
     }
     let id = cluster.nodes().next().unwrap().coordinator().cluster_id();
     for member in 1..=3 {
-        cluster.stop(MemberId(member)).await.unwrap();
+        cluster.stop(MemberId(member)).await;
     }
-    restart_all(&mut cluster).await;
+    cluster.start_stopped().await.unwrap();
+    cluster.wait_until_serving().await;
     for node in cluster.nodes() {
         let view = node.coordinator().read(Freshness::Linearizable, deadline()).await.unwrap();
-        assert_eq!((view.state.len(), node.coordinator().cluster_id()), (50, id));
+        let entries = view.state.records_of(Kind::Entry).count();
+        assert_eq!(view.state.len(), entries + view.state.records_of(Kind::Setting).count());
+        assert_eq!((entries, node.coordinator().cluster_id()), (50, id));
         assert_eq!(view.state.check(), Ok(()));
     }
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_command_too_large_for_the_log_is_refused_and_harms_nobody() {
-    let cluster = start_cluster(1).await;
+#[tokio::test(crate = "simulated")]
+async fn a_command_too_large_for_the_log_is_refused_and_later_writes_succeed() {
+    let cluster = SimCluster::serving(1).await;
     let coordinator = cluster.node(1).coordinator();
-    let huge = put("k", &"x".repeat(33 << 20));
+    let huge = put("k", "x".repeat(33 << 20));
     let refused = coordinator.propose(huge, deadline()).await.unwrap_err();
     assert!(matches!(refused, Unanswered::TooLarge { .. }), "{refused}");
     coordinator.propose(put("k", "v"), deadline()).await.unwrap().outcome.result.unwrap();

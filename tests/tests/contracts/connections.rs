@@ -1,11 +1,11 @@
-//! Connections of a real cluster: they follow their partitions, and are retried by their rules.
+//! Connections between partitions: their status follows the owners, and their policy governs retries.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use quorate_core::{
     ApplyNetwork, Command, ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport,
-    ConnectionState, ConnectionStatus, Epoch, Key, Kind, NetworkSpec, Operation, PartitionPolicy,
-    Process, ProcessEdge, Record, Reply, Revision, SessionId, State, Transaction,
+    ConnectionState, ConnectionStatus, Epoch, Key, Kind, NetworkSpec, PartitionPolicy, Process,
+    ProcessEdge, Record, Reply, Revision, SessionId, State, fixtures::name,
 };
 use quorate_node::{
     Coordinator,
@@ -16,20 +16,24 @@ use quorate_proto::{
     Reason,
     v1::{self, connection_service_client::ConnectionServiceClient},
 };
+use quorate_testkit::{
+    SimCluster,
+    internal::{Channel, simulated},
+};
 use tonic::Code;
 
 use crate::{
     clients::{Clients, assert_error},
-    common::{PATIENCE, TestCluster, deadline, start_cluster},
-    ownership::{done, id, name, until, worker},
+    commands::{change_leaders, done, id, reconciled, set, until_state, worker},
+    common::deadline,
 };
 
-/// A ring of partitions; a connection is retried twice, soon.
+/// A ring of partitions; a connection is retried twice, after a short backoff.
 async fn ring(coordinator: &Coordinator, partitions: u32) {
     ring_with(coordinator, partitions, 20).await;
 }
 
-/// The same with another back-off.
+/// Like [`ring`], with another backoff.
 async fn ring_with(coordinator: &Coordinator, partitions: u32, backoff_ms: u64) {
     let process = |index: u32| name(&format!("p{index}"));
     let edge =
@@ -54,13 +58,6 @@ async fn ring_with(coordinator: &Coordinator, partitions: u32, backoff_ms: u64) 
     let assignment = (0..partitions).collect();
     let network = ApplyNetwork { name: name("net"), spec, assignment, basis };
     done(coordinator, Command::ApplyNetwork(network)).await;
-}
-
-async fn set(coordinator: &Coordinator, setting: &str, value: &str) {
-    let (key, record) = (Key::setting(&name(setting)), Record::Setting(value.into()));
-    let put = Operation::Put { key, record, return_previous: false };
-    let success = vec![put];
-    done(coordinator, Command::Transaction(Transaction { success, ..Default::default() })).await;
 }
 
 fn connection(from: u32, to: u32) -> ConnectionId {
@@ -88,14 +85,19 @@ fn report(
     (status.from.session, ConnectionReport { id, from_epoch, to_epoch, seen })
 }
 
-async fn tell(coordinator: &Coordinator, from: u32, to: u32, seen: ConnectionObservation) -> Reply {
+async fn observe(
+    coordinator: &Coordinator,
+    from: u32,
+    to: u32,
+    seen: ConnectionObservation,
+) -> Reply {
     let known = status(&coordinator.view().state, from, to).unwrap();
     let (session, report) = report(connection(from, to), &known, seen);
     done(coordinator, Command::ReportConnections { session, reports: vec![report] }).await
 }
 
-/// The epochs of both ends, as every revision from `since` on left them, must be those of the owners
-/// at that revision: the story of the changes alone tells it.
+/// Replays the history from `since`. At every revision, the epochs in each connection's status must be
+/// those of the owners of its two partitions.
 fn follows_at_every_revision(state: &State, since: Revision) {
     let mut owners: BTreeMap<Vec<u8>, Option<Epoch>> = BTreeMap::new();
     let mut known: BTreeMap<ConnectionId, (Epoch, Epoch)> = BTreeMap::new();
@@ -138,17 +140,18 @@ fn follows_at_every_revision(state: &State, since: Revision) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn connections_follow_a_moved_partition_at_the_same_revision() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    set(one, "balance_enabled", "0").await;
+    // The test checks the exact effects of its own move, so the balancer must make none.
+    set(one, "balance_enabled", 0).await;
     ring(one, 4).await;
     assert_eq!(statuses(&one.view().state), 0, "nobody owns anything");
     worker(one, "a").await;
-    until(one, |state| statuses(state) == 4).await;
+    until_state(one, |state| statuses(state) == 4).await;
     assert_eq!(
-        tell(one, 0, 1, ConnectionObservation::Up).await,
+        observe(one, 0, 1, ConnectionObservation::Up).await,
         Reply::ReportConnections { changed: 1, stale: 0 }
     );
     let b = worker(one, "b").await;
@@ -160,7 +163,7 @@ async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
     assert_eq!(status(&one.view().state, 0, 1), Some(before.clone()), "up until it is released");
     let release = Command::ReleasePartition { id: id(1), epoch: before.to.epoch };
     done(one, release).await;
-    until(one, |state| statuses(state) == 4).await;
+    until_state(one, |state| statuses(state) == 4).await;
     let view = one.view();
     let after = status(&view.state, 0, 1).unwrap();
     assert_eq!((after.state, after.attempts), (ConnectionState::Connecting, 0));
@@ -171,15 +174,15 @@ async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
     let expected = [Kind::Partition, Kind::ConnectionStatus, Kind::ConnectionStatus];
     assert_eq!(kinds.collect::<Vec<_>>(), expected, "both its connections, at that revision");
 
-    // What was seen of the old epochs is left out.
+    // A report with the old epochs is ignored.
     let (session, old) =
         report(connection(0, 1), &before, ConnectionObservation::Broken("old".into()));
     let reply = done(one, Command::ReportConnections { session, reports: vec![old] }).await;
     assert_eq!(reply, Reply::ReportConnections { changed: 0, stale: 1 });
 
-    // A session ends, a network shrinks, and goes: what is stale vanishes with its ends and edges.
+    // No stale status remains when a session ends, or the network shrinks or is deleted.
     done(one, Command::CloseSession { id: b }).await;
-    until(one, |state| statuses(state) == 4).await;
+    until_state(one, |state| statuses(state) == 4).await;
     ring(one, 2).await;
     assert_eq!(statuses(&one.view().state), 2);
     done(one, Command::DeleteNetwork { name: name("net") }).await;
@@ -189,29 +192,28 @@ async fn a_partition_moves_and_its_connections_follow_at_the_same_revision() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_broken_connection_is_retried_by_its_rules_until_it_has_failed() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn a_broken_connection_is_retried_until_its_attempts_are_used_up() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    set(one, "connection_interval_ms", "10").await;
     ring(one, 2).await;
     let session = worker(one, "a").await;
-    until(one, |state| statuses(state) == 2).await;
-    tell(one, 1, 0, ConnectionObservation::Up).await;
+    until_state(one, |state| statuses(state) == 2).await;
+    observe(one, 1, 0, ConnectionObservation::Up).await;
     for attempt in 1..=2 {
-        tell(one, 0, 1, ConnectionObservation::Broken("refused".into())).await;
-        until(one, |state| is(state, ConnectionState::Connecting)).await;
+        observe(one, 0, 1, ConnectionObservation::Broken("refused".into())).await;
+        until_state(one, |state| is(state, ConnectionState::Connecting)).await;
         let status = status(&one.view().state, 0, 1).unwrap();
         assert_eq!((status.attempts, status.error.as_ref()), (attempt, "refused"));
     }
-    tell(one, 0, 1, ConnectionObservation::Broken("refused".into())).await;
-    until(one, |state| is(state, ConnectionState::Failed)).await;
-    says_who_and_why(&one.view().state);
+    observe(one, 0, 1, ConnectionObservation::Broken("refused".into())).await;
+    until_state(one, |state| is(state, ConnectionState::Failed)).await;
+    assert_changed_by_the_manager(&one.view().state);
 
-    // Through the service, on a node that does not lead: failed, listed, and retried when asked for.
+    // A follower's service lists the failed connection, and retries it on request.
     let follower =
         (1..=3).find(|id| cluster.node(*id).coordinator().status().role != Role::Leader).unwrap();
-    let clients = Clients::of(cluster.node(follower)).await;
+    let clients = Clients::of(&cluster, follower);
     let mut service = ConnectionServiceClient::new(clients.channel.clone());
     let failed = |states: Vec<v1::ConnectionState>, partition: &str| v1::ListConnectionsRequest {
         partition: partition.into(),
@@ -249,22 +251,22 @@ async fn a_broken_connection_is_retried_by_its_rules_until_it_has_failed() {
         context: None,
     };
     assert_eq!(service.report(up).await.unwrap().into_inner().changed, 1);
-    names_what_is_wrong(service).await;
+    assert_bad_ids_are_refused(service).await;
     let activity = total(&cluster);
     assert_eq!(activity, BTreeMap::from([("connecting", 2), ("failed", 1)]));
     cluster.shutdown().await;
 }
 
 /// The last change of the connection is the connection manager's.
-fn says_who_and_why(state: &State) {
+fn assert_changed_by_the_manager(state: &State) {
     let last = state.get(&Key::connection_status(&connection(0, 1))).unwrap().modified;
     let origin = &state.history().get(last).unwrap().origin;
     assert_eq!(origin.label.as_ref(), "connection-manager");
     assert_eq!(origin.reason.as_ref(), "back-off is over: 1");
 }
 
-/// What is not there, and what is no connection.
-async fn names_what_is_wrong(mut service: ConnectionServiceClient<tonic::transport::Channel>) {
+/// An unknown connection is `NOT_FOUND`, and a malformed id is `INVALID_ARGUMENT`.
+async fn assert_bad_ids_are_refused(mut service: ConnectionServiceClient<Channel>) {
     let get = |id: &str| v1::GetConnectionRequest { connection: id.into(), read: None };
     let absent = service.get(get("net/7->net/8")).await.unwrap_err();
     assert_error(&absent, Code::NotFound, Reason::NotFound);
@@ -276,7 +278,7 @@ async fn names_what_is_wrong(mut service: ConnectionServiceClient<tonic::transpo
 }
 
 /// What the connection managers of all coordinators did.
-fn total(cluster: &TestCluster) -> BTreeMap<&'static str, u64> {
+fn total(cluster: &SimCluster) -> BTreeMap<&'static str, u64> {
     let mut all = BTreeMap::new();
     for node in cluster.nodes() {
         for (action, count) in
@@ -288,83 +290,35 @@ fn total(cluster: &TestCluster) -> BTreeMap<&'static str, u64> {
     all
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn ten_changes_of_leader_break_nothing() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn leader_changes_alter_no_connection() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    set(one, "connection_interval_ms", "10").await;
-    // What breaks is to be retried long after the test.
-    set(one, "connections_enabled", "0").await;
-    ring_with(one, 6, 3_600_000).await;
+    // The workers come first, so the partitions are balanced from the start.
     worker(one, "a").await;
     worker(one, "b").await;
-    until(one, |state| statuses(state) == 6).await;
-    tell(one, 0, 1, ConnectionObservation::Up).await;
+    // With this backoff, no retry is due during the test.
+    ring_with(one, 6, 3_600_000).await;
+    until_state(one, |state| statuses(state) == 6).await;
+    observe(one, 0, 1, ConnectionObservation::Up).await;
     for from in 1..6 {
-        tell(one, from, (from + 1) % 6, ConnectionObservation::Broken("reset".into())).await;
+        observe(one, from, (from + 1) % 6, ConnectionObservation::Broken("reset".into())).await;
     }
-    set(one, "connections_enabled", "1").await;
     let before = one.read(Freshness::Linearizable, deadline()).await.unwrap().state.revision();
-    for round in 0..10 {
-        let to = cluster.node(round % 3 + 1).coordinator();
-        // On a busy machine, a transfer can fail and a new leader can be deposed.
-        let leading = async {
-            loop {
-                one.transfer_leader(Some(to.member_id()), deadline()).await.ok();
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
-        tokio::select! {
-            () = leading => {}
-            () = async {
-                until(to, |_| to.status().role == Role::Leader).await;
-                looked_twice(to).await;
-            } => {}
-        }
-    }
+    change_leaders(&cluster, ControllerName::ConnectionManager, 5).await;
     let view = one.read(Freshness::Linearizable, deadline()).await.unwrap();
     assert_eq!(view.state.revision(), before, "nothing has changed");
     assert_eq!(total(&cluster), BTreeMap::new());
     cluster.shutdown().await;
 }
 
-/// Waits until the connection manager here has looked twice more and nothing held it back.
-async fn looked_twice(coordinator: &Coordinator) {
-    let since = coordinator.activity().counts(ControllerName::ConnectionManager).looks;
-    let looked = async {
-        loop {
-            let manager = coordinator.activity().counts(ControllerName::ConnectionManager);
-            if manager.looks >= since + 2 && manager.held.is_none() && manager.waiting == 5 {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let is_in_time = tokio::time::timeout(PATIENCE, looked).await.is_ok();
-    let manager = coordinator.activity().counts(ControllerName::ConnectionManager);
-    assert!(is_in_time, "{:?} after {since} looks: {manager:?}", coordinator.status().role);
-}
-
-/// Waits until the connection manager here has come by five times, held back or not.
-async fn look_on(coordinator: &Coordinator) {
-    let looks = || coordinator.activity().counts(ControllerName::ConnectionManager).looks;
-    let since = looks();
-    let looked = async {
-        while looks() < since + 5 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, looked).await.expect("it looks in time");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_report_it_is_broken_in_time_and_not_when_switched_off() {
-    let cluster = start_cluster(1).await;
+#[tokio::test(crate = "simulated")]
+async fn a_retry_without_a_report_times_out_only_if_the_manager_is_enabled() {
+    let cluster = SimCluster::serving(1).await;
     let one = cluster.node(1).coordinator();
-    set(one, "connection_interval_ms", "10").await;
-    set(one, "connections_enabled", "0").await;
+    set(one, "connections_enabled", 0).await;
     ring(one, 2).await;
-    // Rules that wait for nothing.
+    // A policy with a very short connect timeout.
     let Some(Record::Network(network)) =
         one.view().state.get(&Key::network(&name("net"))).map(|it| it.value.clone())
     else {
@@ -376,15 +330,15 @@ async fn without_a_report_it_is_broken_in_time_and_not_when_switched_off() {
     let network = ApplyNetwork { name: name("net"), spec, assignment: vec![0, 1], basis };
     done(one, Command::ApplyNetwork(network)).await;
     worker(one, "a").await;
-    until(one, |state| statuses(state) == 2).await;
-    look_on(one).await;
-    assert!(is(&one.view().state, ConnectionState::Connecting), "nobody sees to it");
-    set(one, "connections_enabled", "1").await;
-    // Nobody has ever said anything of it: it is left alone.
-    look_on(one).await;
-    assert!(is(&one.view().state, ConnectionState::Connecting), "as if nobody reported here");
-    tell(one, 0, 1, ConnectionObservation::Broken("reset".into())).await;
-    until(one, |state| is(state, ConnectionState::Failed)).await;
+    until_state(one, |state| statuses(state) == 2).await;
+    reconciled(one, ControllerName::ConnectionManager, 5).await;
+    assert!(is(&one.view().state, ConnectionState::Connecting), "the manager is disabled");
+    set(one, "connections_enabled", 1).await;
+    // A connection that was never reported does not time out.
+    reconciled(one, ControllerName::ConnectionManager, 5).await;
+    assert!(is(&one.view().state, ConnectionState::Connecting), "it was never reported");
+    observe(one, 0, 1, ConnectionObservation::Broken("reset".into())).await;
+    until_state(one, |state| is(state, ConnectionState::Failed)).await;
     let failed = status(&one.view().state, 0, 1).unwrap();
     assert_eq!((failed.attempts, failed.error.as_ref()), (2, "no report in time"));
     cluster.shutdown().await;

@@ -1,18 +1,20 @@
-//! Consistency: lines 1 to 4.
-
-use std::time::{Duration, Instant};
+//! Consistency of reads and writes: guarantees 1 to 4.
 
 use quorate_core::{MemberId, Revision};
 use quorate_proto::{Reason, WriteOutcome, v1};
-use tokio::sync::watch;
+use quorate_testkit::{
+    SimCluster,
+    internal::{simulated, soon},
+};
+use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Status};
 
 use crate::{
     clients::{Clients, assert_error, at_least, entry, local, prefixed},
-    common::{PATIENCE, deadline, start_cluster},
+    common::{assert_failed_in_time, deadline},
 };
 
-/// Adds one to a counter if it still has the value that was read; whether it did.
+/// Increments a counter with a compare-and-swap on the value that was read. Returns whether it succeeded.
 async fn increment(clients: &Clients, seen: Option<&String>) -> Result<bool, Status> {
     let target = Some(v1::Selector {
         kind: v1::Kind::Entry.into(),
@@ -75,12 +77,13 @@ async fn count(clients: Clients, acknowledged: watch::Sender<u64>, goal: u64) ->
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_1_reads_and_writes_are_linearizable_through_any_coordinator() {
+/// Guarantee 1.
+#[tokio::test(crate = "simulated")]
+async fn reads_and_writes_are_linearizable_through_any_coordinator() {
     const GOAL: u64 = 60;
-    let cluster = start_cluster(3).await;
+    let cluster = SimCluster::serving(3).await;
     let acknowledged = watch::Sender::new(0);
-    let clients = Clients::all(cluster.nodes()).await;
+    let clients = Clients::all(&cluster);
     let writers: Vec<_> = (0..6)
         .map(|n| tokio::spawn(count(clients[n % 3].clone(), acknowledged.clone(), GOAL)))
         .collect();
@@ -88,7 +91,7 @@ async fn line_1_reads_and_writes_are_linearizable_through_any_coordinator() {
     let mut progress = acknowledged.subscribe();
     for (after, target) in [(10, 1), (20, 2), (30, 3), (40, 1)] {
         let reached = progress.wait_for(|newest| *newest >= after);
-        tokio::time::timeout(6 * PATIENCE, reached).await.expect("writes go on").unwrap();
+        soon("writes continue", reached).await.unwrap();
         let target = Some(MemberId(target));
         cluster.node(1).coordinator().transfer_leader(target, deadline()).await.unwrap();
     }
@@ -100,44 +103,43 @@ async fn line_1_reads_and_writes_are_linearizable_through_any_coordinator() {
     }
     let (value, _) = clients[0].get("counter", None).await.unwrap();
     let value: u64 = value.unwrap().parse().unwrap();
-    // Each acknowledged increment counted once; of the unknown ones, some.
+    // Each acknowledged increment was applied once, and each unknown one at most once.
     let possible = total.acknowledged..=total.acknowledged + total.unknown;
     assert!(value >= GOAL && possible.contains(&value), "{value}, {total:?}");
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_2_without_a_majority_calls_fail_in_time_and_say_what_became_of_them() {
-    let mut cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
+/// Guarantee 2.
+#[tokio::test(crate = "simulated")]
+async fn calls_fail_within_two_election_timeouts_without_a_quorum() {
+    let mut cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 1);
     clients.put("before", "v").await.unwrap();
-    cluster.stop(MemberId(2)).await.unwrap();
-    cluster.stop(MemberId(3)).await.unwrap();
-    let bound = 2 * Duration::from_millis(cluster.config(1).raft.election_ms_max);
-    // The machine may be busy: what matters is that it is no deadline of seconds.
-    let bound = bound + Duration::from_secs(1);
+    cluster.stop(MemberId(2)).await;
+    cluster.stop(MemberId(3)).await;
 
     let began = Instant::now();
     let (read, write) = tokio::join!(clients.get("before", None), clients.put("during", "v"));
-    assert!(began.elapsed() <= bound, "{:?}", began.elapsed());
+    assert_failed_in_time(began);
     let read = assert_error(&read.unwrap_err(), Code::Unavailable, Reason::NoQuorum);
     assert_eq!(read.outcome, WriteOutcome::NotApplied);
     assert_error(&write.unwrap_err(), Code::Unavailable, Reason::NoQuorum);
 
     let began = Instant::now();
     let write = clients.put("during", "v").await.unwrap_err();
-    assert!(began.elapsed() <= bound, "{:?}", began.elapsed());
+    assert_failed_in_time(began);
     let write = assert_error(&write, Code::Unavailable, Reason::NoQuorum);
-    assert_eq!(write.outcome, WriteOutcome::NotApplied, "by now it knows that nobody leads");
+    assert_eq!(write.outcome, WriteOutcome::NotApplied, "by now it knows that there is no leader");
     let (value, _) = clients.get("before", local()).await.unwrap();
-    assert_eq!(value.as_deref(), Some("v"), "local reads go on");
+    assert_eq!(value.as_deref(), Some("v"), "local reads still work");
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_3_at_least_waits_and_local_says_where_it_is() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 3.
+#[tokio::test(crate = "simulated")]
+async fn a_read_waits_for_its_minimum_revision_and_a_local_read_reports_its_own() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     for number in 0..30 {
         let wrote = clients[number % 3].put("k", &number.to_string()).await.unwrap();
         for reader in &clients {
@@ -169,10 +171,11 @@ async fn line_3_at_least_waits_and_local_says_where_it_is() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_4_a_client_never_sees_an_older_revision_than_before() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 4.
+#[tokio::test(crate = "simulated")]
+async fn reads_are_monotonic_across_coordinators() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let writer = {
         let clients = clients[0].clone();
         tokio::spawn(async move {

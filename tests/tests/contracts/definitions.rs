@@ -1,102 +1,34 @@
-//! Network definitions over gRPC and HTTP, through the released adapters, and on older clusters.
+//! Network definitions: atomic applies, the released calls, and clusters of older releases.
 
-use std::{path::Path, sync::Arc, time::Instant};
+use std::{future::ready, path::Path, sync::Arc};
 
+use futures::FutureExt as _;
 use quorate_client::{
-    Client, ClientConfig, Code, Reason,
+    Client, Code, Reason,
     definition::NetworkDefinition,
+    internal::{Embedding, InProcess},
     network_file::{Format, parse_definition, parse_with_options},
     security::Security,
 };
 use quorate_core::{ApplyOutcome, Level, MemberId, fixtures::name};
-use quorate_node::{
-    config::{Cluster, Config},
-    metrics::Metrics,
-    service::{Context, client_routes},
-};
-use quorate_testkit::{SimCluster, SimOptions};
-use serde_json::{Value, json};
-use tokio::net::TcpListener;
-use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{service::Routes, transport::Server};
+use quorate_testkit::{SimCluster, SimOptions, internal::simulated};
+use tonic::{Status, codegen::Service as _};
 
-use crate::{
-    common::{PATIENCE, TestCluster, restart_all, start_cluster},
-    http::call,
-    secured,
-};
-
-const ENTRY: &str = "networks/net/options";
+pub(crate) const ENTRY: &str = "networks/net/options";
 const FILE: &str = r#"
 policy = { dead_letter_overflow = "block" }
 processes = [{ id = "a", component = "v1", config = "v1", timeout_ms = "2s" }, { id = "b", component = "x" }]
 connections = [{ from = "a", to = "b", port = "high" }]
 "#;
 
-fn version(version: &str) -> NetworkDefinition {
+pub(crate) fn version(version: &str) -> NetworkDefinition {
     parse_definition(&FILE.replace("v1", version), Format::Toml, Path::new("net.toml")).unwrap()
 }
 
-/// A cluster that has reached the newest feature level.
-async fn start(size: u64) -> TestCluster {
-    let (cluster, deadline) = (start_cluster(size).await, Instant::now() + 3 * PATIENCE);
-    while cluster.nodes().any(|node| node.coordinator().view().state.level() < Level::NEWEST) {
-        assert!(Instant::now() < deadline, "the feature level was not raised");
-        tokio::time::sleep(PATIENCE / 100).await;
-    }
-    cluster
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn http_applies_plans_reads_and_deletes_a_definition() {
-    let cluster = start(1).await;
-    let plain = Security::default();
-    let post =
-        async |path: &str, body: &Value| call(cluster.node(1), &plain, path, &[], body).await;
-    let client = secured::client(&cluster, plain.clone());
-    client.apply_definition(&name("net"), version("v1")).await.unwrap();
-    let net = json!({ "name": "net" });
-    let (_, found) = post("definition/get", &net).await;
-    let expected = json!({
-        "dead_letter_overflow": "block",
-        "processes": { "a": { "config": "v1", "timeout_ms": 2000 } },
-        "connections": { "a": { "b": { "port": "high" } } },
-    });
-    assert_eq!(found["options"], expected);
-
-    let mut request = json!({ "name": "net", "spec": found["spec"], "options": expected });
-    assert_eq!(post("definition/apply", &request).await.1["options_changed"], false);
-    for (process, field) in [("a", "options.processes.a.timeout"), ("c", "options.processes.c")] {
-        let mut invalid = request.clone();
-        let key = if process == "a" { "timeout" } else { "timeout_ms" };
-        invalid["options"]["processes"][process][key] = 5.into();
-        for path in ["definition/plan", "definition/apply"] {
-            let (code, error) = post(path, &invalid).await;
-            assert_eq!((code, &error["field"]), (400, &json!(field)), "{error}");
-        }
-    }
-    request["options"]["processes"]["a"]["timeout_ms"] = 5.into();
-    assert_eq!(post("definition/plan", &request).await.1["options_changed"], true);
-    assert_eq!(client.get(ENTRY).await.unwrap().value.unwrap().version, 1);
-
-    // A retry gets the first response.
-    let (_, opened) = post("session/open", &json!({ "ttl_ms": 60_000 })).await;
-    request["context"] = json!({ "session": opened["session"], "serial": 1 });
-    for _ in 0..2 {
-        let (_, applied) = post("definition/apply", &request).await;
-        assert_eq!(applied["options_changed"], true, "{applied}");
-        assert_eq!(applied["outcome"], "unchanged");
-    }
-    assert_eq!(post("network/delete", &net).await.0, 200);
-    assert!(client.get(ENTRY).await.unwrap().value.is_none());
-    assert_eq!(post("definition/get", &net).await.0, 404);
-    cluster.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn concurrent_applies_never_mix_and_survive_a_restart() {
-    let mut cluster = start(3).await;
-    let (client, net) = (secured::client(&cluster, Security::default()), name("net"));
+#[tokio::test(crate = "simulated")]
+async fn concurrent_applies_never_mix_spec_and_options_and_survive_a_restart() {
+    let mut cluster = SimCluster::serving(3).await;
+    let (client, net) = (cluster.client(), name("net"));
     let writer = async |label| {
         for _ in 0..10 {
             if let Err(error) = client.apply_definition(&net, version(label)).await {
@@ -109,17 +41,18 @@ async fn concurrent_applies_never_mix_and_survive_a_restart() {
     tokio::join!(writer("v1"), writer("v2"), writer("v3"));
     let before = client.get_definition(&net).await.unwrap().value;
     for id in 1..=3 {
-        cluster.stop(MemberId(id)).await.unwrap();
+        cluster.stop(MemberId(id)).await;
     }
-    restart_all(&mut cluster).await;
+    cluster.start_stopped().await.unwrap();
+    cluster.wait_until_serving().await;
     assert_eq!(client.get_definition(&net).await.unwrap().value, before);
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(crate = "simulated")]
 async fn released_calls_are_atomic_and_lose_no_newer_option() {
-    let cluster = start(1).await;
-    let (client, net) = (secured::client(&cluster, Security::default()), name("net"));
+    let cluster = SimCluster::serving(1).await;
+    let (client, net) = (cluster.client(), name("net"));
     let stored = async || client.get_definition(&net).await.unwrap().value.options;
     client.put(ENTRY, "not JSON").await.unwrap();
     client.apply_network(&net, version("v1").spec).await.unwrap();
@@ -145,37 +78,37 @@ async fn released_calls_are_atomic_and_lose_no_newer_option() {
     cluster.shutdown().await;
 }
 
-#[tokio::test]
+#[tokio::test(crate = "simulated")]
 async fn a_cluster_at_level_7_gets_every_option_in_steps() {
     for has_service in [true, false] {
         let options = SimOptions { members: 1, ..SimOptions::default() };
         let cluster = SimCluster::start_at(Level::new(7), options).await.unwrap();
-        let context = Context {
-            coordinator: cluster.coordinator(MemberId(1)).unwrap().clone(),
-            config: Arc::new(Config::new(MemberId(1), "unused", Cluster::default())),
-            metrics: Metrics::new(),
-            tasks: Default::default(),
-            shutdown: Default::default(),
-        };
-        let mut router = client_routes(&context).into_axum_router();
-        for method in ["Apply", "Get", "Plan"].into_iter().filter(|_| !has_service) {
-            let path = format!("/quorate.v1.DefinitionService/{method}");
-            router = router.route_service(&path, Routes::default());
-        }
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let config = ClientConfig::new([listener.local_addr().unwrap().to_string()]);
-        let server = Server::builder().add_routes(router.into());
-        let server = tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-        let client = Client::new(config.with_timeout(2 * PATIENCE)).unwrap();
+        cluster.wait_until_serving().await;
+        let client = if has_service { cluster.client() } else { client_without_service(&cluster) };
 
         let error = client.apply_definition(&name("net"), version("v1")).await.unwrap_err();
         let expected = if has_service { Code::FailedPrecondition } else { Code::Unimplemented };
         assert_eq!(error.code(), expected, "{error}");
         apply_in_steps(&client).await;
-        server.abort();
-        context.shutdown.cancel();
         cluster.shutdown().await;
     }
+}
+
+/// A client of member 1 that gets `UNIMPLEMENTED` from `DefinitionService`, as from an older release.
+fn client_without_service(cluster: &SimCluster) -> Client {
+    let (program, mut config) = (cluster.program(), None);
+    // Copies the program's configuration, which has the simulated lease clock.
+    program.client_with(|it| config = Some(it.clone()));
+    let channel = program.channel(MemberId(1));
+    let call: InProcess = Arc::new(move |request| {
+        if request.uri().path().starts_with("/quorate.v1.DefinitionService/") {
+            return ready(Status::unimplemented("").into_http()).boxed();
+        }
+        channel.clone().call(request).map(Result::unwrap).boxed()
+    });
+    let mut embedding = Embedding::default();
+    embedding.in_process = Some(Arc::new(move |_| call.clone()));
+    embedding.client(config.unwrap(), Security::default()).unwrap()
 }
 
 async fn apply_in_steps(client: &Client) {

@@ -1,13 +1,14 @@
-//! Errors and limits: line 25.
+//! Errors and limits: guarantee 25.
 
 use quorate_core::{Filter, Revision};
 use quorate_proto::{Reason, WriteOutcome, convert::WatchSpec, v1};
+use quorate_testkit::{
+    SimCluster,
+    internal::{simulated, until},
+};
 use tonic::{Code, Status};
 
-use crate::{
-    clients::{Clients, assert_error, entry, prefixed, put_request},
-    common::{start_cluster, start_cluster_with},
-};
+use crate::clients::{Clients, assert_error, entry, prefixed, put_request};
 
 /// Requests that break a rule, with the field that each should name.
 async fn break_rules(clients: &Clients) -> Vec<(Status, &'static str)> {
@@ -51,10 +52,10 @@ async fn break_rules(clients: &Clients) -> Vec<(Status, &'static str)> {
     broken
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_25_bad_input_names_the_field_and_changes_nothing() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(2)).await;
+#[tokio::test(crate = "simulated")]
+async fn invalid_input_names_the_field_and_changes_nothing() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 2);
     let before = clients.put("k", "v").await.unwrap();
     for (status, field) in break_rules(&clients).await {
         assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
@@ -67,14 +68,15 @@ async fn line_25_bad_input_names_the_field_and_changes_nothing() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_25_every_limit_has_a_named_error() {
-    let cluster = start_cluster_with(3, |config| {
-        config.limits.request_bytes_max = 2 << 20;
-        config.limits.watchers_max = 3;
+#[tokio::test(crate = "simulated")]
+async fn an_exceeded_limit_is_named_in_the_error() {
+    // The errors must report the configured limits, not the defaults.
+    let cluster = SimCluster::serving_with(3, |server| {
+        server.config.limits.request_bytes_max = 2 << 20;
+        server.config.limits.watchers_max = 3;
     })
     .await;
-    let clients = Clients::of(cluster.node(1)).await;
+    let clients = Clients::of(&cluster, 1);
     let before = clients.put("k", "v").await.unwrap();
 
     let large_value = clients.put("k", &"x".repeat((1 << 20) + 1)).await.unwrap_err();
@@ -112,50 +114,44 @@ async fn line_25_every_limit_has_a_named_error() {
     let refused = clients.watch(WatchSpec::default()).await.err().expect("it is one too many");
     let details = assert_error(&refused, Code::ResourceExhausted, Reason::LimitExceeded);
     assert_eq!(details.rule, "limits.watchers_max = 3");
-    // Who leaves makes room, as soon as the coordinator has noticed.
+    // A dropped watch frees its slot once the cancellation arrives.
     drop(streams);
-    let began = std::time::Instant::now();
-    while let Err(refused) = clients.watch(WatchSpec::default()).await {
+    until("a slot is free", async || {
+        let Err(refused) = clients.watch(WatchSpec::default()).await else { return true };
         assert_error(&refused, Code::ResourceExhausted, Reason::LimitExceeded);
-        assert!(began.elapsed() < crate::common::PATIENCE, "nobody noticed that they left");
-    }
+        false
+    })
+    .await;
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_25_a_full_queue_is_refused_with_a_retry_hint() {
-    let cluster = start_cluster_with(3, |config| config.limits.proposals_max = 2).await;
-    let clients = Clients::of(cluster.node(1)).await;
-    let mut refused = 0;
-    for _ in 0..20 {
-        let writes = (0..200).map(|number| {
-            let clients = clients.clone();
-            async move { clients.put(&format!("k{number}"), "v").await }
-        });
-        for write in futures::future::join_all(writes).await {
-            if let Err(status) = write {
-                let details = assert_error(&status, Code::ResourceExhausted, Reason::Overloaded);
-                assert_eq!(details.outcome, WriteOutcome::NotApplied);
-                assert!(details.retry_after.is_some());
-                refused += 1;
-            }
-        }
-        if refused > 0 {
-            break;
-        }
+#[tokio::test(crate = "simulated")]
+async fn a_full_write_queue_refuses_with_a_retry_delay() {
+    // Filling the default queue takes thousands of concurrent writes.
+    let cluster =
+        SimCluster::serving_with(3, |server| server.config.limits.proposals_max = 2).await;
+    let clients = Clients::of(&cluster, 1);
+    let writes = (0..200).map(async |number| clients.put(&format!("k{number}"), "v").await);
+    let writes = futures::future::join_all(writes).await;
+    let refused: Vec<_> = writes.into_iter().filter_map(Result::err).collect();
+    assert!(!refused.is_empty(), "200 concurrent writes did not fill a queue of two");
+    for status in refused {
+        let details = assert_error(&status, Code::ResourceExhausted, Reason::Overloaded);
+        assert_eq!(details.outcome, WriteOutcome::NotApplied);
+        assert!(details.retry_after.is_some());
     }
-    assert!(refused > 0, "200 writes at once never filled a queue of two");
     clients.put("after", "v").await.unwrap();
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_25_an_answer_is_bounded_and_says_that_there_is_more() {
-    let cluster = start_cluster_with(3, |config| {
-        config.limits.response_bytes_max = 100_000;
+#[tokio::test(crate = "simulated")]
+async fn a_range_response_is_truncated_at_the_size_limit_and_says_so() {
+    // The page must follow the configured limit.
+    let cluster = SimCluster::serving_with(3, |server| {
+        server.config.limits.response_bytes_max = 100_000;
     })
     .await;
-    let clients = Clients::of(cluster.node(3)).await;
+    let clients = Clients::of(&cluster, 3);
     for number in 0..20 {
         clients.put(&format!("k{number:02}"), &"x".repeat(9_000)).await.unwrap();
     }
@@ -175,10 +171,10 @@ async fn line_25_an_answer_is_bounded_and_says_that_there_is_more() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_25_a_bad_watch_names_its_field() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
+#[tokio::test(crate = "simulated")]
+async fn an_invalid_watch_request_names_the_field() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 1);
     let bad = [
         v1::WatchRequest {
             filter: Some(v1::WatchFilter { network: "a b".into(), ..Default::default() }),

@@ -1,40 +1,33 @@
-//! What callers may rely on, over real sockets: three coordinators in one process.
+//! What callers may rely on. The tests cite the numbers of docs/concepts/guarantees.md.
 //!
-//! The numbers that modules and tests name are those of the promises in docs/concepts/guarantees.md.
+//! They run real coordinators in simulated time, with default settings unless a comment says why not.
+//! `QUORATE_SEED` picks another schedule. Only the tests in [`sockets`] use real clocks.
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says where")]
 
-mod access;
 mod backups;
-mod calls;
 mod clients;
 mod cluster;
+mod commands;
 mod common;
 mod connections;
 mod consistency;
 mod definitions;
 mod errors;
-mod etcd;
-mod http;
+mod eviction;
 mod interface;
 mod lists;
 mod membership;
 mod monitor;
 mod overload;
 mod ownership;
-mod permissions;
 mod pipeline;
-mod plans;
 mod raw;
 mod requirements;
 mod resources;
-mod revocation;
-mod secured;
-mod security;
 mod sessions;
 mod shaping;
+mod sockets;
 mod stream_ends;
 mod streams;
-mod tenants;
-mod webhook;
 mod workers;

@@ -1,24 +1,18 @@
 //! Calls of any method by its path, without the client library's retries and good behavior.
 
-use std::{sync::LazyLock, time::Duration};
+use std::sync::LazyLock;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use hyper_util::client::legacy::connect::HttpConnector;
 use prost::Message as _;
-use quorate_client::security::Files;
 use quorate_json::messages::Methods;
 use quorate_proto::v1;
-use quorate_tls::{Certificates, Connector, Expected};
+use quorate_testkit::internal::{Channel, soon};
 use serde_json::Value;
-use tokio::time::timeout;
 use tonic::{
     Code, Request, Status,
     client::Grpc,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    transport::{Channel, Endpoint},
 };
-
-use crate::common::PATIENCE;
 
 /// The methods for clients, from the descriptors.
 pub(crate) static METHODS: LazyLock<Methods> = LazyLock::new(Methods::default);
@@ -80,7 +74,7 @@ pub(crate) async fn call_with(
         request.metadata_mut().insert(*name, value.parse().unwrap());
     }
     let mut answers = grpc.streaming(request, path.parse().unwrap(), Raw).await?.into_inner();
-    let first = timeout(PATIENCE, answers.message()).await.expect("a response in time")?;
+    let first = soon("the first response", answers.message()).await?;
     let first = first.unwrap_or_default();
     if !path.ends_with("/Pipeline") {
         return Ok(first);
@@ -100,6 +94,7 @@ pub(crate) async fn send(
     request: &Value,
 ) -> Result<Bytes, Status> {
     let found = METHODS.get(method).unwrap_or_else(|| panic!("there is no method {method}"));
+    let found = found.for_request(request);
     let message = found.request(request).unwrap_or_else(|error| panic!("{method}: {error}"));
     call(channel, &found.grpc_path(), message).await
 }
@@ -108,16 +103,6 @@ pub(crate) async fn send(
 pub(crate) async fn must(channel: &Channel, method: &str, request: Value) -> Value {
     let response = send(channel, method, &request).await;
     let response = response.unwrap_or_else(|status| panic!("{method} {request}: {status}"));
-    let parts = METHODS.get(method).unwrap().answer(&response).unwrap();
+    let parts = METHODS.get(method).unwrap().for_request(&request).answer(&response).unwrap();
     serde_json::from_str(&parts[0].json).unwrap()
-}
-
-pub(crate) async fn channel(address: String, files: Files) -> Channel {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    let certificates = Certificates::open(files).unwrap();
-    let connector = Connector::secured(tcp, certificates, &Expected::Host, PATIENCE).unwrap();
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-    endpoint.timeout(Duration::from_secs(20)).connect_with_connector(connector).await.unwrap()
 }

@@ -1,10 +1,11 @@
-//! A network names a pool: what its partitions need is asked for, and granted as far as there is any.
+//! A network that names a pool: its partitions' needs become allocations, granted as capacity allows.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
     AllocationId, Command, Holder, Kind, MemberId, Name, NetworkSpec, PartitionId, Pool,
     PoolPolicy, Reason, Record, RegisterWorker, Reply, RequestAllocation, Resources, State, Tenant,
+    fixtures::name,
 };
 use quorate_node::{
     Coordinator,
@@ -17,12 +18,13 @@ use quorate_proto::v1::{
     self, network_service_client::NetworkServiceClient,
     resource_service_client::ResourceServiceClient,
 };
+use quorate_testkit::{SimCluster, internal::simulated};
 use tonic::Code;
 
 use crate::{
     clients::assert_error,
-    common::{deadline, put, start_cluster},
-    ownership::{done, name, open, until},
+    commands::{done, id, open, until_state},
+    common::deadline,
 };
 
 const PARTITIONS: u32 = 4;
@@ -31,7 +33,7 @@ fn cpus(count: u64) -> Resources {
     [(name("cpu"), count)].into_iter().collect()
 }
 
-/// A pool of five, with a tenant.
+/// Creates a pool of five CPUs with one tenant.
 async fn put_pool(coordinator: &Coordinator, idle_timeout_ms: u64) {
     let tenants = [(name("a"), Tenant::default())].into();
     let policy = PoolPolicy { idle_timeout_ms, ..PoolPolicy::default() };
@@ -39,7 +41,7 @@ async fn put_pool(coordinator: &Coordinator, idle_timeout_ms: u64) {
     assert_eq!(done(coordinator, Command::PutPool { name: name("p"), pool }).await, Reply::Done);
 }
 
-/// A network of four partitions that need two each, as a client describes it.
+/// A network of four partitions that need two CPUs each.
 fn network(pool: &str, tenant: &str) -> v1::ApplyNetworkRequest {
     let needs = || Some(v1::Resources { amounts: [("cpu".to_owned(), 2)].into() });
     let process = |number| v1::Process {
@@ -91,22 +93,19 @@ async fn register(coordinator: &Coordinator, worker: &str) {
     done(coordinator, Command::RegisterWorker(command)).await;
 }
 
-/// Why the distributor did what it did, in the order in which it did it.
+/// The reasons that the distributor recorded for its changes, in order.
 fn reasons(state: &State) -> Vec<String> {
     let events = state.history().from(state.history().oldest());
     let its = events.filter(|event| event.origin.label.as_ref() == "distributor");
     its.map(|event| event.origin.reason.to_string()).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn partitions_are_granted_what_they_need_as_far_as_the_pool_has_it() {
-    let cluster = start_cluster(1).await;
-    let node = cluster.node(1);
-    let one = node.coordinator();
-    done(one, put("k", "v")).await;
-    let address = format!("http://{}", node.client_address());
-    let mut networks = NetworkServiceClient::connect(address.clone()).await.unwrap();
-    let mut pools = ResourceServiceClient::connect(address).await.unwrap();
+#[tokio::test(crate = "simulated")]
+async fn partitions_are_granted_their_needs_up_to_the_capacity_of_the_pool() {
+    let cluster = SimCluster::serving(1).await;
+    let one = cluster.node(1).coordinator();
+    let mut networks = NetworkServiceClient::new(cluster.channel(MemberId(1)));
+    let mut pools = ResourceServiceClient::new(cluster.channel(MemberId(1)));
 
     let refused = networks.apply(network("p", "a")).await.unwrap_err();
     assert_error(&refused, Code::InvalidArgument, quorate_proto::Reason::InvalidField);
@@ -115,13 +114,13 @@ async fn partitions_are_granted_what_they_need_as_far_as_the_pool_has_it() {
     let refused = networks.apply(network("p", "b")).await.unwrap_err();
     assert!(refused.message().contains("policy.tenant: pool p has no tenant b"), "{refused}");
     networks.apply(network("p", "a")).await.unwrap();
-    until(one, |state| counts(state) == (0, 4)).await;
+    until_state(one, |state| counts(state) == (0, 4)).await;
     register(one, "w").await;
-    until(one, |state| counts(state) == (2, 2)).await;
+    until_state(one, |state| counts(state) == (2, 2)).await;
     let owned = |index| one.view().state.partition(&id(index)).unwrap().owner.is_some();
     assert!((0..PARTITIONS).all(owned), "granted or not, they run");
 
-    // Nobody but the network ends it, idle or not, and the pool stays.
+    // While the network exists, its allocations cannot be released, nor its pool deleted.
     let all = required(&one.view().state);
     let (waits, _) = all.values().find(|(_, granted)| !granted).unwrap();
     let release = Command::ReleaseAllocation { id: waits.clone(), epoch: None };
@@ -152,13 +151,9 @@ async fn partitions_are_granted_what_they_need_as_far_as_the_pool_has_it() {
     cluster.shutdown().await;
 }
 
-fn id(index: u32) -> PartitionId {
-    PartitionId { network: name("net"), index }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn ten_leader_changes_require_nothing() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn leader_changes_do_not_request_the_needs_of_partitions_again() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
     put_pool(one, 0).await;
     let (net, spec) = <(Name, NetworkSpec)>::try_from(network("p", "a")).unwrap();
@@ -166,7 +161,7 @@ async fn ten_leader_changes_require_nothing() {
     let Ok(Planned::Change(command, _)) = planned else { panic!("{planned:?}") };
     done(one, command).await;
     register(one, "w").await;
-    until(one, |state| counts(state) == (2, 2)).await;
+    until_state(one, |state| counts(state) == (2, 2)).await;
     let asked = |state: &State| {
         let all = reasons(state).into_iter();
         all.filter(|reason| reason.starts_with("requirements")).collect::<Vec<_>>()
@@ -177,7 +172,7 @@ async fn ten_leader_changes_require_nothing() {
     for turn in 0..10 {
         let target = MemberId(turn % 3 + 1);
         assert_eq!(one.transfer_leader(Some(target), deadline()).await, Ok(target));
-        // The new leader grants what is asked of it, so it has looked at what there is.
+        // A new grant shows that the new leader has made a reconcile pass.
         let request = RequestAllocation {
             pool: name("p"),
             tenant: name("a"),
@@ -190,7 +185,7 @@ async fn ten_leader_changes_require_nothing() {
         let reply = done(leader, Command::RequestAllocation(request)).await;
         let Reply::RequestAllocation { id } = reply else { panic!("{reply:?}") };
         let epoch = |state: &State| Some(state.allocation(&id)?.grant()?.epoch);
-        until(leader, |state| epoch(state).is_some()).await;
+        until_state(leader, |state| epoch(state).is_some()).await;
         let epoch = epoch(&leader.view().state);
         done(leader, Command::ReleaseAllocation { id: id.clone(), epoch }).await;
     }

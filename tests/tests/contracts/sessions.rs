@@ -1,4 +1,4 @@
-//! Sessions (13 to 18), over real sockets.
+//! Sessions and keep-alives: guarantees 13 to 18.
 
 use std::{
     sync::{
@@ -15,6 +15,10 @@ use quorate_proto::{
     convert::{Start, WatchEvent, WatchSpec},
     v1,
 };
+use quorate_testkit::{
+    SimCluster,
+    internal::{simulated, soon, until},
+};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -25,7 +29,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     clients::{Clients, Watched, assert_error, entry, put_request},
-    common::{PATIENCE, TestCluster, deadline, restart, start_cluster},
+    common::{assert_failed_in_time, deadline, restart},
 };
 
 /// The shortest time to live that the default settings allow.
@@ -52,12 +56,12 @@ async fn list(clients: &Clients) -> Vec<v1::SessionSummary> {
 }
 
 /// A stream of keep-alives.
-struct Keeping {
+struct KeepAlives {
     requests: mpsc::Sender<v1::KeepAliveRequest>,
     answers: Streaming<v1::KeepAliveResponse>,
 }
 
-impl Keeping {
+impl KeepAlives {
     async fn start(clients: &Clients) -> Self {
         let (requests, sent) = mpsc::channel(64);
         let answers = clients.session.clone().keep_alive(ReceiverStream::new(sent)).await.unwrap();
@@ -65,34 +69,33 @@ impl Keeping {
     }
 
     async fn send(&self, sessions: &[v1::SessionId]) {
-        // A stream that has ended says so when its answer is asked for.
+        // If the stream has ended, reading the response reports why.
         drop(self.requests.send(v1::KeepAliveRequest { sessions: sessions.to_vec() }).await);
     }
 
     async fn answer(&mut self) -> Result<Vec<v1::SessionId>, Status> {
-        let answer = tokio::time::timeout(PATIENCE, self.answers.message()).await;
-        let answer = answer.map_err(|_| Status::aborted("nothing came in time"))??;
-        Ok(answer.ok_or_else(|| Status::aborted("ended without a word"))?.ended)
+        let response = soon("a keep-alive response", self.answers.message()).await?;
+        Ok(response.ok_or_else(|| Status::aborted("it ended without a status"))?.ended)
     }
 
-    /// Keeps these sessions alive. Gives those that have ended.
+    /// Keeps these sessions alive. Returns those that have ended.
     async fn keep(&mut self, sessions: &[v1::SessionId]) -> Result<Vec<v1::SessionId>, Status> {
         self.send(sessions).await;
         self.answer().await
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn sessions_are_opened_kept_listed_and_closed_through_any_coordinator() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+#[tokio::test(crate = "simulated")]
+async fn sessions_are_opened_renewed_listed_and_closed_through_any_coordinator() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let mut sessions = Vec::new();
     for each in &clients {
         sessions.push(open(each, 60 * TTL).await.unwrap());
     }
     let nobody = v1::SessionId { restore: 0, revision: 1_000_000 };
     for each in &clients {
-        let mut keeping = Keeping::start(each).await;
+        let mut keeping = KeepAlives::start(each).await;
         assert_eq!(keeping.keep(&sessions).await.unwrap(), []);
         let asked = [sessions[0], nobody, sessions[2]];
         assert_eq!(keeping.keep(&asked).await.unwrap(), [nobody]);
@@ -101,51 +104,53 @@ async fn sessions_are_opened_kept_listed_and_closed_through_any_coordinator() {
         assert_eq!(listed, sessions, "in the order in which they were opened");
     }
     close(&clients[0], sessions[1]).await.unwrap();
-    let mut keeping = Keeping::start(&clients[2]).await;
+    let mut keeping = KeepAlives::start(&clients[2]).await;
     assert_eq!(keeping.keep(&sessions).await.unwrap(), [sessions[1]]);
     let again = close(&clients[1], sessions[1]).await.unwrap_err();
     assert_error(&again, Code::FailedPrecondition, Reason::SessionExpired);
     cluster.shutdown().await;
 }
 
-/// 17, on a cluster where nothing else happens.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_idle_cluster_expires_a_session_in_time_and_what_it_holds_with_it() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantees 15 and 17.
+#[tokio::test(crate = "simulated")]
+async fn an_idle_cluster_expires_a_session_on_time_and_deletes_its_keys() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let session = open(&clients[0], TTL).await.unwrap();
     let put = v1::PutRequest { session: Some(session), ..put_request(entry("held"), "x") };
     clients[1].store.clone().put(put).await.unwrap();
     assert_eq!(list(&clients[2]).await[0].held, 1);
-    let mut keeping = Keeping::start(&clients[2]).await;
+    let mut keeping = KeepAlives::start(&clients[2]).await;
     for _ in 0..8 {
         tokio::time::sleep(TTL / 4).await;
         assert_eq!(keeping.keep(&[session]).await.unwrap(), [], "kept past its time to live");
     }
     let sent = Instant::now();
     assert_eq!(keeping.keep(&[session]).await.unwrap(), []);
-    // Looks locally, so that the cluster stays idle.
+    // Reads the local state, so that the cluster stays idle.
     let coordinator = cluster.node(1).coordinator();
     let mut applied = coordinator.applied();
     let ended = applied.wait_for(|_| coordinator.view().state.sessions().len() == 0);
-    tokio::time::timeout(PATIENCE, ended).await.expect("it expires").unwrap();
+    soon("the session expires", ended).await.unwrap();
     let after = sent.elapsed();
-    assert!(after > TTL && after < TTL * 2, "expired after {after:?}");
+    // The upper bound allows for the delivery of the keep-alive and the commit of the expiry.
+    let earliest = TTL * 101 / 100;
+    assert!((earliest..earliest + TTL / 4).contains(&after), "expired after {after:?}");
     assert_eq!(clients[0].get("held", None).await.unwrap().0, None, "gone with its session");
     assert_eq!(keeping.keep(&[session]).await.unwrap(), [session]);
     cluster.shutdown().await;
 }
 
-fn leader(cluster: &TestCluster) -> u64 {
+fn leader(cluster: &SimCluster) -> u64 {
     let leads = cluster.nodes().find(|node| node.coordinator().status().role == Role::Leader);
     leads.expect("somebody leads").coordinator().member_id().get()
 }
 
-/// 25, for sessions.
-#[tokio::test(flavor = "multi_thread")]
-async fn limits_of_sessions_are_named() {
-    let cluster = start_cluster(1).await;
-    let clients = Clients::of(cluster.node(1)).await;
+/// Guarantee 25.
+#[tokio::test(crate = "simulated")]
+async fn invalid_or_excess_sessions_are_refused_with_the_field_and_rule() {
+    let cluster = SimCluster::serving(1).await;
+    let clients = Clients::of(&cluster, 1);
     for ttl in [TTL - Duration::from_millis(1), Duration::from_millis(3_600_001)] {
         let refused = open(&clients, ttl).await.unwrap_err();
         let details = assert_error(&refused, Code::InvalidArgument, Reason::InvalidField);
@@ -155,13 +160,14 @@ async fn limits_of_sessions_are_named() {
     let request = v1::OpenSessionRequest { ttl_ms: 1_000, label: "x".repeat(129), context: None };
     let refused = clients.session.clone().open(request).await.unwrap_err();
     assert_eq!(assert_error(&refused, Code::InvalidArgument, Reason::InvalidField).field, "label");
+    // The default would take 100,000 sessions to reach.
     clients.set("sessions_max", 1).await;
     let session = open(&clients, 60 * TTL).await.unwrap();
     let refused = open(&clients, 60 * TTL).await.unwrap_err();
     let details = assert_error(&refused, Code::InvalidArgument, Reason::LimitExceeded);
     assert!(details.rule.contains("sessions_max"), "{details:?}");
 
-    let mut keeping = Keeping::start(&clients).await;
+    let mut keeping = KeepAlives::start(&clients).await;
     let refused = keeping.keep(&vec![session; 1_001]).await.unwrap_err();
     let details = assert_error(&refused, Code::InvalidArgument, Reason::LimitExceeded);
     assert_eq!(details.field, "sessions");
@@ -175,7 +181,7 @@ async fn limits_of_sessions_are_named() {
     cluster.shutdown().await;
 }
 
-/// The next revision: how many changes it has, and who made them.
+/// The next revision, its number of changes, and its origin.
 async fn next_changes(watched: &mut Watched) -> (Revision, usize, Origin) {
     loop {
         match watched.next().await.unwrap() {
@@ -188,12 +194,11 @@ async fn next_changes(watched: &mut Watched) -> (Revision, usize, Origin) {
     }
 }
 
-/// 25: a session ends at one revision, however much it holds and whatever the limits are by then; and
-/// that revision reaches those who watch.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 25: a session ends at one revision, however much it holds, and watchers receive that revision.
+#[tokio::test(crate = "simulated")]
+async fn a_session_at_its_size_limit_ends_in_one_revision() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let value = "x".repeat(1 << 20);
     for end in ["close", "expiry"] {
         let session = open(&clients[0], 60 * TTL).await.unwrap();
@@ -210,6 +215,7 @@ async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
         assert_eq!(details.field, "session");
         assert!(details.rule.contains("session_record_bytes_max"), "{details:?}");
         assert_eq!(held, 31);
+        // Limits that are lowered later must not prevent the end of the session.
         for (setting, value) in [
             ("session_record_bytes_max", 1_024),
             ("session_records_max", 1),
@@ -224,7 +230,7 @@ async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
         if end == "close" {
             close(&clients[0], session).await.unwrap();
         } else {
-            // Nobody keeps it alive: as the leader does when its time is over.
+            // The command that the leader proposes when the TTL is over.
             let leader = cluster.node(leader(&cluster)).coordinator();
             let id = SessionId::from(session);
             let expire = Command::ExpireSession { id, term: leader.status().term };
@@ -247,10 +253,10 @@ async fn a_session_that_holds_all_that_it_may_ends_and_everybody_sees_it() {
 }
 
 /// Every revision says who asked for it, and why.
-#[tokio::test(flavor = "multi_thread")]
-async fn who_opens_and_closes_a_session_is_kept_with_the_revision() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+#[tokio::test(crate = "simulated")]
+async fn opening_and_closing_a_session_record_the_label_and_reason() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let context = |reason: &str| {
         let (label, reason) = ("ops".to_owned(), reason.to_owned());
         Some(v1::WriteContext { label, reason, ..v1::WriteContext::default() })
@@ -280,15 +286,15 @@ async fn who_opens_and_closes_a_session_is_kept_with_the_revision() {
     cluster.shutdown().await;
 }
 
-/// 17: through every coordinator, while leadership moves around.
-#[tokio::test(flavor = "multi_thread")]
-async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
-    let mut cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 17, with keep-alives through every coordinator.
+#[tokio::test(crate = "simulated")]
+async fn renewed_sessions_survive_leader_changes() {
+    let mut cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let ttl = 3 * TTL;
     let mut held = Vec::new();
     for each in &clients {
-        held.push((open(each, ttl).await.unwrap(), Keeping::start(each).await));
+        held.push((open(each, ttl).await.unwrap(), KeepAlives::start(each).await));
     }
     for round in 0..12_u64 {
         if round % 3 == 2 {
@@ -301,9 +307,9 @@ async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
         }
         tokio::time::sleep(ttl / 8).await;
     }
-    // One coordinator goes for good, without handing over its streams: others take its sessions.
+    // The leader stops, which ends its stream. Its session is kept alive through the others.
     let gone = leader(&cluster);
-    cluster.stop(MemberId(gone)).await.unwrap();
+    cluster.stop(MemberId(gone)).await;
     let rest: Vec<_> = held.iter().map(|(session, _)| *session).collect();
     let index = usize::try_from(gone).unwrap() - 1;
     let (_, mut ended) = held.remove(index);
@@ -318,96 +324,80 @@ async fn sessions_kept_through_any_coordinator_outlive_changes_of_leader() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stream_ends_when_its_coordinator_cannot_tell() {
-    let mut cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
+/// Guarantees 2 and 14.
+#[tokio::test(crate = "simulated")]
+async fn keep_alive_streams_end_when_the_quorum_is_lost() {
+    let mut cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 1);
     let session = open(&clients, 60 * TTL).await.unwrap();
-    let (mut idle, mut asking) = (Keeping::start(&clients).await, Keeping::start(&clients).await);
+    let (mut idle, mut asking) =
+        (KeepAlives::start(&clients).await, KeepAlives::start(&clients).await);
     assert_eq!(asking.keep(&[session]).await.unwrap(), []);
-    cluster.stop(MemberId(2)).await.unwrap();
-    cluster.stop(MemberId(3)).await.unwrap();
+    cluster.stop(MemberId(2)).await;
+    cluster.stop(MemberId(3)).await;
     let began = Instant::now();
     let status = loop {
         match asking.keep(&[session]).await {
-            Ok(ended) => assert_eq!(ended, [], "not told of an end without a quorum"),
+            Ok(ended) => assert_eq!(ended, [], "no expiry is reported without a quorum"),
             Err(status) => break status,
         }
     };
     assert_error(&status, Code::Unavailable, Reason::NoQuorum);
     let status = idle.answer().await.unwrap_err();
     assert_error(&status, Code::Unavailable, Reason::NoQuorum);
-    assert!(began.elapsed() < Duration::from_secs(5), "after {:?}", began.elapsed());
+    assert_failed_in_time(began);
     restart(&mut cluster, 2).await;
-    assert_eq!(Keeping::start(&clients).await.keep(&[session]).await.unwrap(), []);
+    assert_eq!(KeepAlives::start(&clients).await.keep(&[session]).await.unwrap(), []);
     cluster.shutdown().await;
 }
 
-/// Keeps sessions alive until told to stop. Gives the longest time to an answer. `asked` counts the
-/// requests, before they are sent.
+/// Sends a keep-alive for these sessions every second until `stop`. `asked` counts each request before
+/// it is sent.
 fn keep_all(
     clients: &Clients,
     sessions: Vec<v1::SessionId>,
     stop: watch::Receiver<bool>,
     asked: Arc<AtomicU64>,
-) -> JoinHandle<Duration> {
+) -> JoinHandle<()> {
     let clients = clients.clone();
     tokio::spawn(async move {
-        let mut keeping = Keeping::start(&clients).await;
-        let mut longest = Duration::ZERO;
+        let mut keeping = KeepAlives::start(&clients).await;
         while !*stop.borrow() {
-            let sent = Instant::now();
             asked.fetch_add(1, Ordering::SeqCst);
             assert_eq!(keeping.keep(&sessions).await.unwrap(), [], "all are alive");
-            longest = longest.max(sent.elapsed());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        longest
     })
 }
 
-/// Batches that leaders have answered, and sessions that they have expired.
-fn counted(cluster: &TestCluster) -> (u64, u64) {
+/// How many keep-alive batches the leaders have confirmed, and how many sessions they have expired.
+fn counted(cluster: &SimCluster) -> (u64, u64) {
     let each = cluster.nodes().map(|node| node.coordinator());
     each.fold((0, 0), |(batches, expired), coordinator| {
         (batches + coordinator.keep_alive_batches(), expired + coordinator.sessions_expired())
     })
 }
 
-/// Processor time that this process has used.
-fn processor_time() -> Duration {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let fields: Vec<_> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
-    // User and system time, in ticks of 10 ms: the 14th and 15th field of all.
-    let ticks = |index: usize| fields[index].parse::<u64>().unwrap();
-    Duration::from_millis(10 * (ticks(11) + ticks(12)))
-}
-
-/// 18. QUORATE_TEST_SESSIONS: how many, instead of 2,000.
-#[tokio::test(flavor = "multi_thread")]
-async fn many_sessions_cost_a_batch_and_end_without_stalling_anything() {
+/// Guarantee 18. `QUORATE_TEST_SESSIONS` sets their number, which is 2,000 by default.
+#[tokio::test(crate = "simulated")]
+async fn many_sessions_cost_a_batch_of_keep_alives_and_expire_without_delaying_writes() {
     let many = std::env::var("QUORATE_TEST_SESSIONS").map_or(2_000, |many| many.parse().unwrap());
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let ttl = 8 * TTL;
     let (stop, stopping) = watch::channel(false);
     let (mut keeping, asked) = (Vec::new(), Arc::new(AtomicU64::new(0)));
-    let began = Instant::now();
-    for (batch, each) in (0..many / 500).zip(clients.iter().cycle()) {
+    for each in clients.iter().cycle().take(many / 500) {
         let opened = (0..500).map(|_| open(each, ttl));
         let opened: Result<Vec<_>, _> =
             futures::future::join_all(opened).await.into_iter().collect();
-        tracing::debug!(batch, "opened");
         keeping.push(keep_all(each, opened.unwrap(), stopping.clone(), asked.clone()));
     }
-    let opened_in = began.elapsed();
-    let (used, began) = (processor_time(), Instant::now());
     let (answered, requests) = (counted(&cluster).0, asked.load(Ordering::SeqCst));
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let share = (processor_time() - used).as_secs_f64() / began.elapsed().as_secs_f64();
     let answered = counted(&cluster).0 - answered;
     let requests = asked.load(Ordering::SeqCst) - requests;
-    // Requests that were under way when counting began may be answered by a batch each.
+    // Each request that was in flight when counting began may add a batch.
     let most = requests + many as u64 / 500;
     assert!(answered >= 3 && answered <= most, "{answered} batches for {requests} requests");
     let target = MemberId(leader(&cluster) % 3 + 1);
@@ -417,29 +407,16 @@ async fn many_sessions_cost_a_batch_and_end_without_stalling_anything() {
     assert_eq!(list(&clients[0]).await.len(), many);
 
     stop.send(true).unwrap();
-    let longest: Vec<_> = futures::future::join_all(keeping).await;
-    let longest = longest.into_iter().map(Result::unwrap).max().unwrap();
+    futures::future::try_join_all(keeping).await.unwrap();
     assert_eq!(counted(&cluster).1, 0, "none expired while it was kept alive");
     let silent = Instant::now();
-    let (mut slowest, mut first) = (Duration::ZERO, None);
-    let view = || cluster.node(1).coordinator().view();
-    while view().state.sessions().len() > 0 {
+    until("all sessions expire", async || {
         let sent = Instant::now();
         clients[2].put("probe", "x").await.unwrap();
-        slowest = slowest.max(sent.elapsed());
-        if first.is_none() && view().state.sessions().len() < many {
-            first = Some(silent.elapsed());
-        }
-        assert!(silent.elapsed() < ttl + 2 * PATIENCE, "{} left", view().state.sessions().len());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    println!(
-        "{many} sessions opened in {opened_in:?}; kept alive each second for {:.1}% of a core, by \
-         {answered} batches for {requests} requests in 4 s, answered in {longest:?} at most; the first ended {first:?} and the last {:?} after \
-         the last holder stopped, with a write each 20 ms taking {slowest:?} at most",
-        share * 100.0,
-        silent.elapsed(),
-    );
-    assert!(slowest < Duration::from_secs(2), "a write took {slowest:?}");
+        assert!(sent.elapsed() < TTL / 4, "a write took {:?}", sent.elapsed());
+        cluster.node(1).coordinator().view().state.sessions().len() == 0
+    })
+    .await;
+    assert!(silent.elapsed() < ttl + TTL, "the last one expired after {:?}", silent.elapsed());
     cluster.shutdown().await;
 }

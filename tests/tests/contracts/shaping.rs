@@ -1,4 +1,4 @@
-//! Splits, merges and scaling, as clients ask for them and as the leader does it by itself.
+//! Splits, merges and scaling, on request and by the controllers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,25 +6,22 @@ use std::{
 };
 
 use quorate_core::{
-    ApplyNetwork, Command, Epoch, Guard, Key, Load, LoadId, Name, NetworkSpec, Operation,
-    Parallelism, Partition, PartitionId, PartitionPolicy, PartitionState, Process, ProcessEdge,
-    Record, Reply, Revision, State, Transaction,
+    ApplyNetwork, Command, Epoch, Guard, Key, Load, LoadId, Name, NetworkSpec, Parallelism,
+    Partition, PartitionId, PartitionPolicy, PartitionState, Process, ProcessEdge, Record, Reply,
+    Revision, State, Transaction, fixtures::name,
 };
-use quorate_node::{
-    Coordinator,
-    controller::ControllerName,
-    coordinator::{Freshness, Role},
-};
+use quorate_node::{Coordinator, controller::ControllerName, coordinator::Freshness};
 use quorate_proto::{
     Reason,
     v1::{self, partition_service_client::PartitionServiceClient},
 };
+use quorate_testkit::{SimCluster, internal::simulated};
 use tonic::Code;
 
 use crate::{
     clients::{Clients, assert_error},
-    common::{PATIENCE, TestCluster, deadline, start_cluster},
-    ownership::{done, id, name, partition, until, worker},
+    commands::{change_leaders, done, id, partition, reconciled, set, until_state, worker},
+    common::deadline,
 };
 
 /// Partitions of four processes each, which may have up to four instances.
@@ -51,22 +48,19 @@ async fn network(coordinator: &Coordinator, partitions: u32) {
     done(coordinator, Command::ApplyNetwork(command)).await;
 }
 
-async fn set(coordinator: &Coordinator, setting: &str, value: u64) {
-    let record = Record::Setting(value.to_string().into());
-    let put = Operation::Put { key: Key::setting(&name(setting)), record, return_previous: false };
-    let success = vec![put];
-    done(coordinator, Command::Transaction(Transaction { success, ..Default::default() })).await;
-}
-
 fn all_assigned(state: &State, partitions: u32) -> bool {
     (0..partitions).all(|index| {
         state.partition(&id(index)).is_some_and(|it| it.state == PartitionState::Assigned)
     })
 }
 
-/// Goes through what happened since a revision: at each, every process is in exactly one partition of the
+/// Replays the history after `since`. At each revision, every process is in exactly one partition of the
 /// network, so that at most one worker is to run it.
-fn never_twice(state: &State, mut partitions: BTreeMap<PartitionId, Partition>, since: Revision) {
+fn assert_placed_once(
+    state: &State,
+    mut partitions: BTreeMap<PartitionId, Partition>,
+    since: Revision,
+) {
     let processes = |partitions: &BTreeMap<PartitionId, Partition>| -> Vec<Name> {
         let live = partitions.values().filter(|it| it.state != PartitionState::Deleted);
         live.flat_map(|it| it.processes.iter().map(|placed| placed.id.clone())).collect()
@@ -89,8 +83,8 @@ fn never_twice(state: &State, mut partitions: BTreeMap<PartitionId, Partition>, 
     }
 }
 
-/// A write by whoever has a partition in this epoch.
-async fn guarded(
+/// A write that is fenced with a partition's epoch.
+async fn fenced_write(
     coordinator: &Coordinator,
     index: u32,
     epoch: Epoch,
@@ -100,20 +94,21 @@ async fn guarded(
     coordinator.propose(write, deadline()).await.unwrap().outcome.result
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn splits_and_merges_under_ownership_leave_each_process_one_place() {
-    let cluster = start_cluster(3).await;
+/// Guarantees 19 and 22.
+#[tokio::test(crate = "simulated")]
+async fn splits_and_merges_keep_each_process_in_exactly_one_partition() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
     worker(one, "a").await;
     worker(one, "b").await;
     network(one, 3).await;
-    until(one, |state| all_assigned(state, 3)).await;
+    until_state(one, |state| all_assigned(state, 3)).await;
     let view = one.view();
     let (since, before) = (view.state.revision(), [0, 2].map(|it| partition(&view.state, it)));
     let places = (0..3).map(|index| (id(index), partition(&view.state, index))).collect();
     let divided = partition(&view.state, 1);
-    assert!(guarded(one, 1, divided.epoch.unwrap()).await.is_ok());
-    let clients = Clients::of(cluster.node(2)).await;
+    assert!(fenced_write(one, 1, divided.epoch.unwrap()).await.is_ok());
+    let clients = Clients::of(&cluster, 2);
     let mut service = PartitionServiceClient::new(clients.channel.clone());
     let plan = v1::PlanSplitRequest { partition: "net/1".into(), into: 2, read: None };
     let planned = service.plan_split(plan).await.unwrap().into_inner().reshaping.unwrap();
@@ -121,28 +116,28 @@ async fn splits_and_merges_under_ownership_leave_each_process_one_place() {
     let split = service.split(split).await.unwrap().into_inner().reshaping.unwrap();
     assert_eq!(split, planned, "a dry run shows what is done");
     assert_eq!((split.cut_rate_before, split.cut_rate_after), (20, 30));
-    until(one, |state| all_assigned(state, 4)).await;
+    until_state(one, |state| all_assigned(state, 4)).await;
     let state = one.view();
     assert_eq!([0, 2].map(|it| partition(&state.state, it)), before, "all others stay");
     let kept = partition(&state.state, 1);
-    assert_eq!(kept.owner, divided.owner, "its owner goes on with what it keeps");
-    // What it still does for what it lost is refused.
-    let refused = guarded(one, 1, divided.epoch.unwrap()).await.unwrap_err();
+    assert_eq!(kept.owner, divided.owner, "the remaining part keeps its owner");
+    // Writes with the epoch from before the split are fenced.
+    let refused = fenced_write(one, 1, divided.epoch.unwrap()).await.unwrap_err();
     assert_eq!(refused.reason, quorate_core::Reason::StaleEpoch);
-    assert!(guarded(one, 1, kept.epoch.unwrap()).await.is_ok());
+    assert!(fenced_write(one, 1, kept.epoch.unwrap()).await.is_ok());
 
     let ids: Vec<String> = ["net/0", "net/1"].map(str::to_owned).into();
     let merge = v1::MergePartitionsRequest { partitions: ids.clone(), context: None };
     let merged = service.merge(merge).await.unwrap().into_inner().reshaping.unwrap();
     assert_eq!((merged.partitions_before, merged.partitions_after), (4, 3));
-    // The last one has the number that became free; its owner stops what it had.
+    // The last partition takes the freed number. Its old one stays until its owner releases it.
     let gone = |state: &State| state.partition(&id(3)).is_none();
     let releasing = partition(&one.view().state, 3);
     assert_eq!(releasing.state, PartitionState::Deleted);
     let release = Command::ReleasePartition { id: id(3), epoch: releasing.epoch.unwrap() };
     done(one, release).await;
-    until(one, gone).await;
-    never_twice(&one.view().state, places, since);
+    until_state(one, gone).await;
+    assert_placed_once(&one.view().state, places, since);
 
     let refused = service.merge(v1::MergePartitionsRequest::default()).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
@@ -161,39 +156,44 @@ async fn report(coordinator: &Coordinator, index: u32, load_ppm: u64) {
     done(coordinator, Command::ReportLoads { loads }).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_leader_scales_up_under_load_and_back_after_the_window() {
-    let cluster = start_cluster(1).await;
+#[tokio::test(crate = "simulated")]
+async fn the_scaler_scales_up_under_load_and_down_after_the_stabilisation_window() {
+    let cluster = SimCluster::serving(1).await;
     let one = cluster.node(1).coordinator();
-    set(one, "scale_interval_ms", 100).await;
-    set(one, "scale_down_stabilisation_ms", 500).await;
     worker(one, "a").await;
     network(one, 2).await;
-    until(one, |state| all_assigned(state, 2)).await;
+    until_state(one, |state| all_assigned(state, 2)).await;
     report(one, 0, 1_400_000).await;
-    until(one, |state| runs(state, 0) == [2; 4]).await;
+    until_state(one, |state| runs(state, 0) == [2; 4]).await;
     let scaled = one.view();
     let record = scaled.state.get(&Key::partition(&id(0))).unwrap();
     let event = scaled.state.history().get(record.modified).unwrap();
     assert_eq!(&*event.origin.label, "scaler");
     assert!(event.origin.reason.contains("is above the target"), "{}", event.origin.reason);
     report(one, 0, 100_000).await;
-    until(one, |state| runs(state, 0) == [1; 4]).await;
-    assert_eq!(runs(&one.view().state, 1), [1; 4], "of that, nobody reported anything");
-    // What was done is counted a little later than it is seen.
-    looked_twice(one, ControllerName::Scaler).await;
+    let window = Duration::from_millis(one.view().state.settings().scale_down_stabilisation_ms);
+    tokio::time::sleep(window - Duration::from_secs(1)).await;
+    assert_eq!(runs(&one.view().state, 0), [2; 4], "the stabilisation window is not over");
+    until_state(one, |state| runs(state, 0) == [1; 4]).await;
+    assert_eq!(runs(&one.view().state, 1), [1; 4], "it has no reported load");
+    // An action is counted shortly after it becomes visible.
+    reconciled(one, ControllerName::Scaler, 2).await;
     let acts = one.activity().counts(ControllerName::Scaler);
     assert_eq!((acts.done["up"], acts.done["down"]), (4, 4), "{acts:?}");
 
     set(one, "maintenance", 1).await;
-    let clients = Clients::of(cluster.node(1)).await;
+    let clients = Clients::of(&cluster, 1);
     report(one, 1, 1_400_000).await;
     let plan = v1::PlanScaleRequest { name: "net".into(), read: None };
     let plan = clients.network.clone().plan_scale(plan).await.unwrap().into_inner();
     assert_eq!(plan.decisions.iter().filter(|it| it.wanted == 2).count(), 4);
     let scale = v1::ScaleNetworkRequest { name: "net".into(), context: None };
     let done = clients.network.clone().scale(scale.clone()).await.unwrap().into_inner();
-    assert_eq!((done.changed, &done.decisions), (4, &plan.decisions), "asked for, it is done");
+    assert_eq!(
+        (done.changed, &done.decisions),
+        (4, &plan.decisions),
+        "a request overrides maintenance"
+    );
     assert_eq!(runs(&one.view().state, 1), [2; 4]);
     let scale = v1::ScaleNetworkRequest { name: "other".into(), ..scale };
     let missing = clients.network.clone().scale(scale).await.unwrap_err();
@@ -201,104 +201,74 @@ async fn the_leader_scales_up_under_load_and_back_after_the_window() {
     cluster.shutdown().await;
 }
 
-/// Waits until a controller here has looked twice more and found nothing in its way.
-async fn looked_twice(coordinator: &Coordinator, controller: ControllerName) {
-    let since = coordinator.activity().counts(controller).looks;
-    let looked = async {
-        loop {
-            let acts = coordinator.activity().counts(controller);
-            if acts.looks >= since + 2 && acts.held.is_none() {
-                return;
-            }
-            // Controllers run only on the leader, and a busy machine can cause an election.
-            if coordinator.status().role != Role::Leader {
-                coordinator.transfer_leader(Some(coordinator.member_id()), deadline()).await.ok();
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let has_looked = tokio::time::timeout(PATIENCE, looked).await.is_ok();
-    let acts = coordinator.activity().counts(controller);
-    assert!(
-        has_looked,
-        "{} passes, held by {:?}: {:?}",
-        acts.looks - since,
-        acts.held,
-        coordinator.status()
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_of_leader_scale_and_move_nothing() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn leader_changes_do_not_shorten_the_stabilisation_window() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
+    // Twenty passes at the default interval would outlast the stabilisation window.
     set(one, "scale_interval_ms", 100).await;
     worker(one, "a").await;
     network(one, 2).await;
-    until(one, |state| all_assigned(state, 2)).await;
+    until_state(one, |state| all_assigned(state, 2)).await;
     report(one, 0, 1_400_000).await;
-    until(one, |state| runs(state, 0) == [2; 4]).await;
+    until_state(one, |state| runs(state, 0) == [2; 4]).await;
     report(one, 0, 100_000).await;
-    changes_of_leader_do_nothing(&cluster, ControllerName::Scaler).await;
+    assert_leader_changes_write_nothing(&cluster, ControllerName::Scaler).await;
     cluster.shutdown().await;
 }
 
-/// Ten leaders in turn, each of which looks twice, change nothing.
-async fn changes_of_leader_do_nothing(cluster: &TestCluster, controller: ControllerName) {
+/// Asserts that `controller` writes nothing under ten successive leaders.
+async fn assert_leader_changes_write_nothing(cluster: &SimCluster, controller: ControllerName) {
     let one = cluster.node(1).coordinator();
     let settled = one.read(Freshness::Linearizable, deadline()).await.unwrap().state.revision();
-    for round in 0..10 {
-        let to = cluster.node(round % 3 + 1).coordinator();
-        one.transfer_leader(Some(to.member_id()), deadline()).await.ok();
-        until(to, |_| to.status().role == Role::Leader).await;
-        looked_twice(to, controller).await;
-    }
+    change_leaders(cluster, controller, 0).await;
     let view = one.read(Freshness::Linearizable, deadline()).await.unwrap();
     assert_eq!(view.state.revision(), settled, "nothing has changed");
 }
 
-/// A partition is split; its parts are too large still, and the network rests, whoever leads.
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_of_leader_split_and_merge_nothing_while_a_network_rests() {
-    let cluster = start_cluster(3).await;
+/// After a split, some partitions are still overloaded and others could be merged.
+#[tokio::test(crate = "simulated")]
+async fn leader_changes_do_not_shorten_the_split_cooldown() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    for (setting, value) in
-        [("split_enabled", 1), ("split_interval_ms", 100), ("merge_load_ppm_below", 200_000)]
-    {
-        set(one, setting, value).await;
-    }
+    // Twenty passes at the default interval would outlast the cooldown.
+    set(one, "split_interval_ms", 100).await;
+    // Automatic merges are off by default.
+    set(one, "merge_load_ppm_below", 200_000).await;
     worker(one, "a").await;
-    // It may change at once, and rests from then on.
+    // The first split need not wait for the cooldown of a new network.
     set(one, "split_cooldown_ms", 0).await;
     network(one, 3).await;
-    until(one, |state| all_assigned(state, 3)).await;
+    until_state(one, |state| all_assigned(state, 3)).await;
     report(one, 0, 1_400_000).await;
-    until(one, |state| all_assigned(state, 4)).await;
+    until_state(one, |state| all_assigned(state, 4)).await;
     set(one, "split_cooldown_ms", 600_000).await;
     for (index, load) in [(0, 1_300_000), (1, 50_000), (2, 50_000), (3, 1_300_000)] {
         report(one, index, load).await;
     }
-    changes_of_leader_do_nothing(&cluster, ControllerName::Partitioner).await;
-    // What held it back was the rest alone.
+    assert_leader_changes_write_nothing(&cluster, ControllerName::Partitioner).await;
+    // Only the cooldown has prevented the next split.
     set(one, "split_cooldown_ms", 0).await;
-    until(one, |state| state.partition(&id(4)).is_some()).await;
+    until_state(one, |state| state.partition(&id(4)).is_some()).await;
     cluster.shutdown().await;
 }
 
 /// A worker that is down is not removed before its time, whoever leads.
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_of_leader_remove_no_worker() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn leader_changes_do_not_remove_a_down_worker_early() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
+    // Twenty passes at the default interval would take twenty minutes.
     set(one, "janitor_interval_ms", 100).await;
     worker(one, "a").await;
     let lost = worker(one, "b").await;
     network(one, 2).await;
-    until(one, |state| all_assigned(state, 2)).await;
+    until_state(one, |state| all_assigned(state, 2)).await;
     done(one, Command::CloseSession { id: lost }).await;
-    until(one, |state| all_assigned(state, 2)).await;
-    changes_of_leader_do_nothing(&cluster, ControllerName::Janitor).await;
+    until_state(one, |state| all_assigned(state, 2)).await;
+    assert_leader_changes_write_nothing(&cluster, ControllerName::Janitor).await;
+    // Only the grace period has kept the worker.
     set(one, "janitor_worker_down_ms", 1).await;
-    until(one, |state| state.worker(&name("b")).is_none()).await;
+    until_state(one, |state| state.worker(&name("b")).is_none()).await;
     cluster.shutdown().await;
 }

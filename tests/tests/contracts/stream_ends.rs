@@ -1,24 +1,24 @@
-//! Change streams: where they may start, and how they end. Lines 9, 10 and 11.
-
-use std::time::{Duration, Instant};
+//! Where a watch may start, and how it ends: guarantees 9, 10 and 11.
 
 use quorate_core::{Filter, MemberId, RestoreEpoch, Revision};
 use quorate_proto::{
     Reason,
     convert::{ResumeToken, Start, WatchEvent, WatchSpec},
 };
+use quorate_testkit::{SimCluster, internal::simulated};
+use tokio::time::Instant;
 use tonic::Code;
 
 use crate::{
     clients::{Clients, Story, assert_error},
-    common::{deadline, restart, start_cluster, start_cluster_with},
-    http::metric,
+    common::{assert_failed_in_time, deadline, metric, restart},
 };
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_a_start_right_after_the_newest_revision_waits_on_any_coordinator() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 9, also on a coordinator that lags.
+#[tokio::test(crate = "simulated")]
+async fn a_watch_can_start_at_the_next_revision_but_not_later() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     for number in 0..40 {
         // The reader may not have applied the write yet: it must wait, not refuse.
         let wrote = clients[number % 3].put("k", &number.to_string()).await.unwrap();
@@ -36,10 +36,11 @@ async fn line_9_a_start_right_after_the_newest_revision_waits_on_any_coordinator
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_from_now_begins_after_everything_acknowledged() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 9.
+#[tokio::test(crate = "simulated")]
+async fn a_watch_from_now_starts_after_every_acknowledged_write() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     for number in 0..30 {
         let before = clients[number % 3].put("before", &number.to_string()).await.unwrap();
         let reader = &clients[(number + 1) % 3];
@@ -52,34 +53,36 @@ async fn line_9_from_now_begins_after_everything_acknowledged() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_streams_end_when_contact_with_the_majority_is_lost() {
-    let mut cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
-    clients.put("k", "v").await.unwrap();
-    let mut stream = clients.watch_from(Revision(1)).await.unwrap();
+/// Guarantees 2 and 9.
+#[tokio::test(crate = "simulated")]
+async fn watches_end_when_the_quorum_is_lost() {
+    let mut cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 1);
+    let written = clients.put("k", "v").await.unwrap();
+    let mut stream = clients.watch_from(written).await.unwrap();
     assert!(matches!(stream.next().await.unwrap(), WatchEvent::Changes { .. }));
-    cluster.stop(MemberId(2)).await.unwrap();
-    cluster.stop(MemberId(3)).await.unwrap();
+    cluster.stop(MemberId(2)).await;
+    cluster.stop(MemberId(3)).await;
     let began = Instant::now();
     assert_error(&stream.end().await, Code::Unavailable, Reason::NoQuorum);
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-    let refused = clients.watch_from(Revision(1)).await.err().expect("there is no majority");
+    assert_failed_in_time(began);
+    let refused = clients.watch_from(written).await.err().expect("there is no majority");
     assert_error(&refused, Code::Unavailable, Reason::NoQuorum);
 
     restart(&mut cluster, 2).await;
-    let mut again = clients.watch_from(Revision(1)).await.unwrap();
-    assert_eq!(again.story(Revision(1)).await.len(), 1, "and begin again when it is back");
+    let mut again = clients.watch_from(written).await.unwrap();
+    assert_eq!(again.story(written).await.len(), 1, "watches start again with the quorum");
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_a_change_of_leader_ends_no_stream() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 9.
+#[tokio::test(crate = "simulated")]
+async fn a_leader_change_ends_no_watch() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let mut streams = Vec::new();
     for one in &clients {
-        streams.push(one.watch_from(Revision(1)).await.unwrap());
+        streams.push(one.watch(WatchSpec::default()).await.unwrap());
     }
     let mut last = Revision(0);
     for target in [2, 3, 1] {
@@ -94,25 +97,15 @@ async fn line_9_a_change_of_leader_ends_no_stream() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_a_stopping_coordinator_ends_its_streams() {
-    let mut cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(2)).await;
-    let mut stream = clients.watch(WatchSpec::default()).await.unwrap();
-    stream.next().await.unwrap();
-    let (end, stopped) = tokio::join!(stream.end(), cluster.stop(MemberId(2)));
-    stopped.unwrap();
-    assert_error(&end, Code::Unavailable, Reason::NoQuorum);
-    cluster.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_who_falls_behind_the_kept_history_is_told() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 9: there is never a silent gap.
+#[tokio::test(crate = "simulated")]
+async fn a_watcher_that_falls_behind_the_history_gets_compacted_or_a_resync() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let writer = &clients[0];
+    // The default history would take 64 MiB of writes to overrun.
     writer.set("history_bytes_max", 200_000).await;
-    // Nobody reads these two while much more is written than history and sockets hold.
+    // These two are not read while more is written than the history and the flow-control window hold.
     let mut ends = clients[1].watch_from(Revision(1)).await.unwrap();
     let resync = WatchSpec {
         start: Start::From(Revision(1)),
@@ -138,11 +131,11 @@ async fn line_9_who_falls_behind_the_kept_history_is_told() {
             Err(end) => break end,
         }
     };
-    let told = assert_error(&end, Code::OutOfRange, Reason::Compacted).oldest.unwrap();
-    assert!(next < told && told <= last);
-    // The stream may have ended while writing went on, so what it was told may be gone as well.
+    let reported = assert_error(&end, Code::OutOfRange, Reason::Compacted).oldest.unwrap();
+    assert!(next < reported && reported <= last);
+    // The stream may have ended while writing went on, so the reported revision may be compacted too.
     let oldest = clients[1].oldest_at(last).await;
-    assert!(told <= oldest);
+    assert!(reported <= oldest);
     let mut from_oldest = clients[1].watch_from(oldest).await.unwrap();
     assert_eq!(from_oldest.story(last).await.first().unwrap().0, oldest);
 
@@ -165,10 +158,12 @@ async fn line_9_who_falls_behind_the_kept_history_is_told() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_a_watch_that_missed_nothing_resumes_behind_the_history() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 7.
+#[tokio::test(crate = "simulated")]
+async fn a_watch_that_missed_nothing_resumes_from_a_compacted_revision() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
+    // Compacts each revision as soon as there is a newer one.
     clients[0].set("history_bytes_max", 0).await;
     clients[0].put("deleted/a", "v").await.unwrap();
     let from = clients[0].put("quiet/a", "v").await.unwrap().next();
@@ -193,11 +188,13 @@ async fn line_7_a_watch_that_missed_nothing_resumes_behind_the_history() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_9_a_compacted_start_is_refused_or_resynced() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 9.
+#[tokio::test(crate = "simulated")]
+async fn a_start_at_a_compacted_revision_is_refused_or_resynced() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     clients[0].put("k", "v").await.unwrap();
+    // Compacts each revision as soon as there is a newer one.
     clients[0].set("history_bytes_max", 0).await;
     let last = clients[0].put("k", "w").await.unwrap();
     for one in &clients {
@@ -215,10 +212,11 @@ async fn line_9_a_compacted_start_is_refused_or_resynced() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_10_tokens_of_another_cluster_or_before_a_restore_are_refused() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 10.
+#[tokio::test(crate = "simulated")]
+async fn resume_tokens_of_another_cluster_or_restore_epoch_are_refused() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let last = clients[0].put("k", "v").await.unwrap();
     let mut stream = clients[0].watch_from(Revision(1)).await.unwrap();
     stream.story(last).await;
@@ -241,32 +239,32 @@ async fn line_10_tokens_of_another_cluster_or_before_a_restore_are_refused() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_11_an_installed_checkpoint_is_a_continuation() {
-    let mut cluster = start_cluster_with(3, |config| {
-        config.raft.checkpoint_entries = 20;
-        config.raft.kept_entries = 5;
-        config.raft.purge_entries = 1;
+/// Guarantee 11.
+#[tokio::test(crate = "simulated")]
+async fn a_watch_resumes_without_a_gap_after_a_checkpoint_install() {
+    // By default, a member must lag by tens of thousands of entries to need a checkpoint.
+    let mut cluster = SimCluster::serving_with(3, |server| {
+        server.config.raft.checkpoint_entries = 20;
+        server.config.raft.kept_entries = 5;
+        server.config.raft.purge_entries = 1;
     })
     .await;
-    let writer = Clients::of(cluster.node(1)).await;
-    let (mut story, mut last, mut token, mut installed) = (Story::new(), Revision(0), None, 0);
+    let writer = Clients::of(&cluster, 1);
+    let (mut story, mut last, mut token) = (Story::new(), Revision(0), None);
     for round in 0.. {
         last = writer.put("round", &round.to_string()).await.unwrap();
-        let reader = Clients::of(cluster.node(3)).await;
+        let reader = Clients::of(&cluster, 3);
         let start = token.map_or(Start::From(Revision(1)), Start::Resume);
         let mut stream = reader.watch(WatchSpec { start, ..WatchSpec::default() }).await.unwrap();
         story.extend(stream.story(last).await);
         token = stream.resume;
         drop((stream, reader));
-        // Logs are purged in the background: not always before the member is back.
-        let installs = metric(cluster.node(3), "quorate_storage_installs_total").await;
-        installed += u32::from(installs > 0.0);
-        if installed == 2 {
+        let has_installed = metric(cluster.node(3), "quorate_storage_installs_total", &[]) > 0.0;
+        assert_eq!(has_installed, round > 0, "the log was purged while member 3 was down");
+        if round == 2 {
             break;
         }
-        assert!(round < 20, "the log was purged, so a checkpoint must have been installed");
-        cluster.stop(MemberId(3)).await.unwrap();
+        cluster.stop(MemberId(3)).await;
         for number in 0..60 {
             writer.put(&format!("k{number}"), "v").await.unwrap();
         }

@@ -1,13 +1,14 @@
-//! Change streams: what they deliver. Lines 7, 8 and 12.
+//! What a watch delivers: guarantees 7, 8 and 12.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use quorate_core::{Filter, Key, MemberId, Revision};
+use quorate_core::{Filter, Key, Kind, MemberId, Revision};
 use quorate_proto::convert::{Start, WatchEvent, WatchSpec, WatchedChange};
+use quorate_testkit::{SimCluster, internal::simulated};
 
 use crate::{
-    clients::{Clients, Story, within},
-    common::{TestCluster, deadline, restart, start_cluster},
+    clients::{Clients, Story},
+    common::{deadline, restart},
 };
 
 fn from(revision: u64) -> WatchSpec {
@@ -21,7 +22,7 @@ fn filtered(spec: WatchSpec, prefix: &str) -> WatchSpec {
 
 /// Writes and deletes through every coordinator, with a change of leader in the middle. Returns
 /// the revision of the last write.
-async fn make_changes(cluster: &TestCluster, clients: &[Clients], count: usize) -> Revision {
+async fn make_changes(cluster: &SimCluster, clients: &[Clients], count: usize) -> Revision {
     for number in 0..count {
         let writer = &clients[number % clients.len()];
         writer.put(&format!("k{}", number % 7), &number.to_string()).await.unwrap();
@@ -37,7 +38,8 @@ async fn make_changes(cluster: &TestCluster, clients: &[Clients], count: usize) 
     clients[0].put("end", "v").await.unwrap()
 }
 
-/// Follows a story change by change: what it says of before and after must fit.
+/// Replays the changes, and checks each one's `created` and `previous` against the earlier ones.
+/// Returns the revision of each remaining record.
 fn fold(story: &Story, with_previous: bool) -> BTreeMap<Key, Revision> {
     let mut records = BTreeMap::new();
     for (revision, changes) in story {
@@ -61,10 +63,11 @@ fn fold(story: &Story, with_previous: bool) -> BTreeMap<Key, Revision> {
     records
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_every_coordinator_tells_the_same_story_in_order_and_once() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 7: ordered, unique and reliable.
+#[tokio::test(crate = "simulated")]
+async fn every_coordinator_delivers_the_same_changes_in_order_and_once() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let spec = WatchSpec { with_previous: true, ..from(1) };
     let mut early = Vec::new();
     for one in &clients {
@@ -83,7 +86,8 @@ async fn line_7_every_coordinator_tells_the_same_story_in_order_and_once() {
     for story in &stories[1..] {
         assert_eq!(*story, stories[0]);
     }
-    let records = fold(&stories[0], true);
+    let mut records = fold(&stories[0], true);
+    records.retain(|key, _| key.kind != Kind::Setting);
     let read = clients[1].range("", None).await.unwrap();
     assert_eq!(records.len(), read.records.len());
     for record in read.records {
@@ -93,10 +97,11 @@ async fn line_7_every_coordinator_tells_the_same_story_in_order_and_once() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_filters_show_what_matches_and_nothing_else() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 7: filtered.
+#[tokio::test(crate = "simulated")]
+async fn a_filtered_watch_delivers_exactly_the_matching_changes() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let last = make_changes(&cluster, &clients, 40).await;
     let whole = clients[0].watch(from(1)).await.unwrap().story(last).await;
     for prefix in ["k3", "k", "end", "none"] {
@@ -117,13 +122,14 @@ async fn line_7_filters_show_what_matches_and_nothing_else() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_restarts() {
-    let mut cluster = start_cluster(3).await;
+/// Guarantee 7: resumable.
+#[tokio::test(crate = "simulated")]
+async fn a_watch_resumes_on_any_coordinator_after_leader_changes_and_restarts() {
+    let mut cluster = SimCluster::serving(3).await;
     let mut story = Story::new();
     let mut token = None;
     for round in 0..4_u64 {
-        let clients = Clients::all(cluster.nodes()).await;
+        let clients = Clients::all(&cluster);
         let last = make_changes(&cluster, &clients, 12).await;
         let start = token.map_or(Start::From(Revision(1)), Start::Resume);
         let spec = WatchSpec { start, ..WatchSpec::default() };
@@ -134,7 +140,7 @@ async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_res
         assert_eq!(token.unwrap().revision, last);
         drop((stream, clients));
         let member = round % 3 + 1;
-        cluster.stop(MemberId(member)).await.unwrap();
+        cluster.stop(MemberId(member)).await;
         restart(&mut cluster, member).await;
     }
     let revisions: Vec<u64> = story.iter().map(|(revision, _)| revision.get()).collect();
@@ -144,11 +150,12 @@ async fn line_7_a_stream_resumes_on_any_coordinator_after_leader_changes_and_res
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_a_revision_is_one_event_however_large() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
-    let mut stream = clients.watch(from(1)).await.unwrap();
+/// Guarantee 7: atomic.
+#[tokio::test(crate = "simulated")]
+async fn all_changes_of_a_large_revision_arrive_in_one_event() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::of(&cluster, 1);
+    let mut stream = clients.watch(WatchSpec::default()).await.unwrap();
     for number in 0..60 {
         clients.put(&format!("k{number}"), &"x".repeat(20_000)).await.unwrap();
     }
@@ -160,13 +167,15 @@ async fn line_7_a_revision_is_one_event_however_large() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_7_quiet_streams_say_how_far_they_are() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 7.
+#[tokio::test(crate = "simulated")]
+async fn an_idle_watch_gets_progress_notifications() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     let last = clients[0].put("k", "v").await.unwrap();
     for one in &clients {
-        let spec = WatchSpec { progress_interval: within(100), ..WatchSpec::default() };
+        let spec =
+            WatchSpec { progress_interval: Duration::from_millis(100), ..WatchSpec::default() };
         let mut stream = one.watch(spec).await.unwrap();
         for _ in 0..3 {
             assert_eq!(stream.next().await.unwrap(), WatchEvent::Progress { revision: last });
@@ -176,10 +185,11 @@ async fn line_7_quiet_streams_say_how_far_they_are() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_8_a_snapshot_is_followed_by_every_change_after_it() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
+/// Guarantee 8.
+#[tokio::test(crate = "simulated")]
+async fn a_snapshot_is_followed_by_every_later_change() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
     for number in 0..40 {
         clients[0].put(&format!("k{number}"), &"x".repeat(10_000)).await.unwrap();
     }
@@ -231,11 +241,12 @@ async fn line_8_a_snapshot_is_followed_by_every_change_after_it() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn line_12_a_client_can_wait_until_a_stream_has_passed_its_own_write() {
-    let cluster = start_cluster(3).await;
-    let clients = Clients::all(cluster.nodes()).await;
-    let quick = WatchSpec { progress_interval: within(100), ..WatchSpec::default() };
+/// Guarantee 12.
+#[tokio::test(crate = "simulated")]
+async fn a_client_can_wait_until_a_watch_has_passed_its_own_write() {
+    let cluster = SimCluster::serving(3).await;
+    let clients = Clients::all(&cluster);
+    let quick = WatchSpec { progress_interval: Duration::from_millis(100), ..WatchSpec::default() };
     let mut matching = clients[1].watch(quick.clone()).await.unwrap();
     let mut other = clients[2].watch(filtered(quick, "nothing like it")).await.unwrap();
     for number in 0..5 {

@@ -1,18 +1,23 @@
-//! `WorkerService` over the wire: 20, and the limits of 25.
+//! `WorkerService`: registration (guarantee 20), load reports, and their limits (guarantee 25).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use quorate_core::{Command, Key, LoadId, Record, Reply, SessionId, State, WorkerState};
+use quorate_core::{
+    Command, Key, LoadId, Record, Reply, SessionId, State, WorkerState, fixtures::name,
+};
 use quorate_proto::{
     Reason,
     v1::{self, worker_service_client::WorkerServiceClient},
 };
-use tonic::{Code, Status, transport::Channel};
+use quorate_testkit::{
+    SimCluster,
+    internal::{Channel, simulated, soon},
+};
+use tonic::{Code, Status};
 
 use crate::{
     clients::{Clients, assert_error},
-    common::start_cluster,
-    ownership::{id, name, network, open, propose, until},
+    commands::{id, network, open, propose, until_state},
 };
 
 type Workers = WorkerServiceClient<Channel>;
@@ -54,11 +59,11 @@ fn load(state: &State, of: &str) -> Option<u64> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(crate = "simulated")]
 async fn workers_register_are_listed_drain_and_leave() {
-    let cluster = start_cluster(3).await;
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    let channels = Clients::all(cluster.nodes()).await;
+    let channels = Clients::all(&cluster);
     let mut clients = channels.iter().map(|clients| Workers::new(clients.channel.clone()));
     let mut first = clients.next().unwrap();
     let mut second = clients.next().unwrap();
@@ -72,7 +77,7 @@ async fn workers_register_are_listed_drain_and_leave() {
     let other = open(one).await;
     let taken = second.register(registration("w", Some(other))).await.unwrap_err();
     assert_error(&taken, Code::AlreadyExists, Reason::AlreadyExists);
-    until(one, |state| state.bound_to(session).is_some_and(|held| held.len() == 3)).await;
+    until_state(one, |state| state.bound_to(session).is_some_and(|held| held.len() == 3)).await;
 
     let list = second.list(v1::ListWorkersRequest { read: None }).await.unwrap().into_inner();
     let [summary] = &list.workers[..] else { panic!("{list:?}") };
@@ -108,58 +113,56 @@ async fn workers_register_are_listed_drain_and_leave() {
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn loads_are_taken_from_holders_and_written_when_they_changed_enough() {
-    let cluster = start_cluster(3).await;
+#[tokio::test(crate = "simulated")]
+async fn loads_are_accepted_only_from_holders_and_small_changes_are_not_written() {
+    let cluster = SimCluster::serving(3).await;
     let one = cluster.node(1).coordinator();
-    let clients = Clients::all(cluster.nodes()).await;
+    let clients = Clients::all(&cluster);
     let workers = Workers::new(clients[1].channel.clone());
-    clients[0].set("load_report_interval_ms", 20).await;
     let (session, other) = (open(one).await, open(one).await);
     let mut registering = workers.clone();
     registering.register(registration("w", Some(session))).await.unwrap();
     network(one, 1).await;
-    until(one, |state| state.partition(&id(0)).is_some_and(|it| it.owner.is_some())).await;
+    until_state(one, |state| state.partition(&id(0)).is_some_and(|it| it.owner.is_some())).await;
 
     assert_eq!(report(&workers, session, &[("w", 500_000), ("net/0", 7)]).await.unwrap(), 2);
     let written = |state: &State| (load(state, "w"), load(state, "net/0"));
     // The coordinator that is asked compares with what it has applied.
     let asked = cluster.node(2).coordinator();
-    until(asked, |state| written(state) == (Some(500_000), Some(7))).await;
-    // A little more is not written: what is written with the next is the other one alone.
+    until_state(asked, |state| written(state) == (Some(500_000), Some(7))).await;
+    // A small change is not written, even when another load is.
     report(&workers, session, &[("w", 510_000), ("net/0", 7)]).await.unwrap();
     report(&workers, session, &[("net/0", 90_000)]).await.unwrap();
-    until(one, |state| load(state, "net/0") == Some(90_000)).await;
+    until_state(one, |state| load(state, "net/0") == Some(90_000)).await;
     assert_eq!(written(&one.view().state), (Some(500_000), Some(90_000)));
     let list = registering.list(v1::ListWorkersRequest { read: None }).await.unwrap().into_inner();
     assert_eq!(list.workers[0].load_ppm, 500_000);
 
-    // Only who holds it may report it.
+    // Only the session that holds a worker or partition may report its load.
     let foreign = report(&workers, other, &[("w", 1)]).await.unwrap_err();
     assert_error(&foreign, Code::FailedPrecondition, Reason::PreconditionFailed);
     assert_eq!(report(&workers, other, &[("net/0", 1), ("gone/0", 1)]).await.unwrap(), 0);
     propose(one, Command::CloseSession { id: session }).await.unwrap();
-    // As soon as the coordinator that is asked knows; what it took before is not written any more.
-    until(asked, |state| state.session(session).is_none()).await;
+    // Reports are refused once the receiving coordinator has applied the close.
+    until_state(asked, |state| state.session(session).is_none()).await;
     let ended = report(&workers, session, &[("w", 1)]).await.unwrap_err();
     assert_error(&ended, Code::FailedPrecondition, Reason::SessionExpired);
     let refused = report(&workers, other, &[("no worker", 1)]).await.unwrap_err();
     assert_error(&refused, Code::InvalidArgument, Reason::InvalidField);
-    clients[0].set("reported_loads_max", 1).await;
-    let many = report(&workers, other, &[("a", 1), ("b", 1)]).await.unwrap_err();
+    let many = report(&workers, other, &vec![("a", 1); 10_001]).await.unwrap_err();
     assert_error(&many, Code::InvalidArgument, Reason::LimitExceeded);
-    // A load goes with whose it is.
+    // A worker's load is deleted with the worker.
     let gone = Command::LeaveWorker { name: name("w"), session: None };
     assert_eq!(propose(one, gone).await, Ok(Reply::Done));
     assert_eq!(load(&one.view().state, "w"), None);
     cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(crate = "simulated")]
 async fn bad_registrations_name_the_field_and_change_nothing() {
-    let cluster = start_cluster(1).await;
+    let cluster = SimCluster::serving(1).await;
     let one = cluster.node(1).coordinator();
-    let mut workers = Workers::new(Clients::of(cluster.node(1)).await.channel);
+    let mut workers = Workers::new(Clients::of(&cluster, 1).channel);
     let session = open(one).await;
     let before = one.view().state.revision();
     let good = || registration("w", Some(session));
@@ -183,5 +186,5 @@ async fn bad_registrations_name_the_field_and_change_nothing() {
     let unknown = workers.drain(drain).await.unwrap_err();
     assert_error(&unknown, Code::NotFound, Reason::NotFound);
     assert_eq!(one.view().state.revision(), before);
-    tokio::time::timeout(Duration::from_secs(10), cluster.shutdown()).await.unwrap();
+    soon("the cluster stops", cluster.shutdown()).await;
 }

@@ -1,19 +1,20 @@
 //! Metrics, health and calls over HTTP.
 
-use std::time::Duration;
-
 use quorate_client::security::{Files, Security};
 use quorate_core::{AccountName, MemberId, Name, Role, Token};
 use quorate_node::{Node, config::SecurityMode};
+use quorate_testkit::internal::soon;
 use quorate_tls::Secret;
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
-    time::timeout,
 };
 
-use crate::{clients::Clients, common::start_cluster, secured};
+use crate::sockets::{
+    cluster::{connect, start_cluster},
+    secured,
+};
 
 /// Gets a path; the status code and the body.
 async fn get(node: &Node, path: &str) -> (u16, String) {
@@ -29,9 +30,9 @@ pub(crate) async fn metric(node: &Node, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn metrics_tell_what_happened() {
+async fn metrics_count_calls_watches_and_storage_activity() {
     let cluster = start_cluster(3).await;
-    let clients = Clients::of(cluster.node(1)).await;
+    let clients = connect(cluster.node(1)).await;
     let mut stream = clients.watch(Default::default()).await.unwrap();
     let mut last = quorate_core::Revision(0);
     for number in 0..10 {
@@ -82,7 +83,7 @@ async fn every_metric_is_named_and_described() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_is_good_only_while_it_can_serve() {
+async fn ready_and_health_fail_without_a_quorum_and_live_does_not() {
     let mut cluster = start_cluster(3).await;
     for path in ["/live", "/ready", "/health"] {
         assert_eq!(get(cluster.node(1), path).await.0, 200, "{path}");
@@ -122,13 +123,13 @@ pub(crate) async fn call(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_over_http_are_calls() {
+async fn the_http_api_serves_calls_and_refuses_foreign_origins_and_hosts() {
     let cluster = start_cluster(3).await;
     let (node, plain) = (cluster.node(2), Security::default());
     let put = json!({ "key": "k", "value": "v", "return_previous": true });
     let (code, answer) = call(node, &plain, "store/put", &[], &put).await;
     assert_eq!((code, &answer["member_id"], &answer["previous"]), (200, &json!(2), &json!(null)));
-    let (value, revision) = Clients::of(cluster.node(1)).await.get("k", None).await.unwrap();
+    let (value, revision) = connect(cluster.node(1)).await.get("k", None).await.unwrap();
     assert_eq!((value.as_deref(), answer["revision"].as_u64()), (Some("v"), Some(revision.get())));
     let (_, again) = call(node, &plain, "store/put", &[], &put).await;
     assert_eq!(
@@ -153,7 +154,7 @@ async fn calls_over_http_are_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_decide_over_http_too() {
+async fn roles_apply_to_the_http_api() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured::secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice"]).await;
     let admin = secured::client(&cluster, secured::of_client(dir.path(), "alice"));
@@ -184,7 +185,7 @@ async fn roles_decide_over_http_too() {
     cluster.shutdown().await;
 }
 
-/// More than the buffers between the two hold: who does not read holds up nobody, and misses nothing.
+/// More is written than the socket buffers hold. The reader blocks no writer, and misses nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_gets_every_change_in_order() {
     const CHANGES: usize = 200;
@@ -207,15 +208,15 @@ async fn a_slow_reader_gets_every_change_in_order() {
             "the answer has no end of its head"
         );
     }
-    let (clients, value) = (Clients::of(node).await, "x".repeat(100 << 10));
+    let (clients, value) = (connect(node).await, "x".repeat(100 << 10));
     for number in 0..CHANGES {
         clients.put(&format!("big/{number}"), &value).await.unwrap();
     }
     let mut found = Vec::new();
     while found.len() < CHANGES {
         line.clear();
-        let read = timeout(Duration::from_secs(60), reader.read_line(&mut line)).await;
-        assert_ne!(read.unwrap().unwrap(), 0, "the stream ended after {} changes", found.len());
+        let read = soon("the next line", reader.read_line(&mut line)).await;
+        assert_ne!(read.unwrap(), 0, "the stream ended after {} changes", found.len());
         let Some(event) = line.strip_prefix("data: ") else { continue };
         let event: Value = serde_json::from_str(event).unwrap();
         let keys = event["changes"].as_array().unwrap().iter().map(|it| it["key"].to_string());

@@ -1,4 +1,4 @@
-//! Alerts are posted, and who takes the posts holds up nothing.
+//! The alert webhook.
 
 use std::{
     sync::{
@@ -15,12 +15,11 @@ use quorate_node::{
     health::{Checks, Finding, Findings, HealthCheck, HealthContext, Pace},
     replica::Environment,
 };
+use quorate_testkit::internal::{soon, until};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
 };
-
-use crate::common::PATIENCE;
 
 /// Finds something while it is told to.
 struct Told(Arc<AtomicBool>);
@@ -69,21 +68,13 @@ async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     text
 }
 
-async fn alerts(node: &Node, count: usize) {
-    let mut applied = node.coordinator().applied();
-    while node.coordinator().view().state.records_of(Kind::Alert).count() != count {
-        tokio::time::timeout(PATIENCE, applied.changed()).await.unwrap().unwrap();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_is_posted_when_it_fires_and_when_it_is_resolved() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let wrong = Arc::new(AtomicBool::new(true));
     let (node, _dir) = start(&listener, &wrong).await;
     for state in ["firing", "resolved"] {
-        let (mut stream, _) =
-            tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+        let (mut stream, _) = soon("the webhook connects", listener.accept()).await.unwrap();
         let text = read_until(&mut stream, "\"revision\":").await;
         assert!(text.contains(&format!("\"state\":\"{state}\"")), "{text}");
         assert!(text.contains("{\"check\":\"told\",\"subject\":\"it\",\"severity\":\"critical\""));
@@ -94,15 +85,16 @@ async fn an_alert_is_posted_when_it_fires_and_when_it_is_resolved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listener_that_hangs_holds_up_neither_alerts_nor_the_end() {
+async fn a_hung_receiver_delays_neither_alerts_nor_a_stop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let wrong = Arc::new(AtomicBool::new(true));
     let (node, _dir) = start(&listener, &wrong).await;
-    let (mut stream, _) = tokio::time::timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+    let (mut stream, _) = soon("the webhook connects", listener.accept()).await.unwrap();
     read_until(&mut stream, "firing").await;
     for count in [0, 1, 0] {
         wrong.store(count == 1, Ordering::SeqCst);
-        alerts(&node, count).await;
+        let alerts = || node.coordinator().view().state.records_of(Kind::Alert).count();
+        until("the alert is raised or cleared", async || alerts() == count).await;
     }
     // It would be tried for minutes, and a stop leaves what does not end in 5 s.
     let began = std::time::Instant::now();

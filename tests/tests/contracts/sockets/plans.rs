@@ -1,27 +1,20 @@
-//! Plans: strategies of an embedder, and how many plans are made at a time.
+//! An embedder's partitioning strategy, and the limit on concurrent plans, which run on threads.
 
 use std::{
     sync::{Arc, Mutex, mpsc},
     time::Duration,
 };
 
-use quorate_core::{Command, MemberId, PartitionState};
+use quorate_core::MemberId;
 use quorate_node::{
     Environment, Node,
     config::{Config, Listeners},
     plan::{BalanceStrategy, PartitionRequest, StrategyFailure},
 };
-use quorate_proto::{
-    Reason, WriteOutcome,
-    v1::{self, partition_service_client::PartitionServiceClient},
-};
+use quorate_proto::{Reason, WriteOutcome, v1};
 use tonic::{Code, Request};
 
-use crate::{
-    clients::{Clients, assert_error},
-    common::start_cluster,
-    ownership::{done, id, name, network, partition, until, worker},
-};
+use crate::{clients::assert_error, sockets::cluster::connect};
 
 /// Puts everything into partition 0, but for the last ones; waits until it may. Says that it has begun.
 struct Waits {
@@ -68,17 +61,18 @@ fn plan(strategy: &str) -> v1::PlanNetworkRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_embedders_strategy_partitions_and_plans_are_made_a_few_at_a_time() {
+async fn a_custom_strategy_partitions_networks_and_excess_plans_are_refused() {
     let (bound, dir) = (Listeners::local().await.unwrap(), tempfile::tempdir().unwrap());
     let member = bound.member(MemberId(1)).unwrap();
     let mut config = Config::local(MemberId(1), &[member], dir.path().join("data"));
+    // One blocked plan then takes all slots.
     config.limits.plans_max = 1;
     let mut environment = Environment::of_machine(&config).unwrap();
     let ((begin, begun), (go, wait)) = (mpsc::channel(), mpsc::channel());
     let waits = Waits { begun: begin, go: Mutex::new(wait) };
     environment.strategies.register(Arc::new(waits)).unwrap();
     let node = Node::start_in(config, bound, environment).await.unwrap();
-    let clients = Clients::of(&node).await;
+    let clients = connect(&node).await;
 
     let mut asking = clients.network.clone();
     let asked = tokio::spawn(async move { asking.plan(plan("waits")).await });
@@ -107,27 +101,4 @@ async fn an_embedders_strategy_partitions_and_plans_are_made_a_few_at_a_time() {
     let applied = clients.network.clone().apply(apply).await.unwrap().into_inner();
     assert_eq!(applied.network.unwrap().strategy, "waits");
     node.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_explanation_tells_who_still_runs_what_is_on_its_way() {
-    let cluster = start_cluster(1).await;
-    let one = cluster.node(1).coordinator();
-    worker(one, "old").await;
-    network(one, 1).await;
-    until(one, |state| partition(state, 0).state == PartitionState::Assigned).await;
-    worker(one, "new").await;
-    let clients = Clients::of(cluster.node(1)).await;
-    let explain = async || {
-        let mut service = PartitionServiceClient::new(clients.channel.clone());
-        let request =
-            v1::ExplainPartitionRequest { partition: "net/0".into(), ..Default::default() };
-        let answer = service.explain(request).await.unwrap().into_inner();
-        (answer.worker, answer.leaving)
-    };
-    assert_eq!(explain().await, ("old".into(), String::new()));
-    let moves = vec![(id(0), Some(name("new")))];
-    done(one, Command::MovePartitions { moves, basis: Default::default() }).await;
-    assert_eq!(explain().await, ("new".into(), "old".into()));
-    cluster.shutdown().await;
 }

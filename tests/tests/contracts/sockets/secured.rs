@@ -1,4 +1,4 @@
-//! Certificates for clusters in tests.
+//! Certificates for test clusters, and clients that connect with or without them.
 
 use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
@@ -12,11 +12,15 @@ use quorate_node::{
     Node,
     config::{self, SecurityMode},
 };
-use quorate_tls::{Authority, Connector, Expected, Purpose};
+use quorate_testkit::{
+    TestCluster,
+    internal::{Channel, DEADLINE},
+};
+use quorate_tls::{Authority, Certificates, Connector, Expected, Purpose};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tonic::codegen::Service as _;
+use tonic::{codegen::Service as _, transport::Endpoint};
 
-use crate::common::{PATIENCE, TestCluster, restart_all, start_cluster};
+use crate::sockets::cluster::{restart_all, start_cluster};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) const MEMBERS: [&str; 3] = ["node1", "node2", "node3"];
@@ -49,7 +53,7 @@ pub(crate) fn of_member(dir: &Path, id: u64, mode: SecurityMode) -> config::Secu
     security
 }
 
-/// What a client has that shows its certificate.
+/// The files of a client that authenticates with a certificate.
 pub(crate) fn files_of(dir: &Path, name: &str) -> Files {
     let file = |end: &str| dir.join(format!("{name}.{end}"));
     Files { ca: file("ca"), own: Some((file("pem"), file("key"))) }
@@ -61,7 +65,7 @@ pub(crate) fn of_client(dir: &Path, name: &str) -> Security {
 
 pub(crate) fn client(cluster: &TestCluster, security: Security) -> Client {
     let endpoints = cluster.nodes().map(|node| node.client_address().to_string());
-    Client::secured(ClientConfig::new(endpoints).with_timeout(2 * PATIENCE), security).unwrap()
+    Client::secured(ClientConfig::new(endpoints).with_timeout(DEADLINE), security).unwrap()
 }
 
 /// Gives an account a role of the same name, with exactly these permissions.
@@ -109,7 +113,7 @@ pub(crate) async fn ask_at(
     tcp.set_nodelay(true);
     let mut connector = match security.certificates() {
         None => Connector::plain(tcp),
-        Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, PATIENCE).unwrap(),
+        Some(it) => Connector::secured(tcp, it.clone(), &Expected::Host, DEADLINE).unwrap(),
     };
     let stream = connector.call(format!("http://{address}").parse().unwrap()).await.unwrap();
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -159,4 +163,15 @@ pub(crate) async fn secured_cluster(
     }
     restart_all(&mut cluster).await;
     cluster
+}
+
+/// Opens a gRPC connection with TLS.
+pub(crate) async fn channel(address: String, files: Files) -> Channel {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    let certificates = Certificates::open(files).unwrap();
+    let connector = Connector::secured(tcp, certificates, &Expected::Host, DEADLINE).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+    endpoint.timeout(DEADLINE).connect_with_connector(connector).await.unwrap().into()
 }

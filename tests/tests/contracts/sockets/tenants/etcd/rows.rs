@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{FOREIGN_LEASE as LEASE, OWN_LEASE};
-use crate::{
+use crate::sockets::{
     etcd::b,
     tenants::rows::{
         Access::{Accounts, Filtered, Operators, Owner, Public},

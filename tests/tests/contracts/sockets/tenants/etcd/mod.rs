@@ -10,20 +10,19 @@ use quorate_core::AccountName;
 use quorate_etcd_api::etcdserverpb::{
     self as pb, watch_client::WatchClient, watch_request::RequestUnion,
 };
+use quorate_testkit::internal::soon;
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use super::{
     Response, fault, intrusions,
     rows::{Access, Row},
     world::{Caller, World},
 };
-use crate::{
+use crate::sockets::{
     access::token,
-    common::{PATIENCE, audit_log},
+    cluster::audit_log,
     etcd::{self, Answer, DENIED, NO_USER, b},
-    raw::channel,
-    secured::{client, files_of, grant, of_client},
+    secured::{channel, client, files_of, grant, of_client},
 };
 
 /// The lease of `shop`.
@@ -173,7 +172,7 @@ async fn a_watch_ends_with_its_role_and_refusals_are_audited() {
     let requests = tokio_stream::iter(["payroll/key", "shop/key"].map(create));
     let opened = WatchClient::new(world.shop.channel.clone()).watch(requests).await;
     let mut responses = opened.unwrap().into_inner();
-    let mut next = async || timeout(PATIENCE, responses.message()).await.unwrap().unwrap();
+    let mut next = async || soon("a watch response", responses.message()).await.unwrap();
     let (refused, created) = (next().await.unwrap(), next().await.unwrap());
     assert!(refused.canceled && refused.cancel_reason.ends_with(DENIED), "{refused:?}");
     assert!(created.created && !created.canceled, "{created:?}");

@@ -23,7 +23,7 @@ use self::{
 };
 use crate::{
     raw::{METHODS, send},
-    secured::{ask, get},
+    sockets::secured::{ask, get},
 };
 
 /// What a caller got back.

@@ -10,14 +10,17 @@ use prost_types::FileDescriptorSet;
 use quorate_client::security::Files;
 use quorate_node::config::SecurityMode;
 use quorate_proto::{DESCRIPTORS, v1};
+use quorate_testkit::internal::Channel;
 use serde_json::{Value, json};
-use tonic::{Code, transport::Channel};
+use tonic::Code;
 
 use crate::{
-    access::token,
-    etcd::{self, DENIED, NO_USER, b},
-    raw::{call, channel},
-    secured::{client, files_of, grant, of_client, secured_cluster},
+    raw::call,
+    sockets::{
+        access::token,
+        etcd::{self, DENIED, NO_USER, b},
+        secured::{channel, client, files_of, grant, of_client, secured_cluster},
+    },
 };
 
 const PAGE: &str = "../docs/reference/permissions.md";
@@ -268,7 +271,7 @@ async fn etcd_table(channels: &[Channel], password: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_call_says_what_it_needs() {
+async fn every_method_needs_the_documented_permissions() {
     let dir = tempfile::tempdir().unwrap();
     let clients = ["alice", "reader", "writer"];
     let mut cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &clients).await;

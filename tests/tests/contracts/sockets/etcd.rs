@@ -4,13 +4,12 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_client::security::Security;
 use quorate_etcd_api::json::{Method, PATHS};
 use quorate_node::Node;
+use quorate_testkit::{TestCluster, internal::Channel};
 use serde_json::{Deserializer, Value};
-use tonic::transport::Channel;
 
 use crate::{
-    common::{TestCluster, restart},
     raw::call_with,
-    secured::ask_at,
+    sockets::{cluster::restart, secured::ask_at},
 };
 
 /// The text of a refusal.

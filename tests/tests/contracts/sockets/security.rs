@@ -11,11 +11,12 @@ use std::{
 use quorate_client::{Client, ClientConfig, security::Security};
 use quorate_core::MemberId;
 use quorate_node::config::SecurityMode;
+use quorate_testkit::internal::until;
 use quorate_tls::{Authority, Purpose};
 use tokio::task::JoinHandle;
 
-use crate::{
-    common::{PATIENCE, restart, restart_all, start_cluster},
+use crate::sockets::{
+    cluster::{restart, restart_all, start_cluster},
     secured::{DAY, MEMBERS, client, issue, of_client, of_member},
 };
 
@@ -40,7 +41,7 @@ async fn ends((stop, writing): (Arc<AtomicBool>, JoinHandle<u64>)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_changes_over_member_by_member_while_it_is_used() {
+async fn a_rolling_restart_enables_tls_without_a_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new("cluster", DAY).unwrap();
     MEMBERS.iter().for_each(|name| issue(dir.path(), &ca, Purpose::Member, name, &[&ca]));
@@ -75,7 +76,7 @@ async fn a_cluster_changes_over_member_by_member_while_it_is_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_and_their_authority_are_replaced_while_they_are_used() {
+async fn certificates_and_their_ca_are_rotated_without_a_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new("old", DAY).unwrap(), Authority::new("new", DAY).unwrap());
     let issue_all = |authority: &Authority, trusted: &[&Authority]| {
@@ -134,15 +135,11 @@ async fn a_removed_ca_ends_only_the_connections_that_were_not_renewed() {
     let writing = write(renewed.clone());
 
     issue_all(&new, &[&new]);
-    let refused = async {
-        loop {
-            match stale.get("stale").timeout(Duration::from_secs(1)).await {
-                Err(error) if error.to_string().contains("does not trust the issuer") => break,
-                _ => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    };
-    tokio::time::timeout(2 * PATIENCE, refused).await.expect("the old certificate is refused");
+    until("the old certificate is refused", async || {
+        let read = stale.get("stale").timeout(Duration::from_secs(1)).await;
+        read.is_err_and(|error| error.to_string().contains("does not trust the issuer"))
+    })
+    .await;
     renewed.put("renewed", "1").await.unwrap();
     ends(writing).await;
     cluster.shutdown().await;

@@ -8,12 +8,13 @@ use quorate_client::{
 };
 use quorate_core::{AccountName, Filter, Key, Kind, Name, Role, Token, access::account_and_label};
 use quorate_node::{config::SecurityMode, coordinator::Freshness};
+use quorate_testkit::internal::soon;
 use quorate_tls::Secret;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use crate::{
-    common::{PATIENCE, deadline},
-    secured::{client, get, of_client, secured_cluster},
+    common::deadline,
+    sockets::secured::{DAY, client, get, of_client, secured_cluster},
 };
 
 fn name(text: &str) -> Name {
@@ -40,7 +41,7 @@ pub(crate) async fn token(admin: &Client, of: &str, id: &str, valid_for: Duratio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn roles_decide_on_every_coordinator_and_changes_name_their_accounts() {
+async fn roles_apply_on_every_coordinator_and_changes_record_their_account() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 3, SecurityMode::Tls, &["alice", "web"]).await;
     let [admin, web] = ["alice", "web"].map(|who| client(&cluster, of_client(dir.path(), who)));
@@ -82,7 +83,7 @@ async fn roles_decide_on_every_coordinator_and_changes_name_their_accounts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_end_with_the_right_to_see_them() {
+async fn a_watch_ends_when_its_token_or_permission_does() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 3, SecurityMode::Tls, &["alice"]).await;
     let admin = client(&cluster, of_client(dir.path(), "alice"));
@@ -95,7 +96,7 @@ async fn streams_end_with_the_right_to_see_them() {
         let security = Security::read(Files { ca: ca.clone(), own: None }).unwrap();
         client(&cluster, security.with_token_file(file).unwrap())
     };
-    let wider = with(&token(&admin, "bot", "wider", PATIENCE).await, "wider");
+    let wider = with(&token(&admin, "bot", "wider", DAY).await, "wider");
     let mut all = wider.watch(WatchOptions::default());
     assert_eq!(all.next().await.unwrap_err().reason(), Some(Reason::PermissionDenied));
 
@@ -111,17 +112,17 @@ async fn streams_end_with_the_right_to_see_them() {
         watch
     };
     let ends = async |mut watch: quorate_client::Watch, reason| {
-        let ended = timeout(PATIENCE, async {
+        let ended = soon("the watch ends", async {
             loop {
                 if let Err(error) = watch.next().await {
                     return error;
                 }
             }
         });
-        assert_eq!(ended.await.unwrap().reason(), Some(reason));
+        assert_eq!(ended.await.reason(), Some(reason));
     };
     // Revoked,
-    let revoked = with(&token(&admin, "bot", "revoked", 100 * PATIENCE).await, "revoked");
+    let revoked = with(&token(&admin, "bot", "revoked", DAY).await, "revoked");
     let open = watch(&revoked).await;
     admin.revoke_token(&account("bot"), &name("revoked")).await.unwrap();
     ends(open, Reason::Unauthenticated).await;
@@ -132,7 +133,7 @@ async fn streams_end_with_the_right_to_see_them() {
     ends(watch(&short).await, Reason::Unauthenticated).await;
     assert!(began.elapsed() >= Duration::from_secs(1), "not before its time");
     // and a role that allows less.
-    let last = with(&token(&admin, "bot", "last", 100 * PATIENCE).await, "last");
+    let last = with(&token(&admin, "bot", "last", DAY).await, "last");
     let open = watch(&last).await;
     allow(&admin, "reader", &["read keys:b/*"]).await;
     ends(open, Reason::PermissionDenied).await;
@@ -140,7 +141,7 @@ async fn streams_end_with_the_right_to_see_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shows_nothing_may_do_everything_until_an_administrator_says_what() {
+async fn anonymous_clients_may_do_everything_until_their_account_gets_roles() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Both, &["alice", "bob"]).await;
     let admin = client(&cluster, of_client(dir.path(), "alice"));
@@ -164,14 +165,14 @@ async fn who_shows_nothing_may_do_everything_until_an_administrator_says_what() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn numbers_are_for_those_who_may_see_members_and_probes_for_all() {
+async fn metrics_need_a_permission_and_probes_need_none() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "web"]).await;
     let admin = client(&cluster, of_client(dir.path(), "alice"));
     allow(&admin, "monitor", &["read members"]).await;
     admin.put_account(&account("prometheus"), [name("monitor")]).await.unwrap();
     admin.put_account(&account("web"), []).await.unwrap();
-    let token = token(&admin, "prometheus", "default", 100 * PATIENCE).await.reveal();
+    let token = token(&admin, "prometheus", "default", DAY).await.reveal();
 
     let nobody = Security::read(Files { ca: dir.path().join("alice.ca"), own: None }).unwrap();
     let (alice, web) = (of_client(dir.path(), "alice"), of_client(dir.path(), "web"));

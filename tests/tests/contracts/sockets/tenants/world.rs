@@ -1,20 +1,23 @@
 //! The cluster of the two tenants. All that is `payroll`'s has that word in its name, or `secret` in its content. The
 //! exception is its worker `wb`, which `read workers` shows to every tenant, with the authors of its changes.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use quorate_client::security::Security;
 use quorate_core::{AccountName, PartitionId};
 use quorate_node::config::SecurityMode;
+use quorate_testkit::{
+    TestCluster,
+    internal::{Channel, until},
+};
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
-use tonic::transport::Channel;
 
 use crate::{
-    common::{PATIENCE, TestCluster},
-    etcd,
-    raw::{channel, must},
-    secured::{client, files_of, grant, of_client, secured_cluster},
+    raw::must,
+    sockets::{
+        etcd,
+        secured::{channel, client, files_of, grant, of_client, secured_cluster},
+    },
 };
 
 pub(super) struct World {
@@ -116,19 +119,10 @@ impl World {
             let requested = must(&payroll.channel, "resource/request", request).await;
             allocations.push(requested["allocation"].as_str().unwrap().to_owned());
         }
-        let epoch = timeout(3 * PATIENCE, epoch_of(&cluster, "payroll/0")).await.unwrap();
+        let (id, one) = (PartitionId::parse("payroll/0").unwrap(), cluster.node(1).coordinator());
+        let granted = async || one.view().state.partition(&id).unwrap().epoch;
+        let epoch = until("payroll/0 is granted", granted).await.to_string();
         let retry_session = open_session(&payroll.channel, "secret").await;
         Self { cluster, shop, payroll, deleted, retry_session, epoch, allocations }
-    }
-}
-
-async fn epoch_of(cluster: &TestCluster, partition: &str) -> String {
-    let id = PartitionId::parse(partition).unwrap();
-    loop {
-        let epoch = cluster.node(1).coordinator().view().state.partition(&id).unwrap().epoch;
-        match epoch {
-            Some(epoch) => return epoch.to_string(),
-            None => sleep(Duration::from_millis(20)).await,
-        }
     }
 }
