@@ -1,4 +1,5 @@
-//! The client without a cluster. Its tests against coordinators are in the suite `contracts`.
+//! The client library: against simulated clusters, against scripted coordinators, and its network files.
 
+mod cluster;
 mod network_files;
 mod scripted;

@@ -3,22 +3,30 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate::store::{ErrorKind, Name, Reason, Revision, entries};
+use quorate::{
+    Error,
+    store::{ErrorKind, Name, Reason, Revision, entries},
+};
+use quorate_testkit::internal::{DEADLINE, soon, until};
 
-use crate::rig::{PATIENCE, Rig, remote, single, soon, until};
+use crate::{
+    common::serve,
+    rig::{Rig, remote, single},
+};
 
 #[tokio::test]
 async fn local_reads_need_no_runtime_and_match_those_over_a_socket() {
     let (_rig, node) = single().await;
     let (here, there) = (node.client(), remote(&node));
     let puts = (0..300).fold(here.transaction(), |all, key| all.put(format!("k{key}"), "v"));
-    puts.commit().timeout(PATIENCE).await.unwrap();
+    puts.commit().await.unwrap();
     let (get, all) = (here.get("k1").local(), here.range(entries("k29")).local().all());
     let read = move || (get.into_future().now_or_never(), all.now_or_never());
     let (one, many) = std::thread::spawn(read).join().unwrap();
     assert_eq!(one.unwrap().unwrap().value, there.get("k1").await.unwrap().value);
     assert_eq!(many.unwrap().unwrap().value.len(), 11);
 
+    // With 5, the ranges take several pages.
     for records_max in ["1000", "5"] {
         here.put_setting(&Name::new("range_records_max").unwrap(), records_max).await.unwrap();
         for (prefix, limit) in [("k", 0), ("k29", 0), ("k29", 10), ("k29", 11), ("none", 0)] {
@@ -45,11 +53,29 @@ async fn every_member_reads_its_own_writes_locally() {
     for node in &rig.start().await {
         let client = node.client();
         for _ in 0..20 {
-            let written = client.put("k", "v").timeout(PATIENCE).await.unwrap().revision();
-            let found = client.get("k").local().timeout(PATIENCE).await.unwrap();
+            let written = client.put("k", "v").await.unwrap().revision();
+            let found = client.get("k").local().await.unwrap();
             assert_eq!(found.value.unwrap().modified, written);
         }
     }
+}
+
+#[tokio::test]
+async fn typed_values_work_in_process_and_a_followed_map_ends_with_the_node() {
+    let (_rig, node) = single().await;
+    let prices = node.client().values::<f64>("price/");
+    prices.put("tea", &1.0).await.unwrap();
+    assert_eq!(prices.update("tea", |it| Some(it? + 0.5)).await.unwrap(), Some(1.5));
+    for prices in [&prices, &prices.local()] {
+        assert_eq!(prices.get("tea").await.unwrap(), Some(1.5));
+        assert_eq!(prices.list().await.unwrap(), [("tea".to_owned(), 1.5)].into());
+    }
+    let mut map = prices.follow().await.unwrap();
+    assert!(prices.delete("tea").await.unwrap());
+    soon("a change", map.changed()).await.unwrap();
+    assert_eq!(map.get("tea"), None);
+    node.shutdown().await;
+    assert!(matches!(map.changed().await, Err(Error::Stopped)) && map.problem().is_some());
 }
 
 #[tokio::test]
@@ -59,7 +85,7 @@ async fn a_loop_of_reads_lets_other_tasks_run_and_ends_with_the_node() {
     let reader = tokio::spawn(async move {
         let began = std::time::Instant::now();
         while client.get("k").local().await.is_ok() {
-            assert!(began.elapsed() < PATIENCE, "the node never stopped");
+            assert!(began.elapsed() < DEADLINE, "the node never stopped");
         }
         client
     });
@@ -74,6 +100,7 @@ async fn a_loop_of_reads_lets_other_tasks_run_and_ends_with_the_node() {
 #[tokio::test]
 async fn the_request_limit_applies_in_process() {
     let rig = Rig::new(1);
+    // Below the size up to which requests skip the encoding, where the limit is normally checked.
     let builder = rig.builder(0).configure(|it| it.config.limits.request_bytes_max = 4_096);
     let node = builder.start().await.unwrap();
     node.client().put("k", vec![0; 3_000]).await.unwrap();
@@ -87,7 +114,7 @@ async fn the_hosts_registry_has_the_metrics_while_the_node_runs() {
     let (client, registry) = (node.client(), prometheus::Registry::new());
     registry.register(Box::new(client.metrics())).unwrap();
     registry.register(Box::new(client.metrics())).unwrap_err();
-    let shards = crate::rig::serve(&client, 2, 0).await;
+    let shards = serve(&client, 2, 0).await;
     until("it owns the shards", async || shards.owned().len() == 2).await;
     client.put("k", "v").await.unwrap();
     let text = client.metrics().render();

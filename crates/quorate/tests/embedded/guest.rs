@@ -3,17 +3,19 @@
 use std::{sync::mpsc as blocking, time::Duration};
 
 use quorate::{Client, ShardEvent, Shards, store::MemberId};
+use quorate_testkit::internal::{soon, until};
 use tokio::{runtime::Runtime, sync::mpsc};
 
 use crate::{
-    rig::{Rig, TTL, even, event, remote, serve, single, soon, until},
-    singleton::{candidate, started},
+    common::{candidate, even, event, gained, serve, started},
+    rig::{Rig, remote, single},
 };
 
+/// Shorter than the default, since these tests block a runtime for a TTL of real time.
+const TTL: Duration = Duration::from_secs(3);
+
 /// The Raft leader and its term.
-pub(crate) async fn leader(
-    client: &Client,
-) -> (MemberId, impl PartialEq + std::fmt::Debug + use<>) {
+async fn leader(client: &Client) -> (MemberId, impl PartialEq + std::fmt::Debug + use<>) {
     let term = client.get("any").await.unwrap().header.term;
     (client.status(&client.endpoints()[0]).await.unwrap().value.leader.unwrap(), term)
 }
@@ -48,7 +50,15 @@ impl Drop for Host {
 #[tokio::test]
 async fn blocking_the_runtime_for_longer_than_an_election_changes_nothing() {
     let rig = Rig::new(3);
-    let nodes = rig.start().await;
+    let starts = (0..3).map(|copy| {
+        let builder = rig.builder(copy).configure(|server| {
+            // Any election fails this test, so other tests on the same cores must not cause one.
+            let raft = &mut server.config.raft;
+            (raft.election_ms_min, raft.election_ms_max) = (2_000, 3_000);
+        });
+        builder.start()
+    });
+    let nodes = futures::future::try_join_all(starts).await.unwrap();
     let mut copies = Vec::new();
     for (copy, node) in nodes.iter().enumerate() {
         copies.push(serve(&node.client(), 6, copy).await);
@@ -77,7 +87,7 @@ async fn two_blocked_copies_give_their_shards_to_the_third_and_get_them_back() {
         copies.push(host.run(async move { serve(&client, 6, copy).await }).await);
     }
     even(&copies, 6).await;
-    let ShardEvent::Gained(theirs) = event(&mut copies[1]).await else { panic!("not gained") };
+    let theirs = gained(&mut copies[1]).await;
     let own = copies[0].owned();
 
     let blocked = host.block();

@@ -1,16 +1,14 @@
-//! The crate as a service uses it: real nodes in this process, on loopback.
+//! `Node` itself: its threads, files and sockets, and the in-process path. These tests use real clocks.
+//! What a client can do without a node is tested in simulated time, in the target `suite`.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "../common/mod.rs"]
+mod common;
 mod direct;
-mod follow;
 mod guest;
 mod node;
-mod policies;
 mod rig;
 mod secured;
 mod shards;
-mod singleton;
-mod stateful;
-mod values;
 mod worker;

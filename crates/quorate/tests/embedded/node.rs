@@ -6,14 +6,19 @@ use quorate::{
     Error, Node, ShardEvent, StartErrorKind,
     store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
 };
+use quorate_testkit::internal::{soon, until};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::rig::{Rig, event, remote, serve, single, soon, until};
+use crate::{
+    common::{event, gained, serve},
+    rig::{Rig, remote, single},
+};
 
 #[tokio::test]
 async fn the_peer_server_drops_a_connection_that_ignores_pings() {
     let rig = Rig::new(1);
     let builder = rig.builder(0).configure(|server| {
+        // The ping interval and timeout derive from these, and pass in real time.
         let raft = &mut server.config.raft;
         (raft.heartbeat_ms, raft.election_ms_min, raft.election_ms_max) = (50, 200, 400);
     });
@@ -53,7 +58,7 @@ async fn dropping_a_node_frees_its_directory_while_handles_live() {
     let client = node.client();
     client.put("k", "1").await.unwrap();
     let mut shards = serve(&client, 1, 0).await;
-    let ShardEvent::Gained(shard) = event(&mut shards).await else { panic!("not gained") };
+    let shard = gained(&mut shards).await;
     let mut followed = client.follow::<u32>("k").await.unwrap();
     let mut watch = client.watch(WatchOptions { start: Start::Snapshot, ..Default::default() });
     watch.next().await.unwrap();
@@ -88,7 +93,7 @@ async fn a_start_that_times_out_names_what_is_missing_and_can_be_retried() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_says_why() {
+async fn a_failed_start_names_the_address_name_or_directory_at_fault() {
     let (rig, _node) = single().await;
     let taken = rig.builder(1).listen(rig.peer(0)).start().await.unwrap_err().to_string();
     assert!(taken.contains(&format!("cannot listen on \"{}\"", rig.peer(0))), "{taken}");

@@ -10,7 +10,10 @@ use quorate::{
 use quorate_core::{AccountName, Name, Role};
 use quorate_tls::{Authority, Purpose};
 
-use crate::rig::{Rig, even, serve};
+use crate::{
+    common::{even, serve},
+    rig::Rig,
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -52,6 +55,7 @@ async fn members_and_shard_servers_need_their_certificates() {
     let embedded = serve(&admin, 4, 0).await;
 
     let [ca, certificate, key] = certificates.issue(Purpose::Member, "intruder");
+    // The members refuse it, so only a timeout ends its start.
     let intruder = rig.builder(3).tls(ca, certificate, key, ["shop", "intruder"]);
     assert!(matches!(
         intruder.start_timeout(Duration::from_secs(3)).start().await,

@@ -6,8 +6,12 @@ use quorate::{
 };
 use quorate_client::WorkerProfile;
 use quorate_core::{NetworkSpec, PartitionPolicy};
+use quorate_testkit::internal::{DEADLINE, until};
 
-use crate::rig::{PATIENCE, end_waiting_session, even, remote, serve, single, until};
+use crate::{
+    common::{end_waiting_session, even, serve},
+    rig::{remote, single},
+};
 
 struct Shout;
 
@@ -38,7 +42,7 @@ async fn a_worker_and_a_shard_set_each_get_their_own_partitions() {
     let requested = async {
         let caller =
             Caller::new(&client, &network, &process, CallerOptions::default()).await.unwrap();
-        assert_eq!(caller.request("", "hello", PATIENCE).await.unwrap(), "HELLO");
+        assert_eq!(caller.request("", "hello", DEADLINE).await.unwrap(), "HELLO");
         even(std::slice::from_ref(&shards), 4).await;
     };
     tokio::select! {
@@ -48,7 +52,7 @@ async fn a_worker_and_a_shard_set_each_get_their_own_partitions() {
 }
 
 #[tokio::test]
-async fn a_worker_that_waits_for_its_name_outlives_its_own_session() {
+async fn a_worker_that_waits_for_its_name_replaces_a_session_that_has_ended() {
     let (_rig, node) = single().await;
     let (client, name) = (remote(&node), Name::new("w1").unwrap());
     let profile = WorkerProfile { address: "previous:1".into(), ..Default::default() };
@@ -56,7 +60,7 @@ async fn a_worker_that_waits_for_its_name_outlives_its_own_session() {
     previous.next().await.unwrap();
     let worker = client.worker("w1", "127.0.0.1:0".parse().unwrap(), Components::default(), |_| {});
     let outage = async {
-        end_waiting_session(&node).await;
+        end_waiting_session(&client).await;
         previous.leave().await.unwrap();
         until("it is registered", async || client.list_workers().await.unwrap().value.len() == 1)
             .await;

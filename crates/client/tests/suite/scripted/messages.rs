@@ -1,4 +1,4 @@
-//! What coordinators say on change streams.
+//! Builds the messages of scripted watches.
 
 use quorate_client::Reason;
 use quorate_proto::{ErrorDetails, v1};
@@ -14,13 +14,13 @@ pub(crate) fn token(revision: u64) -> v1::ResumeToken {
     v1::ResumeToken { cluster_id: CLUSTER, restore_epoch: 0, revision }
 }
 
-/// Events in one message, which may say how far the stream is.
+/// One message with these events, and optionally a resume token.
 pub(crate) fn message(events: Vec<v1::Event>, resume: Option<u64>) -> v1::WatchResponse {
     let revision = events.iter().map(|event| event.revision).max().unwrap_or(1);
     v1::WatchResponse { header: Some(header(revision)), events, resume: resume.map(token) }
 }
 
-/// The coordinator cannot go on.
+/// Ends the stream because the coordinator has lost its quorum.
 pub(crate) fn lost() -> End {
     End::Fail(ErrorDetails::new(Reason::NoQuorum, "out of contact").into())
 }

@@ -1,15 +1,17 @@
-//! The client against coordinators that do what a script says: refuse, hang, break, contradict.
+//! The client against scripted coordinators, which fail, hang and respond inconsistently on demand.
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
 
-mod answering;
-mod answers;
-mod attempts;
+mod endpoints;
+mod failover;
 mod freshness;
 mod messages;
 mod once;
 mod ownership;
 mod pages;
+mod retries;
 mod server;
 mod sessions;
+mod sockets;
 mod streams;
+mod typed;

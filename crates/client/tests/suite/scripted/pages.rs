@@ -1,9 +1,9 @@
 //! Listings with empty pages, expired tokens, and coordinators without `ListService`.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientConfig, entries};
+use quorate_client::entries;
 use quorate_core::Key;
 use quorate_proto::{
     ErrorDetails, Reason,
@@ -12,12 +12,13 @@ use quorate_proto::{
         list_service_server::{ListService, ListServiceServer},
     },
 };
-use tonic::{
-    Request, Response, Status,
-    transport::{Server, server::TcpIncoming},
-};
+use quorate_testkit::internal::simulated;
+use tonic::{Request, Response, Status, service::Routes};
 
-use crate::scripted::server::{Coordinator, End, Step, client, header};
+use crate::scripted::{
+    endpoints::{Endpoint, client},
+    server::{Coordinator, End, Step, header},
+};
 
 /// The expected tokens, each with its response.
 struct Pages(Mutex<VecDeque<(&'static str, Result<v1::ListPageResponse, Status>)>>);
@@ -54,15 +55,12 @@ fn page(revision: u64, keys: &[&'static str], next: &str) -> v1::ListPageRespons
     page
 }
 
-async fn all_keys(endpoint: String) -> (u64, String) {
-    // A retry would consume a step of the script.
-    let mut config = ClientConfig::new([endpoint]).with_timeout(Duration::from_secs(60));
-    config.attempt_timeout = config.timeout;
-    let all = Client::new(config).unwrap().keys(entries("")).all().await.unwrap();
+async fn all_keys(endpoint: Endpoint) -> (u64, String) {
+    let all = client(&[endpoint]).keys(entries("")).all().await.unwrap();
     (all.revision().get(), all.value.iter().map(|(key, _)| key.text()).collect())
 }
 
-#[tokio::test]
+#[tokio::test(crate = "simulated")]
 async fn an_expired_listing_restarts_and_an_empty_page_does_not_end_it() {
     let script = [
         ("", Ok(page(1, &["a"], "1"))),
@@ -71,18 +69,15 @@ async fn an_expired_listing_restarts_and_an_empty_page_does_not_end_it() {
         ("2", Ok(page(2, &[], "3"))),
         ("3", Ok(page(2, &["c"], ""))),
     ];
-    let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let endpoint = incoming.local_addr().unwrap().to_string();
     let service = ListServiceServer::new(Pages(Mutex::new(script.into())));
-    let server = tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
+    let endpoint = Endpoint::serving(Routes::new(service));
     assert_eq!(all_keys(endpoint).await, (2, "bc".to_owned()));
-    server.abort();
 }
 
-#[tokio::test]
-async fn an_older_coordinator_is_read_by_key() {
+#[tokio::test(crate = "simulated")]
+async fn a_coordinator_without_the_list_service_is_paged_by_key() {
     let steps = [range(1, &["a"], true), range(1, &["b"], false)].map(Step::Range);
-    let coordinator = Coordinator::start(steps).await;
+    let coordinator = Coordinator::new(steps);
     assert_eq!(all_keys(coordinator.endpoint()).await, (1, "ab".to_owned()));
 }
 
@@ -104,22 +99,22 @@ fn snapshot(revision: u64, keys: &[&'static str], failure: Option<Reason>) -> St
     Step::Stream(vec![message], end)
 }
 
-#[tokio::test]
-async fn pages_of_two_revisions_give_way_to_one_whole_snapshot() {
+#[tokio::test(crate = "simulated")]
+async fn a_listing_falls_back_to_a_snapshot_if_its_pages_have_different_revisions() {
     let streams = [
         snapshot(3, &["c"], Some(Reason::Compacted)),
         snapshot(4, &["d"], Some(Reason::NoQuorum)),
         snapshot(5, &["e"], None),
         snapshot(5, &["e"], None),
     ];
-    let coordinator = Coordinator::start(changing(streams)).await;
+    let coordinator = Coordinator::new(changing(streams));
     assert_eq!(all_keys(coordinator.endpoint()).await, (5, "e".to_owned()));
 }
 
-#[tokio::test]
-async fn a_list_fails_if_no_snapshot_is_finished() {
+#[tokio::test(crate = "simulated")]
+async fn a_listing_fails_if_every_snapshot_is_compacted() {
     let streams = (0..8).map(|_| snapshot(3, &["c"], Some(Reason::Compacted)));
-    let coordinator = Coordinator::start(changing(streams)).await;
+    let coordinator = Coordinator::new(changing(streams));
     let error = client(&[coordinator.endpoint()]).keys(entries("")).all().await.unwrap_err();
     assert!(error.message().contains("history_bytes_max"), "{error}");
 }

@@ -1,23 +1,22 @@
-//! A coordinator that does what a script says, and remembers what it was asked.
+//! A coordinator that responds as a script says, and records the requests.
 
 mod coordinators;
 mod partitions;
 mod workers;
 
-use std::{collections::VecDeque, mem, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future, stream};
 use parking_lot::Mutex;
-use quorate_client::{Backoff, Client, ClientConfig};
-use quorate_node::config::ReservedPort;
 use quorate_proto::v1::{
     self, cluster_service_server as cluster, network_service_server as network,
     partition_service_server as partition, selector::Target, session_service_server as session,
     store_service_server as store, watch_service_server as watch, worker_service_server as worker,
 };
-use tokio::{io::AsyncReadExt as _, net::TcpListener, task::JoinHandle, time::Instant};
-use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{Request, Response, Status, async_trait, transport::Server};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, async_trait, service::Routes};
+
+use super::endpoints::Endpoint;
 
 pub(crate) const CLUSTER: u64 = 0xc1;
 
@@ -78,9 +77,9 @@ pub(crate) enum Asked {
 struct Script {
     steps: Mutex<VecDeque<Step>>,
     asked: Mutex<Vec<(Asked, Option<String>)>>,
-    greeted: Mutex<u64>,
+    probes: Mutex<u64>,
     probe_refusal: Mutex<Option<Status>>,
-    /// At which a count of nothing is answered.
+    /// The revision in responses to probes.
     revision: Mutex<u64>,
     sessions: Arc<Sessions>,
 }
@@ -107,35 +106,27 @@ pub(crate) enum Behaviour {
     Break,
 }
 
-/// See the module. Stops when dropped.
+/// A scripted coordinator.
 pub(crate) struct Coordinator {
-    address: SocketAddr,
+    endpoint: Endpoint,
     script: Arc<Script>,
-    task: JoinHandle<()>,
 }
 
 impl Coordinator {
-    /// Starts one with a script; when it is used up, calls are answered at revision 1.
-    pub(crate) async fn start(steps: impl IntoIterator<Item = Step>) -> Self {
+    /// Each call takes one step. After the last step, calls succeed at revision 1.
+    pub(crate) fn new(steps: impl IntoIterator<Item = Step>) -> Self {
         let script = Arc::new(Script::default());
         script.steps.lock().extend(steps);
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let server = Server::builder()
-            .add_service(store::StoreServiceServer::from_arc(script.clone()))
-            .add_service(watch::WatchServiceServer::from_arc(script.clone()))
-            .add_service(network::NetworkServiceServer::from_arc(script.clone()))
-            .add_service(partition::PartitionServiceServer::from_arc(script.clone()))
-            .add_service(session::SessionServiceServer::from_arc(script.clone()))
-            .add_service(worker::WorkerServiceServer::from_arc(script.clone()))
-            .add_service(cluster::ClusterServiceServer::from_arc(script.clone()))
-            .serve_with_incoming(TcpListenerStream::new(listener));
-        let task = tokio::spawn(async move { server.await.unwrap() });
-        Self { address, script, task }
+        Self { endpoint: Endpoint::serving(routes(&script)), script }
     }
 
-    pub(crate) fn endpoint(&self) -> String {
-        self.address.to_string()
+    pub(crate) fn endpoint(&self) -> Endpoint {
+        self.endpoint.clone()
+    }
+
+    /// Its services, to serve on a socket.
+    pub(crate) fn routes(&self) -> Routes {
+        routes(&self.script)
     }
 
     /// What it was asked, in order.
@@ -143,14 +134,14 @@ impl Coordinator {
         self.script.asked.lock().iter().map(|(asked, _)| asked.clone()).collect()
     }
 
-    /// The revision that it has, for those who only ask for that.
-    pub(crate) fn stands_at(&self, revision: u64) {
+    /// Sets the revision in responses to probes.
+    pub(crate) fn set_revision(&self, revision: u64) {
         *self.script.revision.lock() = revision;
     }
 
-    /// How often it was asked whether it answers.
-    pub(crate) fn greeted(&self) -> u64 {
-        *self.script.greeted.lock()
+    /// The number of probes that it has received.
+    pub(crate) fn probes(&self) -> u64 {
+        *self.script.probes.lock()
     }
 
     /// The contexts of the puts it was asked for.
@@ -167,7 +158,7 @@ impl Coordinator {
         *self.script.sessions.opened.lock()
     }
 
-    /// Opening a session fails so, as often as there are statuses.
+    /// The next attempts to open a session fail with these statuses.
     pub(crate) fn refuse_to_open(&self, statuses: impl IntoIterator<Item = Status>) {
         self.script.sessions.refusals.lock().extend(statuses);
     }
@@ -177,7 +168,7 @@ impl Coordinator {
         *self.script.probe_refusal.lock() = Some(status);
     }
 
-    /// The keep-alives that arrived, with when.
+    /// The keep-alives, with their times of arrival.
     pub(crate) fn keep_alives(&self) -> Vec<(Instant, v1::KeepAliveRequest)> {
         self.script.sessions.kept.lock().clone()
     }
@@ -187,7 +178,7 @@ impl Coordinator {
         *self.script.sessions.behaviour.lock() = behaviour;
     }
 
-    /// Keep-alives of this session are answered so that it has ended.
+    /// Responses to keep-alives report this session as ended from now on.
     pub(crate) fn end_session(&self, id: v1::SessionId) {
         self.script.sessions.ended.lock().push(id);
     }
@@ -216,78 +207,21 @@ impl Coordinator {
     }
 }
 
-impl Drop for Coordinator {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+fn routes(script: &Arc<Script>) -> Routes {
+    Routes::new(store::StoreServiceServer::from_arc(script.clone()))
+        .add_service(watch::WatchServiceServer::from_arc(script.clone()))
+        .add_service(network::NetworkServiceServer::from_arc(script.clone()))
+        .add_service(partition::PartitionServiceServer::from_arc(script.clone()))
+        .add_service(session::SessionServiceServer::from_arc(script.clone()))
+        .add_service(worker::WorkerServiceServer::from_arc(script.clone()))
+        .add_service(cluster::ClusterServiceServer::from_arc(script.clone()))
 }
 
-/// Whether it is a count of nothing, which is in no script: a client asks who answers, as of when.
-fn asks_who_answers(request: &v1::RangeRequest) -> bool {
+/// Returns whether the request is the client's probe: a count of an empty range. It takes no step.
+fn is_probe(request: &v1::RangeRequest) -> bool {
     let target = request.selector.as_ref().and_then(|selector| selector.target.as_ref());
     let nothing = matches!(target, Some(Target::Bounds(bounds)) if bounds.start == bounds.end);
     request.count_only && nothing
-}
-
-/// An address at which nobody listens as long as this process runs.
-pub(crate) fn nobody() -> String {
-    let port = ReservedPort::new().unwrap();
-    let address = port.address().to_string();
-    mem::forget(port);
-    address
-}
-
-/// A coordinator that is frozen: connections to it are made, and nothing is answered.
-pub(crate) async fn frozen() -> (String, TcpListener) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    (listener.local_addr().unwrap().to_string(), listener)
-}
-
-/// A listener that takes a request for the key "key" and then breaks the connection.
-pub(crate) async fn breaker() -> (String, JoinHandle<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    let task = tokio::spawn(async move {
-        while let Ok((mut socket, _)) = listener.accept().await {
-            let mut taken = Vec::new();
-            while !taken.windows(3).any(|bytes| bytes == b"key") {
-                if socket.read_buf(&mut taken).await.is_ok_and(|read| read > 0) {
-                    continue;
-                }
-                break;
-            }
-        }
-    });
-    (address, task)
-}
-
-/// A value with which a write goes alone, on no stream with others.
-pub(crate) fn large() -> Vec<u8> {
-    vec![b'x'; 100_000]
-}
-
-/// A client of these coordinators, with short pauses and without a session.
-pub(crate) fn client(endpoints: &[String]) -> Client {
-    Client::new(config(endpoints).without_exactly_once()).unwrap()
-}
-
-/// A client of these coordinators, with short pauses, whose writes are applied at most once.
-pub(crate) fn once(endpoints: &[String]) -> Client {
-    Client::new(config(endpoints).with_exactly_once()).unwrap()
-}
-
-pub(crate) fn config(endpoints: &[String]) -> ClientConfig {
-    let backoff = Backoff { min: Duration::from_millis(2), max: Duration::from_millis(20) };
-    ClientConfig { backoff, ..ClientConfig::new(endpoints.iter().cloned()) }
-}
-
-/// Waits until this holds.
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }
 
 impl Sessions {
@@ -350,8 +284,8 @@ impl store::StoreService for Script {
         &self,
         request: Request<v1::RangeRequest>,
     ) -> Result<Response<v1::RangeResponse>, Status> {
-        if asks_who_answers(request.get_ref()) {
-            *self.greeted.lock() += 1;
+        if is_probe(request.get_ref()) {
+            *self.probes.lock() += 1;
             if let Some(status) = self.probe_refusal.lock().clone() {
                 return Err(status);
             }

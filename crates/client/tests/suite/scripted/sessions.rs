@@ -1,30 +1,35 @@
-//! Sessions: kept alive over one stream, elsewhere when it breaks, lost in time.
+//! Sessions: keep-alives over one stream, failover, and the end of a lease (guarantees 13 and 18).
 
 use std::time::Duration;
 
 use quorate_client::{Client, Error, Session, SessionLoss, SessionOptions};
 use quorate_proto::v1;
+use quorate_testkit::internal::{simulated, until};
 use tokio::time::Instant;
 
-use crate::scripted::server::{Asked, Behaviour, Coordinator, client, eventually};
+use crate::scripted::{
+    endpoints::{client, without_deduplication},
+    server::{Asked, Behaviour, Coordinator},
+};
 
-const TTL: Duration = Duration::from_millis(600);
+/// The default.
+const TTL: Duration = Duration::from_secs(10);
 
 async fn open(client: &Client) -> Result<Session, Error> {
-    client.open_session(SessionOptions::new(TTL)).await
+    client.open_session(SessionOptions::default()).await
 }
 
-#[tokio::test]
+#[tokio::test(crate = "simulated")]
 async fn a_session_is_opened_kept_alive_and_closed() {
-    let one = Coordinator::start([]).await;
-    let client = client(&[one.endpoint()]);
-    let options = SessionOptions { label: Some("me".into()), ..SessionOptions::new(TTL) };
+    let one = Coordinator::new([]);
+    let client = without_deduplication(&[one.endpoint()]);
+    let options = SessionOptions { label: Some("me".into()), ..SessionOptions::default() };
     let session = client.open_session(options).await.unwrap();
     let Some(Asked::Open(request)) = one.asked().pop() else { panic!("no open") };
-    assert_eq!((request.ttl_ms, request.label.as_str()), (600, "me"));
+    assert_eq!((request.ttl_ms, request.label.as_str()), (10_000, "me"));
     let started = Instant::now();
-    eventually("keep-alives flow", || one.keep_alives().len() >= 5).await;
-    assert!(started.elapsed() > TTL, "it lived longer than without keep-alives");
+    until("keep-alives arrive", async || one.keep_alives().len() >= 5).await;
+    assert!(started.elapsed() > TTL, "it has outlived its TTL");
     assert!(session.is_valid() && session.remaining() <= TTL);
     let sent = v1::SessionId::from(session.id());
     assert!(one.keep_alives().iter().all(|(_, request)| request.sessions == [sent]));
@@ -36,62 +41,65 @@ async fn a_session_is_opened_kept_alive_and_closed() {
     assert_eq!(one.closed(), [sent]);
     let after = one.keep_alives().len();
     tokio::time::sleep(TTL).await;
-    assert!(one.keep_alives().len() <= after + 1, "it is kept alive no longer");
+    assert_eq!(one.keep_alives().len(), after, "no keep-alive follows the close");
 }
 
-#[tokio::test]
-async fn many_sessions_go_together() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn the_keep_alives_of_many_sessions_are_batched() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     let opening = (0..50).map(|_| open(&client));
     let sessions = futures::future::try_join_all(opening).await.unwrap();
-    eventually("keep-alives flow", || {
+    until("keep-alives arrive", async || {
         one.keep_alives().last().is_some_and(|(_, request)| request.sessions.len() == 50)
     })
     .await;
     assert!(sessions.iter().all(Session::is_valid));
 }
 
-#[tokio::test]
-async fn another_coordinator_takes_over_when_one_breaks_or_is_silent() {
+#[tokio::test(crate = "simulated")]
+async fn keep_alives_fail_over_when_their_stream_breaks_or_gets_no_response() {
     for behaviour in [Behaviour::Break, Behaviour::Silent] {
-        let first = Coordinator::start([]).await;
-        let second = Coordinator::start([]).await;
+        let first = Coordinator::new([]);
+        let second = Coordinator::new([]);
         let client = client(&[first.endpoint(), second.endpoint()]);
         first.behave(behaviour);
         let session = open(&client).await.unwrap();
-        eventually("the second keeps it alive", || second.keep_alives().len() >= 4).await;
+        until("the second keeps it alive", async || second.keep_alives().len() >= 4).await;
         assert!(session.is_valid(), "{behaviour:?}");
         assert!(!first.keep_alives().is_empty());
     }
 }
 
-#[tokio::test]
-async fn it_is_lost_before_the_cluster_may_end_it_when_nobody_answers() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn without_responses_a_lease_ends_before_the_cluster_may_expire_it() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     let session = open(&client).await.unwrap();
-    eventually("a keep-alive was answered", || one.keep_alives().len() >= 2).await;
+    until("keep-alives arrive", async || one.keep_alives().len() >= 2).await;
     one.behave(Behaviour::Silent);
-    // The last that was answered arrived before this one, which is not.
-    let silent_from = one.keep_alives().len();
+    let acknowledged = one.keep_alives().len();
     session.expires_within(TTL / 4).await;
     assert!(session.is_valid(), "there is a warning before the loss");
     assert_eq!(session.lost().await, SessionLoss::Unheard);
-    let answered = one.keep_alives()[silent_from - 1].0;
-    assert!(answered.elapsed() < TTL, "lost {:?} after it", answered.elapsed());
+    // 99% of the TTL, less the default margin of 10%.
+    let valid_for = one.keep_alives()[acknowledged - 1].0.elapsed();
+    assert!(
+        valid_for <= TTL * 89 / 100,
+        "lost {valid_for:?} after the last acknowledged keep-alive"
+    );
     one.behave(Behaviour::Answer);
     tokio::time::sleep(TTL).await;
     assert_eq!(
         (session.is_valid(), session.lost().await),
         (false, SessionLoss::Unheard),
-        "for good"
+        "the loss is permanent"
     );
 }
 
-#[tokio::test]
-async fn the_clusters_word_ends_one_session_and_not_the_other() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn a_keep_alive_response_ends_only_the_session_that_it_reports_as_ended() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     let (ends, stays) = (open(&client).await.unwrap(), open(&client).await.unwrap());
     one.end_session(ends.id().into());
@@ -99,14 +107,14 @@ async fn the_clusters_word_ends_one_session_and_not_the_other() {
     assert!(stays.is_valid());
 }
 
-#[tokio::test]
-async fn a_dropped_session_is_closed() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn dropping_the_last_clone_of_a_session_closes_it() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     let session = open(&client).await.unwrap();
     let (id, clone) = (session.id(), session.clone());
     drop(session);
     assert!(clone.is_valid());
     drop(clone);
-    eventually("it is closed", || one.closed() == [v1::SessionId::from(id)]).await;
+    until("it is closed", async || one.closed() == [v1::SessionId::from(id)]).await;
 }

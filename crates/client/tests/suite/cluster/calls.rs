@@ -1,6 +1,4 @@
-//! Every call, through every coordinator.
-
-use std::time::Duration;
+//! Reads, writes and administrative calls, through each coordinator.
 
 use futures::TryStreamExt as _;
 use quorate_client::{ErrorKind, Previous, Reason, Role, entries};
@@ -8,9 +6,8 @@ use quorate_core::{
     ApplyOutcome, MemberId, Name, NetworkSpec, OperationReply, PartitionPolicy, Process,
     ProcessEdge, Record, Resources, Versioned,
 };
+use quorate_testkit::{SimCluster, internal::simulated};
 use tokio::time::Instant;
-
-use crate::start_cluster;
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -23,17 +20,17 @@ fn value(found: &Versioned<Record>) -> &[u8] {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(crate = "simulated")]
 async fn entries_are_written_and_read_through_any_coordinator() {
-    let cluster = start_cluster().await;
-    let client = cluster.client().unwrap();
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
     for (number, endpoint) in client.endpoints().iter().enumerate() {
         let key = format!("key/{number}");
         let written = client.put(key.clone(), "one").via(endpoint).await.unwrap();
         let again = client.put(key.clone(), "two").via(endpoint).returning_previous();
         assert_eq!(value(&again.await.unwrap().value.unwrap()), b"one");
         for other in client.endpoints() {
-            // Local reads too: nobody sees an older state than this client has seen.
+            // Guarantee 4: even a local read is no older than what this client has seen.
             for read in [client.get(key.clone()), client.get(key.clone()).local()] {
                 let read = read.via(other).await.unwrap();
                 assert_eq!(value(&read.value.unwrap()), b"two");
@@ -48,13 +45,12 @@ async fn entries_are_written_and_read_through_any_coordinator() {
     let deleted = client.delete(entries("key/")).returning_previous().await.unwrap().value;
     assert_eq!((deleted.deleted, deleted.previous.len()), (3, 3));
     assert_eq!(client.count(entries("key/")).await.unwrap().value, 0);
-    cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn transactions_choose_their_branch() {
-    let cluster = start_cluster().await;
-    let client = cluster.client().unwrap();
+#[tokio::test(crate = "simulated")]
+async fn a_transaction_runs_the_branch_that_its_preconditions_select() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
     let take = |owner: &'static str| {
         let transaction = client.transaction().when_absent("lock").put("lock", owner);
         transaction.or_else().get("lock").commit()
@@ -75,13 +71,14 @@ async fn transactions_choose_their_branch() {
         panic!("{given:?}")
     };
     assert_eq!(value(previous), b"alice");
-    cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn bad_input_is_named_and_changes_nothing() {
-    let cluster = start_cluster().await;
-    let client = cluster.client().unwrap();
+/// Guarantee 25.
+#[tokio::test(crate = "simulated")]
+async fn invalid_input_is_rejected_with_its_field_and_rule_and_changes_nothing() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    let initial = client.settings().await.unwrap().value.records.len();
     let before = client.put_setting(&name("value_bytes_max"), "1024").await.unwrap().revision();
     let error = client.put("k", vec![0; 2000]).await.unwrap_err();
     assert_eq!((error.kind(), error.reason()), (ErrorKind::Rejected, Some(Reason::LimitExceeded)));
@@ -90,11 +87,9 @@ async fn bad_input_is_named_and_changes_nothing() {
     let error = client.put_setting(&name("no_such_setting"), "1").await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::InvalidField));
     let after = client.settings().await.unwrap();
-    // One was set here, and two by the new cluster.
-    assert_eq!((after.revision(), after.value.records.len()), (before, 3));
+    assert_eq!((after.revision(), after.value.records.len()), (before, initial + 1));
     client.reset_setting(&name("value_bytes_max")).await.unwrap();
     client.put("k", vec![0; 2000]).await.unwrap();
-    cluster.shutdown().await;
 }
 
 /// a -> b -> c -> d, one CPU each.
@@ -112,10 +107,10 @@ fn line() -> NetworkSpec {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(crate = "simulated")]
 async fn networks_are_applied_listed_and_deleted() {
-    let cluster = start_cluster().await;
-    let (client, net) = (cluster.client().unwrap(), name("net"));
+    let cluster = SimCluster::serving(3).await;
+    let (client, net) = (cluster.client(), name("net"));
     let created = client.apply_network(&net, line()).await.unwrap();
     assert_eq!(created.value.outcome, ApplyOutcome::Created);
     let again = client.apply_network(&net, line()).await.unwrap();
@@ -144,13 +139,12 @@ async fn networks_are_applied_listed_and_deleted() {
     ] {
         assert_eq!((error.kind(), error.reason()), (ErrorKind::NotFound, Some(Reason::NotFound)));
     }
-    cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn leadership_moves_and_everybody_knows() {
-    let cluster = start_cluster().await;
-    let client = cluster.client().unwrap();
+#[tokio::test(crate = "simulated")]
+async fn leadership_is_transferred_to_each_member_and_its_status_reports_that() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
     let members = client.members().await.unwrap().value;
     assert_eq!(members.members.len(), 3);
     for target in [1, 2, 3].map(MemberId) {
@@ -162,30 +156,31 @@ async fn leadership_moves_and_everybody_knows() {
         assert_eq!(status.header.member_id, target);
         assert_eq!((status.value.role, status.value.leader), (Role::Leader, Some(target)));
     }
-    cluster.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn without_a_quorum_calls_fail_in_time_and_status_answers() {
-    let mut cluster = start_cluster().await;
-    let client = cluster.client().unwrap();
+/// Guarantee 2.
+#[tokio::test(crate = "simulated")]
+async fn without_a_quorum_calls_fail_by_their_deadline_and_status_still_responds() {
+    let mut cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
     client.put("before", "v").await.unwrap();
-    cluster.stop(MemberId(2)).await.unwrap();
-    cluster.stop(MemberId(3)).await.unwrap();
+    cluster.stop(MemberId(2)).await;
+    cluster.stop(MemberId(3)).await;
 
-    let (limit, started) = (Duration::from_secs(3), Instant::now());
-    let read = client.get("before").timeout(limit).await.unwrap_err();
+    let (timeout, started) = (client.config().timeout, Instant::now());
+    let read = client.get("before").await.unwrap_err();
     assert_eq!(read.kind(), ErrorKind::Unavailable, "{read}");
-    let write = client.put("during", "v").timeout(limit).await.unwrap_err();
+    assert!(started.elapsed() <= timeout, "{:?}", started.elapsed());
+    let started = Instant::now();
+    let write = client.put("during", "v").await.unwrap_err();
     assert!(matches!(write.kind(), ErrorKind::Unavailable | ErrorKind::OutcomeUnknown), "{write}");
-    assert!(started.elapsed() < limit * 3, "{:?}", started.elapsed());
+    assert!(started.elapsed() <= timeout, "{:?}", started.elapsed());
     let status = client.status(&client.endpoints()[0]).await.unwrap();
     assert_eq!(status.header.member_id, MemberId(1));
-    let stopped = client.status(&client.endpoints()[1]).timeout(limit).await.unwrap_err();
+    let stopped = client.status(&client.endpoints()[1]).await.unwrap_err();
     assert_eq!(stopped.kind(), ErrorKind::Unavailable);
 
     cluster.restart(MemberId(2)).await.unwrap();
     client.put("after", "v").await.unwrap();
     assert!(client.get("before").await.unwrap().value.is_some());
-    cluster.shutdown().await;
 }

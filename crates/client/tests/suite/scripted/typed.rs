@@ -1,4 +1,4 @@
-//! What typed calls send and give back.
+//! The requests that typed calls send, and how they decode responses.
 
 use quorate_client::{ErrorKind, Previous, Reason, Role};
 use quorate_core::{
@@ -6,16 +6,20 @@ use quorate_core::{
     Test, Transaction,
 };
 use quorate_proto::ErrorDetails;
+use quorate_testkit::internal::simulated;
 
-use crate::scripted::server::{Asked, Coordinator, Step, client, header};
+use crate::scripted::{
+    endpoints::client,
+    server::{Asked, Coordinator, Step, header},
+};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-#[tokio::test]
-async fn a_transaction_is_what_was_built() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn a_transaction_is_sent_as_it_was_built() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     let setting = Key::setting(&name("range_records_max"));
     let reply = client
@@ -46,9 +50,9 @@ async fn a_transaction_is_what_was_built() {
     assert!(matches!(sent.failure[..], [Operation::Get { .. }, Operation::Delete { .. }]));
 }
 
-#[tokio::test]
-async fn puts_take_entries_and_settings() {
-    let one = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn a_put_of_a_setting_and_a_delete_are_encoded_and_decoded() {
+    let one = Coordinator::new([]);
     let client = client(&[one.endpoint()]);
     client.put_setting(&name("value_bytes_max"), "10").returning_previous().await.unwrap();
     let Some(Asked::Put(request)) = one.asked().pop() else { panic!("no put") };
@@ -57,15 +61,14 @@ async fn puts_take_entries_and_settings() {
     assert_eq!(client.delete("k").await.unwrap().value.deleted, 1);
 }
 
-#[tokio::test]
-async fn networks_and_partitions_are_typed() {
+#[tokio::test(crate = "simulated")]
+async fn network_and_partition_responses_are_decoded() {
     let not_found = ErrorDetails::new(Reason::NotFound, "no network \"other\"");
-    let one = Coordinator::start([
+    let one = Coordinator::new([
         Step::Answer(header(3)),
         Step::Answer(header(4)),
         Step::Fail(not_found.into()),
-    ])
-    .await;
+    ]);
     let client = client(&[one.endpoint()]);
     let spec = NetworkSpec {
         processes: vec![],
@@ -83,20 +86,19 @@ async fn networks_and_partitions_are_typed() {
     assert_eq!((error.kind(), error.message()), (ErrorKind::NotFound, "no network \"other\""));
 }
 
-#[tokio::test]
-async fn an_answer_that_makes_no_sense_is_an_error() {
-    let one = Coordinator::start((0..10_000).map(|_| Step::Answer(header(3)))).await;
+#[tokio::test(crate = "simulated")]
+async fn a_response_without_a_required_field_is_an_error() {
+    let one = Coordinator::new((0..100).map(|_| Step::Answer(header(3))));
     let client = client(&[one.endpoint()]);
-    // The scripted answer has no network in it.
-    let call = client.get_network(&name("net")).timeout(std::time::Duration::from_secs(2));
-    let error = call.await.unwrap_err();
+    // The scripted response lacks the network.
+    let error = client.get_network(&name("net")).await.unwrap_err();
     assert!(error.message().contains("network: required"), "{error}");
 }
 
-#[tokio::test]
-async fn the_cluster_is_asked_about_itself() {
-    let one = Coordinator::start([]).await;
-    let two = Coordinator::start([]).await;
+#[tokio::test(crate = "simulated")]
+async fn status_members_and_leadership_transfer_are_decoded() {
+    let one = Coordinator::new([]);
+    let two = Coordinator::new([]);
     let client = client(&[one.endpoint(), two.endpoint()]);
     let status = client.status(&client.endpoints()[1]).await.unwrap().value;
     assert_eq!((status.role, status.leader), (Role::Follower, None));

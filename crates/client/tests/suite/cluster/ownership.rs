@@ -1,21 +1,16 @@
-//! Two workers over the ownership loop, while partitions move, change and go, a coordinator is away, and a
-//! session is lost.
+//! Two workers run the ownership loop while partitions move, change and are deleted, a coordinator
+//! restarts, and a session is lost (guarantees 19 to 21).
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate_client::{Client, OwnedPartition, OwnershipEvent, SessionOptions, WorkerProfile};
 use quorate_core::{Epoch, MemberId, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
-use tokio::{
-    sync::mpsc,
-    task::JoinHandle,
-    time::{Instant, sleep},
+use quorate_testkit::{
+    SimCluster,
+    internal::{SimProgram, simulated, until},
 };
-
-use crate::start_cluster;
-
-const PATIENCE: Duration = Duration::from_secs(90);
-const TTL: Duration = Duration::from_secs(2);
+use tokio::{sync::mpsc, task::JoinHandle};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -33,7 +28,7 @@ fn network(partitions: u32) -> NetworkSpec {
 
 type Runs = BTreeMap<PartitionId, (Name, Epoch)>;
 
-/// Who runs what, as the workers say themselves. No two run the same at a time.
+/// The partitions that the workers run, as they report it. Panics if two run the same one.
 #[derive(Clone, Default)]
 struct Board(Arc<Mutex<Runs>>);
 
@@ -57,31 +52,27 @@ impl Board {
         self.0.lock().retain(|_, (who, _)| who != worker);
     }
 
-    /// Waits until the cluster says the same, and that is as wanted.
+    /// Waits until the cluster lists the same owners and epochs, and `wanted` accepts them.
     async fn until(&self, client: &Client, what: &str, wanted: impl Fn(&Runs) -> bool) {
-        let give_up = Instant::now() + PATIENCE;
-        loop {
+        until(what, async || {
             let found = client.list_partitions(None).await.unwrap().value;
             let owned = found.into_iter().filter_map(|(id, partition)| {
                 let owner = partition.value.owner.clone()?;
                 Some((id, (owner.worker, partition.value.epoch?)))
             });
-            let (owned, runs) = (owned.collect::<Runs>(), self.0.lock().clone());
-            if owned == runs && wanted(&runs) {
-                return;
-            }
-            assert!(Instant::now() < give_up, "{what}: {owned:?}, but {runs:?}");
-            sleep(Duration::from_millis(50)).await;
-        }
+            let runs = self.0.lock();
+            owned.collect::<Runs>() == *runs && wanted(&runs)
+        })
+        .await;
     }
 }
 
-/// Loses its session when it is told to, and leaves when nobody can tell it any more.
-fn worker(client: Client, worker: Name, board: Board) -> (mpsc::Sender<()>, JoinHandle<()>) {
-    let (sender, mut lose) = mpsc::channel(1);
+/// Starts a worker. It abandons its session on each message, and leaves when the sender is dropped.
+fn worker(program: &SimProgram, worker: Name, board: Board) -> (mpsc::Sender<()>, JoinHandle<()>) {
+    let (client, (sender, mut lose)) = (program.client(), mpsc::channel(1));
     let work = async move {
         let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
-        let mut ownership = client.own_partitions(&worker, profile, SessionOptions::new(TTL));
+        let mut ownership = client.own_partitions(&worker, profile, SessionOptions::default());
         loop {
             let event = tokio::select! {
                 lose = lose.recv() => match lose {
@@ -110,27 +101,24 @@ fn worker(client: Client, worker: Name, board: Board) -> (mpsc::Sender<()>, Join
         board.end_all(&worker);
         ownership.leave().await.unwrap();
     };
-    (sender, tokio::spawn(work))
+    (sender, program.spawn(work))
 }
 
 /// Moves a partition to a worker as soon as that is registered.
 async fn move_to(client: &Client, id: &PartitionId, worker: &Name) {
-    let give_up = Instant::now() + PATIENCE;
-    while let Err(error) = client.move_partitions(vec![id.clone()], Some(worker)).await {
-        assert!(Instant::now() < give_up, "{worker} takes no partition: {error}");
-        sleep(Duration::from_millis(100)).await;
-    }
+    let request = || client.move_partitions(vec![id.clone()], Some(worker));
+    until("the move is accepted", async || request().await.is_ok()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn workers_run_what_they_own_and_never_the_same() {
-    let mut cluster = start_cluster().await;
-    let (client, board, net) = (cluster.client().unwrap(), Board::default(), name("net"));
+#[tokio::test(crate = "simulated")]
+async fn workers_run_the_partitions_that_they_own_and_never_the_same_one() {
+    let mut cluster = SimCluster::serving(3).await;
+    let (client, board, net) = (cluster.client(), Board::default(), name("net"));
     let (w1, w2) = (name("w1"), name("w2"));
     client.apply_network(&net, network(4)).await.unwrap();
-    let (lose, first) = worker(cluster.client().unwrap(), w1.clone(), board.clone());
+    let (lose, first) = worker(&cluster.program(), w1.clone(), board.clone());
     board.until(&client, "one worker has all", |runs| runs.len() == 4).await;
-    let (stay, second) = worker(cluster.client().unwrap(), w2.clone(), board.clone());
+    let (stay, second) = worker(&cluster.program(), w2.clone(), board.clone());
     let id = PartitionId { network: net.clone(), index: 0 };
     let has = |worker: &Name| {
         let (id, worker) = (id.clone(), worker.clone());
@@ -139,8 +127,8 @@ async fn workers_run_what_they_own_and_never_the_same() {
     move_to(&client, &id, &w2).await;
     board.until(&client, "a partition moves", has(&w2)).await;
 
-    // Other processes under new epochs, and fewer partitions, while a coordinator is away.
-    cluster.stop(MemberId(1)).await.unwrap();
+    // With fewer partitions, each gets other processes and a new epoch. A coordinator is down meanwhile.
+    cluster.stop(MemberId(1)).await;
     client.apply_network(&net, network(2)).await.unwrap();
     board.until(&client, "the network has changed", |runs| runs.len() == 2).await;
     cluster.restart(MemberId(1)).await.unwrap();
@@ -159,5 +147,4 @@ async fn workers_run_what_they_own_and_never_the_same() {
     second.await.unwrap();
     board.until(&client, "both have left", Runs::is_empty).await;
     assert_eq!(client.list_workers().await.unwrap().value, []);
-    cluster.shutdown().await;
 }

@@ -1,0 +1,100 @@
+//! Each write is applied exactly once, despite lost responses and leader changes (guarantees 5 and 6).
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use quorate_client::{Client, SessionOptions, Start, WatchEvent, WatchOptions};
+use quorate_core::{Filter, Key, Kind, MemberId, Name, Record, Revision};
+use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
+use quorate_testkit::{SimCluster, internal::simulated};
+use tokio::time::sleep;
+
+const IN_FLIGHT: u64 = 1_000;
+
+/// Returns how many writes of the key "counter" were applied.
+async fn applied(client: &Client) -> u64 {
+    client.get("counter").await.unwrap().value.map_or(0, |found| found.version)
+}
+
+/// Returns the first `count` values of the key "counter" by revision.
+async fn history(client: &Client, from: Revision, count: usize) -> BTreeMap<Revision, u64> {
+    let filter =
+        Filter { kinds: vec![Kind::Entry], key_prefix: "counter".into(), ..Filter::default() };
+    let start = Start::From(from);
+    let mut watch = client.watch(WatchOptions { start, filter, ..WatchOptions::default() });
+    let mut values = BTreeMap::new();
+    while values.len() < count {
+        let WatchEvent::Changes { revision, changes, .. } = watch.next().await.unwrap() else {
+            continue;
+        };
+        let Record::Entry(entry) = &changes[0].current.as_ref().unwrap().value else { panic!() };
+        values.insert(revision, std::str::from_utf8(&entry.value).unwrap().parse().unwrap());
+    }
+    values
+}
+
+#[tokio::test(crate = "simulated")]
+async fn writes_are_applied_exactly_once_despite_lost_responses_and_leader_changes() {
+    let mut cluster = SimCluster::serving(3).await;
+    let (program, operator) = (cluster.program(), cluster.client());
+    let client = program.client();
+    let (mut responses, mut lost) = (BTreeMap::new(), 0);
+    for round in 0..4 {
+        let connected = client.put("other", "v").await.unwrap().header.member_id;
+        cluster.network().cut_one_way(connected, program.id());
+        let numbers = round * IN_FLIGHT..(round + 1) * IN_FLIGHT;
+        let puts = numbers.clone().map(|it| client.put("counter", it.to_string()).into_future());
+        let writing = program.spawn(join_all(puts));
+
+        // The leader changes at a later stage of the writes in each round.
+        sleep(Duration::from_millis(4 * round)).await;
+        let leader = cluster.leader(Duration::ZERO).await.unwrap();
+        let successor = MemberId(leader.get() % 3 + 1);
+        assert_eq!(operator.transfer_leader(Some(successor)).await.unwrap().value, successor);
+        let unacknowledged = applied(&operator).await - numbers.start;
+        assert!(!writing.is_finished(), "the responses are lost");
+        lost += unacknowledged;
+        match round {
+            // These also reset the client's connection.
+            1 => cluster.restart(connected).await.unwrap(),
+            3 => cluster.crash(connected),
+            _ => {}
+        }
+        for (response, number) in writing.await.unwrap().into_iter().zip(numbers) {
+            let header = response.unwrap().header;
+            assert_ne!(header.member_id, connected, "the write was retried on another member");
+            responses.insert(header.revision, number);
+        }
+        program.heal();
+    }
+    assert!(lost >= IN_FLIGHT, "only {lost} writes were applied before they were retried");
+    assert_eq!(responses.len() as u64, 4 * IN_FLIGHT, "each response has its own revision");
+    assert_eq!(applied(&operator).await, 4 * IN_FLIGHT);
+    let history = history(&operator, *responses.keys().next().unwrap(), responses.len()).await;
+    assert_eq!(history, responses, "each write was applied at the revision of its response");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_retry_gets_the_cached_response_even_if_it_exceeds_a_new_limit() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    let session = client.open_session(SessionOptions::default()).await.unwrap();
+    let mut store = StoreServiceClient::new(cluster.channel(MemberId(1)));
+    let put = v1::PutRequest {
+        key: Some(Key::entry("large").into()),
+        value: vec![0; 2_000].into(),
+        context: Some(v1::WriteContext {
+            session: Some(session.id().into()),
+            serial: 1,
+            ..v1::WriteContext::default()
+        }),
+        ..v1::PutRequest::default()
+    };
+    let first = store.put(put.clone()).await.unwrap().into_inner();
+    client.put_setting(&Name::new("value_bytes_max").unwrap(), "1024").await.unwrap();
+    let retry = store.put(put.clone()).await.unwrap().into_inner();
+    assert_eq!(retry.header.unwrap().revision, first.header.unwrap().revision);
+    let mut other = put;
+    other.context.as_mut().unwrap().serial = 2;
+    store.put(other).await.unwrap_err();
+}
