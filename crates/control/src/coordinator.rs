@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{ClusterId, Level, LogIndex, MemberId, Rejection, Request, SessionId};
 use quorate_replica::{
+    clock::Clock,
     members::{MemberChange, MemberInfo},
     outcome::{Committed, Freshness, Status, Unanswered},
     store::Store,
@@ -25,26 +26,34 @@ pub struct Coordinator {
 
 struct Parts {
     planner: Planner,
+    clock: Arc<dyn Clock>,
     activity: Activity,
     health_activity: HealthActivity,
 }
 
-/// Gives our crates the store of a [`Coordinator`]. A method would be public API; this trait is not exported.
+/// Gives our crates the store and the clock of a [`Coordinator`]. A method would be public API; this trait is not exported.
 pub trait HasStore {
     /// Returns the store.
     fn store(&self) -> &Store;
+
+    /// Returns the cluster clock's time on the leader, and the wall clock's elsewhere.
+    fn now_ms(&self) -> u64;
 }
 
 impl HasStore for Coordinator {
     fn store(&self) -> &Store {
         &self.store
     }
+
+    fn now_ms(&self) -> u64 {
+        self.parts.clock.unix_ms()
+    }
 }
 
 impl Coordinator {
-    pub(crate) fn new(store: Store, planner: Planner) -> Self {
+    pub(crate) fn new(store: Store, planner: Planner, clock: Arc<dyn Clock>) -> Self {
         let (activity, health_activity) = Default::default();
-        Self { store, parts: Arc::new(Parts { planner, activity, health_activity }) }
+        Self { store, parts: Arc::new(Parts { planner, clock, activity, health_activity }) }
     }
 
     /// Returns the planner, which runs this coordinator's planning jobs.

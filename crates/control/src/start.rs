@@ -26,8 +26,8 @@ impl Control {
     /// Spawns the tasks on the current runtime. They end with `replica`, whose handle `store` is.
     #[must_use]
     pub fn start(&self, replica: &Replica, store: Store) -> Coordinator {
-        let coordinator = Coordinator::new(store, self.planner.clone());
         let (clock, tasks, stop) = (replica.clock(), replica.tasks(), replica.stop_token());
+        let coordinator = Coordinator::new(store, self.planner.clone(), clock.clone());
         controller::start(&coordinator, &clock, tasks, stop);
         let hook = Hook::of(replica.config(), &self.webhook_request);
         health::start(

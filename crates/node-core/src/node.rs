@@ -261,13 +261,8 @@ impl Node {
         let peers = peer.map(|listener| {
             let routes = server::routes(replica.peer(), stop_peers.clone());
             let routes = replica.inner.seed_service().into_iter().fold(routes, seed::add_service);
-            serve_peers(
-                server::router(&config, routes),
-                &tasks,
-                listener,
-                acceptor,
-                stop_peers.clone(),
-            )
+            let server = server::router(&config, routes);
+            serve_peers(server, &tasks, listener, acceptor, stop_peers.clone())
         });
         let http = (addresses.metrics, &http, etcd);
         let servers = Servers::new((&config, memory_bytes), security.clone(), http, storage, tasks);

@@ -48,7 +48,9 @@ pub mod simulated {
     //! Runs a test in simulated time: `#[tokio::test(crate = "simulated")]`.
     //!
     //! Unlike `start_paused`, it seeds the runtime, so a test takes the same course every time.
-    //! `QUORATE_SEED` picks another course.
+    //! `QUORATE_SEED` picks another course, and `RUST_LOG=debug` shows the logs.
+
+    pub use tokio::pin;
 
     /// The seed of this test run.
     pub(crate) fn seed() -> u64 {
@@ -90,6 +92,15 @@ pub mod simulated {
             /// # Errors
             /// If tokio cannot create it.
             pub fn build(self) -> io::Result<Runtime> {
+                if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
+                    // Another test may have installed one.
+                    drop(
+                        tracing_subscriber::fmt()
+                            .with_env_filter(filter)
+                            .with_test_writer()
+                            .try_init(),
+                    );
+                }
                 crate::course::seeded_runtime(super::seed()).map(Runtime)
             }
         }

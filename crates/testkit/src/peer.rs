@@ -16,6 +16,7 @@ use quorate_node::{
 };
 
 use crate::{
+    cluster::peer_at,
     connection::{Channel, Connection},
     network::{End, SimNetwork},
     transcript::{Describe, Tap},
@@ -36,7 +37,9 @@ impl SimTransport {
 }
 
 impl Transport for SimTransport {
-    fn peer(&self, id: MemberId, _address: &str, lane: Lane) -> Arc<dyn Peer> {
+    fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer> {
+        // A member that joins knows only addresses.
+        let id = peer_at(address).unwrap_or(id);
         let mut peers = self.peers.lock();
         let peer = peers.entry((id, lane as u8)).or_insert_with(|| {
             let (network, channel) = (self.network.clone(), Channel::new(&self.network, self.from));

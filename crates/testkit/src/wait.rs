@@ -64,6 +64,7 @@ pub async fn until<P: Polled>(what: &str, mut poll: impl AsyncFnMut() -> P) -> P
 ///
 /// # Panics
 /// After [`DEADLINE`], naming `what` did not happen.
+#[track_caller]
 pub fn until_blocking<P: Polled>(what: &str, mut poll: impl FnMut() -> P) -> P::Found {
     let began = std::time::Instant::now();
     while began.elapsed() < DEADLINE {
@@ -75,6 +76,7 @@ pub fn until_blocking<P: Polled>(what: &str, mut poll: impl FnMut() -> P) -> P::
     missed(what)
 }
 
+#[track_caller]
 fn missed(what: &str) -> ! {
     panic!("not within {DEADLINE:?}: {what}")
 }

@@ -2,7 +2,7 @@
 
 use quorate_plan::{NetworkView, ScaleError, ScaleHistory, ScaleRequest, ViewError, scale};
 
-use crate::{
+use super::{
     network::{Running, TICK_MS, spec},
     traces::{BASE_PER_S, CHANGE_MS, OptionSet, Trace},
 };

@@ -1,6 +1,6 @@
 //! All traces under all option sets.
 
-use crate::{
+use super::{
     course::{self, Course, Failed},
     traces::{OptionSet, TRACES, Trace, option_sets},
 };

@@ -1,8 +1,8 @@
-//! The results as a Markdown table: columns as the fields of [`Course`](crate::course::Course).
+//! The results as a Markdown table: columns as the fields of [`Course`](super::course::Course).
 
 use std::fmt::Write as _;
 
-use crate::outcome::Outcome;
+use super::outcome::Outcome;
 
 /// One row for each trace and option set.
 pub(crate) fn table(outcomes: &[Outcome]) -> String {

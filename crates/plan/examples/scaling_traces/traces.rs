@@ -4,7 +4,7 @@
 
 use quorate_plan::{Cycles, ScalePolicy, ScaleRule, UpLimit};
 
-use crate::network::{CHAIN, LOOP, Station};
+use super::network::{CHAIN, LOOP, Station};
 
 /// Records a second before anything happens.
 pub(crate) const BASE_PER_S: u64 = 100;

@@ -28,8 +28,9 @@ use crate::{clock::SimClock, disk::LifeDisk, network::SimNetwork};
 
 /// How long a former life may take to end.
 const END_MAX: Duration = Duration::from_secs(60);
-/// A member's client port is its id plus this.
+/// A member's ports are its id plus these.
 const CLIENT_PORTS: u64 = 7_100;
+const PEER_PORTS: u64 = 7_200;
 
 /// What outlasts a member's crashes.
 pub(super) struct SimMember {
@@ -55,12 +56,21 @@ pub(super) struct Running {
 /// The addresses of a member.
 pub(crate) fn address(id: MemberId) -> Member {
     let client = format!("sim:{}", CLIENT_PORTS + id.get());
-    Member { id, peer: format!("sim:{}", 7_200 + id.get()), client }
+    Member { id, peer: format!("sim:{}", PEER_PORTS + id.get()), client }
 }
 
 /// The member that has this client address.
 pub(crate) fn member_at(address: &str) -> Option<MemberId> {
-    address.strip_prefix("sim:")?.parse::<u64>().ok()?.checked_sub(CLIENT_PORTS).map(MemberId)
+    port(address)?.checked_sub(CLIENT_PORTS).map(MemberId)
+}
+
+/// The member that has this peer address.
+pub(crate) fn peer_at(address: &str) -> Option<MemberId> {
+    port(address)?.checked_sub(PEER_PORTS).map(MemberId)
+}
+
+fn port(address: &str) -> Option<u64> {
+    address.strip_prefix("sim:")?.parse().ok()
 }
 
 impl SimMember {

@@ -26,7 +26,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{task::JoinHandle, time::Instant};
 
 use self::member::{Running, SimMember};
-pub(crate) use self::member::{address, member_at};
+pub(crate) use self::member::{address, member_at, peer_at};
 use crate::{
     clock::SimClock,
     network::{Conditions, SimNetwork},
@@ -305,6 +305,9 @@ impl SimCluster {
     pub async fn stop(&mut self, id: MemberId) {
         if let Some(running) = self.take(id) {
             running.stop().await;
+            // What it has sent still arrives.
+            self.network.refuse_clients(id);
+            tokio::time::sleep(self.options.conditions.delay_max).await;
             self.network.end_life(id);
         }
     }

@@ -37,10 +37,10 @@ use self::{
     member::{Life, Mode, Place},
     side::Side,
 };
-use crate::cluster::{Agreed, NotRunning};
-
-/// How long members may take to start, to elect a leader and to agree, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::{
+    cluster::{Agreed, NotRunning},
+    wait::DEADLINE,
+};
 
 /// How long a call of [`TestCluster::client`] may take with all its retries.
 const CALL_MAX: Duration = Duration::from_secs(20);
@@ -213,7 +213,7 @@ impl TestCluster {
     /// # Errors
     /// [`TestClusterError::NoLeader`], with what each member takes itself for.
     pub async fn leader(&self) -> Result<MemberId, TestClusterError> {
-        self.leader_within(PATIENCE).await
+        self.leader_within(DEADLINE).await
     }
 
     /// The same with another limit.
@@ -230,7 +230,7 @@ impl TestCluster {
     /// # Errors
     /// [`TestClusterError::NotConverged`], with how far each is.
     pub async fn converge(&self) -> Result<Agreed, TestClusterError> {
-        self.side.run(self.electorate().converge(PATIENCE)).await
+        self.side.run(self.electorate().converge(DEADLINE)).await
     }
 
     /// Cuts every link between members of different groups, and mends all others. Members that are
@@ -335,7 +335,7 @@ impl TestCluster {
             starting.push(life.map_err(TestClusterError::io("no thread for a member"))?);
         }
         // Those that started are kept when others did not: the cluster ends them.
-        for begun in self.side.run(member::all_within(starting, PATIENCE)).await {
+        for begun in self.side.run(member::all_within(starting, DEADLINE)).await {
             let life = begun?;
             self.lives.insert(life.id(), life);
         }

@@ -8,7 +8,6 @@ mod definitions;
 mod etcd;
 mod http;
 mod lists;
-mod membership;
 mod overload;
 mod permissions;
 mod plans;

@@ -85,7 +85,7 @@ fn module_docs(source: &Source) -> Vec<String> {
 
 fn forbidden_macros(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
-    each_tokens(&source.text, &mut |window| {
+    each_tokens(&source.text, FORBIDDEN_MACROS, &mut |window| {
         if let [TokenTree::Ident(name), TokenTree::Punct(mark), ..] = window
             && mark.as_char() == '!'
             && FORBIDDEN_MACROS.iter().any(|forbidden| name == forbidden)
@@ -98,7 +98,7 @@ fn forbidden_macros(source: &Source) -> Vec<String> {
 
 fn allow_attributes(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
-    each_tokens(&source.text, &mut |window| {
+    each_tokens(&source.text, &["allow"], &mut |window| {
         if let [TokenTree::Punct(mark), TokenTree::Group(group), ..] = window
             && matches!(mark.as_char(), '#' | '!')
             && let Some(TokenTree::Ident(name)) = group.stream().into_iter().next()
@@ -117,7 +117,7 @@ fn system_calls(source: &Source) -> Vec<String> {
     if source.test_only || !PORTABLE.iter().any(is_in) {
         return found;
     }
-    each_tokens(&source.text, &mut |window| {
+    each_tokens(&source.text, SYSTEM_MODULES, &mut |window| {
         if let [TokenTree::Ident(name), TokenTree::Punct(mark), ..] = window
             && mark.as_char() == ':'
             && SYSTEM_MODULES.iter().any(|module| name == module)
@@ -134,7 +134,7 @@ fn system_calls(source: &Source) -> Vec<String> {
 /// handler that reads the channel again deadlocks if a sender arrives in between.
 fn watch_guards(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
-    each_tokens(&source.text, &mut |window| {
+    each_tokens(&source.text, &["wait_for"], &mut |window| {
         if let [
             TokenTree::Ident(name),
             _,
@@ -286,7 +286,11 @@ fn lines(item: &Item) -> usize {
 }
 
 /// Calls back with the tokens from each position to the end of its group, in every nesting.
-fn each_tokens(text: &str, call: &mut dyn FnMut(&[TokenTree])) {
+fn each_tokens(text: &str, words: &[&str], call: &mut dyn FnMut(&[TokenTree])) {
+    // Lexing is slow, and finds nothing in a text without one of the words.
+    if !words.iter().any(|word| text.contains(word)) {
+        return;
+    }
     let stream: TokenStream = text.parse().expect("syn has parsed this file");
     walk(stream, call);
 }

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message;
+use quorate_control::coordinator::HasStore as _;
 use quorate_core::{KeyRange, Need, Revision, State, internal::rewound};
 use quorate_platform::task::{inherit, spawn_blocking};
 use quorate_proto::{
@@ -108,8 +109,11 @@ async fn unpaged<L: List>(
     let (view, _) = reader.view(options, &caller, &needs).await?;
     let cost = Extent::page(list.limit().unwrap_or(0)).cost(&view.state, &range);
     drop(view);
+    let now_ms = reader.coordinator().now_ms();
     let read = move |state: &State, header| {
-        list.read(state, Some(header), &mut pager(state, Some(header)))
+        let mut pager = pager(state, Some(header));
+        pager.now_ms = now_ms;
+        list.read(state, Some(header), &mut pager)
     };
     caller.fit(|| run(reader, &caller, &needs, cost, read.clone())).await.map(Response::new)
 }
@@ -215,6 +219,7 @@ impl Lists {
         };
         let sizes =
             [request.page_size, list.limit().unwrap_or(0)].into_iter().filter(|size| *size > 0);
+        let now_ms = self.reader.coordinator().now_ms();
         Ok(Page {
             query,
             token,
@@ -225,7 +230,10 @@ impl Lists {
             range: list.range()?,
             needs: [list.need()?],
             scans: list.scans(),
-            read: Box::new(move |state, header, pager| list.read(state, header, pager).map(wrap)),
+            read: Box::new(move |state, header, pager| {
+                pager.now_ms = now_ms;
+                list.read(state, header, pager).map(wrap)
+            }),
         })
     }
 

@@ -13,7 +13,6 @@ use quorate_proto::{
     convert::{connection, write::partition_id},
     v1,
 };
-use quorate_replica::clock::{Clock as _, SystemClock};
 
 use super::{
     Header, List, Outcome,
@@ -105,7 +104,7 @@ impl List for v1::ListHoldsRequest {
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let ranges = [range(Kind::Partition, &self.network)?, selected(self)?];
-        let now_ms = SystemClock.unix_ms().max(state.time_ms());
+        let now_ms = pager.now_ms.max(state.time_ms());
         let groups = pager.section(|start| {
             let start = str::from_utf8(&start).ok().and_then(PartitionId::parse);
             let is_wanted = |id: &PartitionId| {

@@ -34,6 +34,8 @@ pub(in crate::service) struct Pager {
     skipped: usize,
     /// The start of the next page, once this one is full.
     pub(super) next: Option<Cursor>,
+    /// The time of the request, for items that expire.
+    pub(super) now_ms: u64,
 }
 
 impl Pager {

@@ -9,13 +9,11 @@ use quorate_node::{
     core::MemberId,
     health::Checks,
 };
+use quorate_testkit::internal::DEADLINE;
 use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
 };
-
-/// How long it may take to notice and to stop, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn node(dir: &tempfile::TempDir) -> Node {
     let listeners = Listeners::local().await.unwrap();
@@ -29,10 +27,10 @@ async fn fails_after(fault: Fault) {
     let dir = tempfile::tempdir().unwrap();
     let node = node(&dir).await;
     node.plant(fault).await;
-    let failed = timeout(PATIENCE, node.failed()).await.expect("it notices");
+    let failed = timeout(DEADLINE, node.failed()).await.expect("it notices");
     assert!(failed.to_string().contains("consensus stopped"), "{failed}");
     let (client, peer) = (node.client_address(), node.peer_address());
-    timeout(PATIENCE, node.shutdown()).await.expect("it stops");
+    timeout(DEADLINE, node.shutdown()).await.expect("it stops");
     for address in [client, peer] {
         assert!(TcpStream::connect(address).await.is_err(), "{address} is still served");
     }
@@ -54,8 +52,8 @@ async fn a_stop_does_not_wait_for_what_hangs() {
     let dir = tempfile::tempdir().unwrap();
     let hanging = node(&dir).await;
     hanging.plant(Fault::TaskHangs).await;
-    timeout(PATIENCE, hanging.shutdown()).await.expect("it stops");
-    timeout(PATIENCE, node(&dir).await.shutdown()).await.expect("it stops, too");
+    timeout(DEADLINE, hanging.shutdown()).await.expect("it stops");
+    timeout(DEADLINE, node(&dir).await.shutdown()).await.expect("it stops, too");
 }
 
 /// A task that ends unasked is a failure a second later.
@@ -66,7 +64,7 @@ async fn a_coordinator_without_health_checks_stays_up() {
     let environment =
         Environment { checks: Checks::none(), ..Environment::of_machine(&config).unwrap() };
     let node = Node::start_in(config, listeners, environment).await.unwrap();
-    node.coordinator().read(Freshness::Linearizable, Instant::now() + PATIENCE).await.unwrap();
+    node.coordinator().read(Freshness::Linearizable, Instant::now() + DEADLINE).await.unwrap();
     let failed = timeout(Duration::from_secs(2), node.failed()).await;
     assert!(failed.is_err(), "{failed:?}");
     node.shutdown().await;
