@@ -26,6 +26,7 @@ pub struct Client {
     pub(crate) raw: quorate_client::Client,
     pub(crate) background: Arc<Background>,
     pub(crate) session_ttl: Duration,
+    #[cfg_attr(not(feature = "worker"), expect(dead_code, reason = "only workers need it"))]
     pub(crate) embedding: Embedding,
     /// `None` for a client of remote coordinators.
     pub(crate) node: Option<Arc<dyn NodeStatus>>,

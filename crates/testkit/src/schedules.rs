@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorate_node::{
+    config::Raft,
     coordinator::{Fate, Freshness},
     core::MemberId,
     service::is_serving,
@@ -188,6 +189,29 @@ async fn a_follower_whose_fsync_hangs_is_not_ready() {
     assert!(!is_ready(&cluster, others[0]));
     cluster.mend_disks();
     serves_within(&cluster, &others, 20 * SECOND).await;
+    cluster.shutdown().await;
+}
+
+/// While the checkpoint waits for the disk, the leader still sends the commit index in empty appends.
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_fsync_hangs_is_not_ready_while_it_is_sent_a_checkpoint() {
+    // The leader purges its log within seconds.
+    let raft =
+        Raft { checkpoint_entries: 20, kept_entries: 5, purge_entries: 1, ..Raft::default() };
+    let cluster = SimCluster::start(SimOptions { raft, ..SimOptions::default() }).await.unwrap();
+    let all: Vec<MemberId> = cluster.members().collect();
+    serves_within(&cluster, &all, 10 * SECOND).await;
+    let leader = cluster.leader(SECOND).await.unwrap();
+    let hung = *all.iter().find(|id| **id != leader).unwrap();
+    cluster.slow_disk(hung, 20 * SECOND).unwrap();
+    let began = Instant::now();
+    while began.elapsed() < 10 * SECOND {
+        assert!(write(&cluster, leader, 1, SECOND).await);
+        sleep(50 * MS).await;
+    }
+    assert!(!is_ready(&cluster, hung));
+    cluster.mend_disks();
+    serves_within(&cluster, &all, 30 * SECOND).await;
     cluster.shutdown().await;
 }
 

@@ -121,7 +121,8 @@ impl Lock {
     /// Releases the lock.
     ///
     /// # Errors
-    /// Fails if the cluster is unavailable. The lock is released with its session at the latest.
+    /// Fails if the cluster is unavailable. The release is then retried in the background, until the
+    /// session ends.
     pub async fn release(self) -> Result<(), Error> {
         self.0.release().await
     }

@@ -9,14 +9,17 @@
 //! Invariants: each queue entry has a unique key, so enqueueing is idempotent. An entry becomes the
 //! holder only when no entry with a lower created revision exists.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::TryFutureExt as _;
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
-use quorate_platform::task::{self, inherit};
+use quorate_platform::{
+    backoff::Backoff,
+    task::{self, inherit},
+};
 use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent},
@@ -28,7 +31,8 @@ use crate::{
     call::Response,
     client::Client,
     error::{Error, ErrorKind},
-    session::Session,
+    exactly_once::Issued,
+    session::{Lease, Session},
     transaction::entries,
     watch::WatchOptions,
 };
@@ -184,11 +188,34 @@ impl Drop for QueueEntry {
             && self.session.is_valid()
             && let Some(runtime) = self.client().link().embedding.runtime()
         {
-            let delete = self.client().delete(&self.key).into_future();
-            runtime.spawn(inherit(delete));
+            let (client, lease) = (self.client().clone(), self.session.lease().clone());
+            // An entry without an epoch may still be created, by a write that is in flight.
+            let creation = (self.epoch.revision == Revision(0)).then(|| client.writes().issued());
+            runtime.spawn(inherit(withdraw(client, lease, self.key.clone(), creation)));
         }
     }
 }
+
+/// Deletes an entry that nobody uses any more. It would block its queue for as long as its session
+/// lives, so this retries for as long.
+async fn withdraw(client: Client, lease: Arc<Lease>, key: Key, creation: Option<Issued>) {
+    let mut backoff = Backoff::up_to(WITHDRAW_PAUSE_MAX);
+    while lease.remaining().is_ok() {
+        let is_last_write = creation.is_none_or(|issued| client.writes().retires(issued));
+        match client.delete(&key).await {
+            Ok(_) if is_last_write => return,
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::Rejected => {
+                return tracing::warn!(%key, %error, "cannot leave a lock's queue until the session ends");
+            }
+            Err(error) => tracing::debug!(%key, %error, "cannot leave a lock's queue; retrying"),
+        }
+        backoff.wait().await;
+    }
+}
+
+/// The longest pause between attempts to delete an unused entry.
+const WITHDRAW_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Waits until `key` is deleted after revision `after`, or the history is compacted. The caller
 /// must read again in both cases.

@@ -80,7 +80,7 @@ pub(crate) struct Serving {
     /// Records the voters that have lost the leader that this member still hears.
     pub(crate) leaderless: Arc<Leaderless>,
     /// Ends the acknowledgement of heartbeats while the disk is stalled.
-    pub(crate) disk: StallDetector,
+    pub(crate) disk: Arc<StallDetector>,
     /// Proposes forwarded commands.
     pub(crate) proposer: Proposer,
     /// Serves read index requests.
@@ -210,10 +210,14 @@ impl Peer for PeerService {
             let request = checked.and_then(|()| wire::append_request(request));
             std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
         });
-        let heard = serving.heard.clone();
+        let (heard, disk, raft) =
+            (serving.heard.clone(), serving.disk.clone(), serving.raft.clone());
         let answer = move |result: Result<AppendResult<TypeConfig>, _>| match result {
             Ok(result) => {
-                note(&heard, &result);
+                // An append without entries needs no fsync, so it is no proof of a working disk.
+                if disk.check(&raft).is_ok() {
+                    note(&heard, &result);
+                }
                 Ok(wire::to_append_response(result))
             }
             Err(error) => Err(stopped(error)),

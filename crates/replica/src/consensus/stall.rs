@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Raft, durable_index};
 use crate::transport::{PeerError, PeerErrorKind};
 
-/// Samples the progress of the log at each heartbeat.
+/// Samples the progress of the log at each heartbeat and append.
 pub(crate) struct StallDetector {
     stall_max: Duration,
     /// While entries wait for an fsync: the last durable index, and when it was first seen.

@@ -77,7 +77,7 @@ impl Replica {
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
         let serving = Serving {
-            disk: StallDetector::new(self.config.raft.stall_max()),
+            disk: Arc::new(StallDetector::new(self.config.raft.stall_max())),
             cluster,
             raft: raft.clone(),
             checkpoints,

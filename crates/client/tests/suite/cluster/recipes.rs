@@ -144,3 +144,21 @@ async fn an_election_has_one_leader_and_observers_see_its_value() {
     let error = next.proclaim("late").await.unwrap_err();
     assert_eq!(error.reason(), Some(Reason::PreconditionFailed));
 }
+
+/// An entry that is left behind would block the lock for as long as its session is renewed.
+#[tokio::test(crate = "simulated")]
+async fn a_lock_that_is_dropped_during_an_outage_is_released_after_it() {
+    let cluster = SimCluster::serving(3).await;
+    let program = cluster.program();
+    // The session outlasts the outage, and the outage outlasts a call's timeout.
+    let options = SessionOptions::new(Duration::from_secs(30));
+    let session = program.client().open_session(options).await.unwrap();
+    let lock = session.lock("locks/one").await.unwrap();
+    program.isolate();
+    drop(lock);
+    sleep(Duration::from_secs(8)).await;
+    program.heal();
+    let other = cluster.client().open_session(SessionOptions::default()).await.unwrap();
+    soon("the lock is free", other.lock("locks/one")).await.unwrap();
+    assert!(session.is_valid(), "the lock was freed by the end of its session");
+}
