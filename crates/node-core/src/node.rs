@@ -272,10 +272,7 @@ impl Node {
             servers.serve_metrics(listener, stop_clients.clone())
         });
         let metrics = metrics.transpose().map_err(security_error)?;
-        let client_server = {
-            let _services = services.enter();
-            serve_clients(&replica, &servers, client, stop_clients.clone())?
-        };
+        let client_server = serve_clients(&replica, &servers, client, stop_clients.clone())?;
         let coordinator = match replica.join().await {
             Ok(coordinator) => coordinator,
             Err(error) => {
@@ -290,9 +287,8 @@ impl Node {
             servers.start_services(&coordinator, stop_clients.clone())?;
         replica.inner.set_introspection(Arc::new(vitals));
         replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
-        task::spawn(
-            stop_clients.clone().run_until_cancelled_owned(security.clone().reload_periodically()),
-        );
+        let reloading = security.clone().reload_periodically();
+        task::spawn(stop_clients.clone().run_until_cancelled_owned(reloading));
         addresses.log(&coordinator);
         task::spawn(stop_when_failed(replica.fatal(), stop_clients.clone()));
         Ok(Self {
@@ -454,6 +450,7 @@ fn serve_clients(
     if listener.is_some() {
         servers.warn_of_few_descriptors();
     }
+    let _services = replica.services.as_ref().map(Handle::enter);
     // A weak reference, so that an open connection does not keep the storage open.
     let replica = Arc::downgrade(replica);
     let waits_for = move || replica.upgrade().map(|it| it.inner.waits_for()).unwrap_or_default();
