@@ -67,8 +67,13 @@ pub(crate) fn try_within_blocking<T>(
 ///
 /// # Errors
 /// The last attempt's error, after [`DEADLINE`].
-pub fn until_ok<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-    try_until_blocking(|| {
+pub fn until_ok<T>(attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    ok_within(DEADLINE, attempt)
+}
+
+/// Like [`until_ok`], with another bound.
+pub(crate) fn ok_within<T>(bound: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    try_within_blocking(bound, || {
         attempt().map_err(|error| {
             // Most attempts start commands, which take processor time from what is awaited.
             thread::sleep(3 * POLL);

@@ -21,6 +21,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::internal::DEADLINE;
 use tokio::task::JoinSet;
 
 use super::{
@@ -31,7 +32,7 @@ use super::{
 use crate::{
     cluster::Cluster,
     command::{Ran, finish},
-    wait::until_ok,
+    wait::ok_within,
 };
 
 /// Number of distinct message keys.
@@ -220,7 +221,8 @@ impl<'a> Job<'a> {
 
     fn wait(&self, attempt: impl FnMut() -> Result<()>) -> Result<()> {
         let logs = || self.workers.values().map(|(_, worker)| worker.log()).collect::<String>();
-        until_ok(attempt).with_context(logs)
+        // After repeated kills of its worker, the crash backoff can hold a partition for over a minute.
+        ok_within(2 * DEADLINE, attempt).with_context(logs)
     }
 
     fn numbers(&self, file: &str) -> Result<BTreeSet<u64>> {
