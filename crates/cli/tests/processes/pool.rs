@@ -22,7 +22,7 @@ fn pools_are_created_shared_and_deleted() {
         ])
     };
     assert!(create("cpu=4,memory=8GiB").text(0).starts_with("pool batch saved at revision"));
-    let (mut worker, registered) = register_at(&cluster.endpoints, "w1", &["--ttl", "2s"]);
+    let (mut worker, registered) = register_at(&cluster.endpoints, "w1", &[]);
     let session = registered["session"].as_str().unwrap();
 
     let request = |amount: &str| {
@@ -105,7 +105,7 @@ fn a_network_that_names_a_pool_requires_what_its_partitions_need() {
 
     let mut worker = command();
     worker.env("QUORATE_ENDPOINTS", &cluster.endpoints).args(["--output", "json"]);
-    worker.args(["worker", "register", "--name", "w1", "--ttl", "2s"]);
+    worker.args(["worker", "register", "--name", "w1"]);
     let mut worker = Running::start(&mut worker);
     until_blocking("all is granted", || {
         let rows = cluster.json(&["allocation", "list", "--pool", "batch"]);

@@ -72,7 +72,9 @@ async fn lives(seed: u64, lives: u64, tally: &mut Tally) {
 fn seeds() -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("QUORATE_SEEDS") else { return 0..12 };
     let (from, to) = text.split_once("..").unwrap();
-    from.parse().unwrap()..to.parse().unwrap()
+    let seeds = from.parse::<u64>().unwrap()..to.parse().unwrap();
+    assert!(!seeds.is_empty(), "QUORATE_SEEDS selects no seed: 5..6 is seed 5");
+    seeds
 }
 
 #[test]

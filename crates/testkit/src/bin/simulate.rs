@@ -3,7 +3,8 @@
 //! Every seed runs on a thread of its own; a part of them runs twice, and must take the same course.
 
 use std::{
-    io::Write,
+    io::{IsTerminal as _, Write},
+    num::NonZeroUsize,
     process::ExitCode,
     sync::{
         Mutex, PoisonError,
@@ -24,17 +25,17 @@ use quorate_testkit::{
 #[derive(Debug, Parser)]
 #[command(name = "simulate", version, after_help = AFTER_HELP)]
 struct Arguments {
-    /// How many seeds.
+    /// The number of seeds. For one particular seed, use --seeds 1 --from SEED.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// How long faults are made in each, in simulated seconds.
+    /// How long faults are made in each, in simulated seconds; at least 10.
     #[arg(long, value_name = "SECONDS", default_value_t = 120,
         value_parser = clap::value_parser!(u64).range(10..=86_400))]
     time: u64,
-    /// How many members each cluster has.
+    /// How many members each cluster has, 3 to 9.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=9))]
     members: u64,
     /// Make only this kind of fault, to search it more deeply.
@@ -42,7 +43,7 @@ struct Arguments {
     only: Option<FaultKind>,
     /// How many run at a time [default: one for each core].
     #[arg(long)]
-    jobs: Option<usize>,
+    jobs: Option<NonZeroUsize>,
     /// One in so many seeds runs twice, and must take the same course. 0: none.
     #[arg(long, default_value_t = 20)]
     repeat_every: u64,
@@ -54,10 +55,14 @@ struct Arguments {
 const AFTER_HELP: &str = "\
 Exit codes: 0 every invariant held, 1 one did not, 2 wrong usage. The last line is
 verdict=valid|invalid seeds=N failed=N repeated=N diverged=N answered=N faults=N leaders=N told=N
+It counts seeds that failed, ran twice, and differed the second time; then the calls that got a
+response, injected faults, terms with a leader, and events that watches delivered. In a seed's line,
+`repeated` counts resent writes, `kinds` the kinds of fault, and `trace` is a hash of all traffic.
 
 Examples:
+  simulate --seeds 1 --members 3 --time 10                   a first run, of a few seconds
   simulate --seeds 200 --time 120
-  RUST_LOG=debug simulate --seeds 1 --from 4711      one seed, with its logs";
+  RUST_LOG=quorate=debug simulate --seeds 1 --from 4711      one seed, with Quorate's logs";
 
 /// What all seeds did.
 #[derive(Default)]
@@ -77,13 +82,13 @@ fn main() -> ExitCode {
     let filter = tracing_subscriber::EnvFilter::builder()
         .with_default_directive(tracing_subscriber::filter::LevelFilter::OFF.into())
         .from_env_lossy();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
+    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    logs.with_ansi(std::io::stderr().is_terminal()).init();
     if !repeats() {
         eprintln!("built without --cfg tokio_unstable: seeds do not repeat their courses");
     }
-    let jobs =
-        arguments.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, Into::into));
-    let (next, total) = (AtomicU64::new(arguments.from), Mutex::new(Total::default()));
+    let jobs = arguments.jobs.or(thread::available_parallelism().ok()).map_or(1, Into::into);
+    let (next, total) = (AtomicU64::new(0), Mutex::new(Total::default()));
     let began = Instant::now();
     thread::scope(|scope| {
         for _ in 0..jobs {
@@ -109,10 +114,11 @@ fn main() -> ExitCode {
 
 fn work(arguments: &Arguments, next: &AtomicU64, total: &Mutex<Total>, began: Instant) {
     loop {
-        let seed = next.fetch_add(1, Ordering::Relaxed);
-        if seed - arguments.from >= arguments.seeds {
+        let number = next.fetch_add(1, Ordering::Relaxed);
+        if number >= arguments.seeds {
             return;
         }
+        let seed = arguments.from.wrapping_add(number);
         let report = simulate(arguments, seed);
         let twice =
             arguments.repeat_every > 0 && seed.is_multiple_of(arguments.repeat_every) && repeats();

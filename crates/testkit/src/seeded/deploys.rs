@@ -297,6 +297,7 @@ pub(super) fn run_seeds(name: &str, usual: &str, run: fn(u64)) {
     let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
     let seeds = from.parse::<u64>().unwrap()..to.parse().unwrap();
+    assert!(!seeds.is_empty(), "QUORATE_SEEDS selects no seed: 5..6 is seed 5");
     let failed: Vec<u64> =
         seeds.clone().filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err()).collect();
     println!("{name}: seeds={} failed={}", seeds.count(), failed.len());

@@ -16,7 +16,9 @@ use self::{
 fn seeds() -> std::ops::Range<u64> {
     let text = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..25".to_owned());
     let (first, end) = text.split_once("..").expect("QUORATE_SEEDS is FIRST..END");
-    first.parse().unwrap()..end.parse().unwrap()
+    let seeds = first.parse::<u64>().unwrap()..end.parse().unwrap();
+    assert!(!seeds.is_empty(), "QUORATE_SEEDS selects no seed: 5..6 is seed 5");
+    seeds
 }
 
 #[cfg(feature = "mutations")]

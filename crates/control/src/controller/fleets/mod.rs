@@ -191,6 +191,7 @@ fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
         // 395 moves a partition that is on probation. In 668, many claims wait for room.
         Err(_) => (0..18).chain([395, 668]).collect(),
     };
+    assert!(!seeds.is_empty(), "QUORATE_SEEDS selects no seed: 5..6 is seed 5");
     let fails = |seed: &u64| {
         let told = panic::catch_unwind(|| {
             let mut story = Story::new(*seed);

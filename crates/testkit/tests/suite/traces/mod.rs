@@ -60,6 +60,9 @@ fn check(name: &str, trace: &str) {
     if !repeats() {
         return quorate_skip::dependency("built without --cfg tokio_unstable (.cargo/config.toml)");
     }
+    if env::var("QUORATE_SEED").is_ok_and(|seed| seed != "1") {
+        return quorate_skip::dependency("the golden traces are those of QUORATE_SEED=1");
+    }
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/suite/traces");
     let file = folder.join(name).with_extension("txt");
     let golden = fs::read_to_string(&file).unwrap();
@@ -68,6 +71,8 @@ fn check(name: &str, trace: &str) {
     if env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(&file, &actual).unwrap();
     } else {
-        assert!(actual == golden, "{} differs from this trace:\n{actual}", file.display());
+        let line = 1 + actual.lines().zip(golden.lines()).take_while(|(a, b)| a == b).count();
+        let (file, hint) = (file.display(), "UPDATE_GOLDEN=1 rewrites it");
+        assert!(actual == golden, "{file}:{line} differs from this trace ({hint}):\n{actual}");
     }
 }
