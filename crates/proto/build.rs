@@ -5,11 +5,12 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 12] = [
+const EXTENSIBLE: [&str; 13] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/expiry.proto",
+    "quorate/v1/holder.proto",
     "quorate/v1/lineage.proto",
     "quorate/v1/list.proto",
     "quorate/v1/ownership.proto",
@@ -41,6 +42,8 @@ fn main() -> Result<(), Box<dyn Error>> {
             builder = builder.message_attribute(path, "#[non_exhaustive]");
         }
     }
+    // In a file whose other messages were released without it.
+    builder = builder.message_attribute(".quorate.v1.PartitionStatus", "#[non_exhaustive]");
     for oneof in [".quorate.v1.ListPageRequest.list", ".quorate.v1.ListPageResponse.list"] {
         builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }

@@ -9,8 +9,7 @@ import os
 import re
 import socket
 import subprocess
-import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -69,6 +68,7 @@ class Cluster:
         inherited = {name: it for name, it in os.environ.items() if not re.search("^QUORATE_|^RUST_LOG$|_PROXY$", name.upper())}
         self.environment = inherited | {
             "QUORATE_ENDPOINTS": client,
+            "QUORATE_RUN_DIR": str(directory / "run"),
             "XDG_CONFIG_HOME": str(directory),  # hides the user's profile
             "PYTHONPATH": str(Path(__file__).resolve().parent),
         }
@@ -82,19 +82,9 @@ class Cluster:
         (directory / "node.toml").write_text(config.toml(node))
         self.coordinator = self.spawn("coordinator", [programs.binary, "serve", "--config", "node.toml"], {})
         self.call("status", "--wait", who=self.security.admin if self.security else {})
-        self.allow_crashes()
         if self.security:
             self.operator = self.security.token_holder("operator", *OPERATOR)
             self.sender = self.security.token_holder("sender", *SENDER)
-
-    def allow_crashes(self) -> None:
-        """Killing owners in turn is a crash loop. The setting exists once the level is raised, and not in older releases."""
-        give_up, who = time.monotonic() + 5, self.security.admin if self.security else {}
-        while time.monotonic() < give_up:
-            with suppress(RunError):
-                self.call("settings", "set", "partition_crash_backoff", "0", who=who)
-                return
-            time.sleep(0.2)
 
     def reserve_address(self) -> str:
         """A port that stays bound without listening: a server can bind it by number, but port 0 never yields it."""

@@ -1,29 +1,30 @@
 // A sharded counter: `POST /KEY/ID` adds one to KEY, once per ID, and returns the count. See docs/guides/sidecar.md.
 import { createServer } from "node:http";
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
 import { gzipSync } from "node:zlib";
 
-const [port, ...coordinators] = process.argv.slice(2);
-const [owned, addresses, set] = [new Map(), new Map(), {}];
+const [owned, addresses, calls, set] = [new Map(), new Map(), new Map(), {}];
 const send = (line) => console.log(JSON.stringify(line));
 const shardOf = (key) => gzipSync(key).subarray(-8).readUInt32LE() % set.shards; // gzip's trailer has the CRC-32
 
-// Runs a fenced transaction, retrying until its outcome is known. Returns the number that it read last.
-async function transact({ partition, epoch }, transaction) {
-  const body = JSON.stringify({ guards: [{ partition: { partition, epoch } }], ...transaction });
-  for (; ; coordinators.push(coordinators.shift()), await sleep(100)) {
-    const call = fetch(`http://${coordinators[0]}/v1/store/transaction`, { method: "POST", body, signal: AbortSignal.timeout(5000) });
-    const reply = await call.then((response) => response.status < 429 && response.json()).catch(() => null);
-    if (reply?.error) throw new Error(reply.error);
-    if (reply) return Number(reply.results.at(-1).get.records[0]?.value ?? 0);
-  }
+// Sends a request to the store, fenced by the shard's epoch, and returns its result.
+let lastId = 0;
+function call(type, { partition, epoch }, request) {
+  send({ type, id: ++lastId, partition, epoch, ...request });
+  return new Promise((resolve) => calls.set(lastId, resolve));
 }
 
 async function increment(shard, key, marker) {
-  const value = String(1 + (await transact(shard, { success: [{ get: { selector: key } }] })));
+  let result = await call("get", shard, { key });
+  if (result.error) throw new Error(result.error);
+  const value = String(1 + Number(result.value));
   const [puts, get] = [[{ put: { key, value } }, { put: { key: marker, value } }], { get: { selector: marker } }];
-  return transact(shard, { preconditions: [{ target: marker, absent: true }], success: [...puts, get], failure: [get] });
+  const write = () => call("transaction", shard, { preconditions: [{ target: marker, absent: true }], success: [...puts, get], failure: [get] });
+  result = await write();
+  // After an outage longer than --timeout, the write may still be applied. Settle it before the next one reads.
+  if (result.outcome === "UNKNOWN") while (result.error && result.reason !== "STALE_EPOCH") result = await write();
+  if (result.error) throw new Error(result.error);
+  return result.results.at(-1).get.records[0].value;
 }
 
 const server = createServer(({ method, url }, response) => {
@@ -38,8 +39,10 @@ const server = createServer(({ method, url }, response) => {
 createInterface({ input: process.stdin }).on("line", async (line) => {
   const event = JSON.parse(line);
   if (event.type === "start") set.shards = event.shards;
-  if (event.type === "start") server.listen(port, "127.0.0.1", () => send({ type: "started", address: `127.0.0.1:${server.address().port}` }));
+  if (event.type === "start") server.listen(process.argv[2], "127.0.0.1", () => send({ type: "started", address: `127.0.0.1:${server.address().port}` }));
   if (event.type === "ping") send({ type: "pong" });
+  if (event.type === "result") calls.get(event.id)(event);
+  if (event.type === "result") calls.delete(event.id);
   if (event.type === "map") for (const { shard, address } of event.owners) addresses.set(shard, address);
   if (event.type === "gained") owned.set(event.shard, { queue: Promise.resolve(), ...owned.get(event.shard), ...event });
   if (event.type !== "leaving" && event.type !== "lost") return;

@@ -2,7 +2,7 @@
 
 use std::{any::Any, fmt, sync::Arc};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
@@ -16,16 +16,42 @@ pub use crate::{
     endpoint_pool::delay,
     left_behind::state_warnings,
     loads::{Observations, partition_loads, worker_loads},
+    log_limit::LogLimit,
     mirror::{Mirror, Records, Update},
-    ownership::partition::{fenced_transaction, owner_read_revision},
+    ownership::{
+        holder::{Holder, HolderOptions},
+        lifecycle::{Directive, Lifecycle, Step},
+        outbox::Loads,
+        partition::{fenced_transaction, owner_read_revision},
+        run_lock::{RunLock, with_run_lock},
+    },
 };
 use crate::{
     client::Client,
     config::{ClientConfig, Endpoint},
     error::Error,
     security::Security,
+    session,
     watermark::{Identity, Watermark},
 };
+
+/// Waits for a future, or forever if there is none.
+pub async fn when_some<T>(future: Option<impl Future<Output = T>>) -> T {
+    match future {
+        Some(future) => future.await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Closes all sessions that a client renews. Their locks are invalid before the cluster frees them.
+pub async fn close_sessions(client: &Client) {
+    let closing = client.keeper().end_all().into_iter().map(|id| async move {
+        if let Err(error) = session::close(client, id).await {
+            tracing::debug!(session = %id, %error, "the session expires instead of closing");
+        }
+    });
+    join_all(closing).await;
+}
 
 /// Serves gRPC calls without a connection.
 pub type InProcess =

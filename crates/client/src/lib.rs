@@ -38,6 +38,7 @@ pub mod internal;
 mod left_behind;
 mod loads;
 pub mod locks;
+mod log_limit;
 mod mirror;
 pub mod network;
 pub mod network_file;

@@ -49,7 +49,7 @@ impl Client {
         Call::new(self, PinPartitions { partitions: texts(partitions), worker: None, unpin: true })
     }
 
-    /// Ends the restart grace, backoff or warm-up of partitions, and forgets their crashes and former owners. Returns the
+    /// Ends the restart grace, probation or warm-up of partitions, and forgets their crashes and former owners. Returns the
     /// number of partitions that changed.
     pub fn resume_partitions(&self, partitions: &[PartitionId]) -> Call<ResumePartitions> {
         Call::new(self, ResumePartitions { partitions: texts(partitions) })

@@ -39,6 +39,11 @@ impl Watermark {
         *self.successor.lock()
     }
 
+    /// Returns the id of the cluster, once it has responded.
+    pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
+        self.identity.get().map(|it| it.cluster_id)
+    }
+
     /// Returns the highest revision seen.
     pub(crate) fn revision(&self) -> Revision {
         Revision(self.revision.load(Ordering::Acquire))

@@ -31,6 +31,7 @@ impl Since for bool {}
 impl Since for u32 {}
 impl Since for u64 {}
 impl Since for Name {}
+impl Since for String {}
 
 impl<T: Since> Since for Option<T> {
     fn since(&self) -> Level {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     event::Change,
     key::{Key, KeyRange, PartitionId},
-    kind::Kind,
+    kind::{KINDS, Kind},
     level::Level,
     name::Name,
     record::Record,
@@ -36,7 +36,7 @@ impl Filter {
     #[must_use]
     pub fn at_level(mut self, known: Level) -> Self {
         if self.kinds.is_empty() {
-            self.kinds = known_kinds(Kind::ALL.map(|kind| (kind, kind.since())), known);
+            self.kinds = known_kinds(KINDS.map(|kind| (kind, kind.since())), known);
         }
         self
     }
@@ -79,7 +79,7 @@ impl Filter {
         let partition = self.partition.as_ref().map(|partition| &partition.network);
         let network = self.network.as_ref().or(partition);
         let wanted = |kind: &Kind| self.kinds.is_empty() || self.kinds.contains(kind);
-        Kind::ALL.into_iter().filter(wanted).filter_map(move |kind| match network {
+        KINDS.into_iter().filter(wanted).filter_map(move |kind| match network {
             Some(network) => Some(kind.place()?.range(kind, network)),
             None => Some(KeyRange::Prefix(kind, self.key_prefix.clone())),
         })

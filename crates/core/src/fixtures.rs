@@ -20,11 +20,13 @@ use crate::{
     kind::Record,
     level::Level,
     name::Name,
+    policy::PolicyCommand,
     pool::{Holder, Pool, PoolPolicy, Tenant},
     record::{Load, NetworkSpec, Owner, PartitionPolicy, Process, ProcessEdge},
     reply::Reply,
     resources::Resources,
     state::{Identity, State},
+    status::Report,
 };
 
 /// Parses a name.
@@ -159,6 +161,12 @@ pub fn every_kind() -> State {
     ] {
         accept(&mut state, &command);
     }
+    let unsaved = state.partition(&partition("n/1")).and_then(|it| it.owner.clone().zip(it.epoch));
+    let (owner, epoch) = unsaved.expect("the partition was granted");
+    let moves = vec![(partition("n/1"), None)];
+    accept(&mut state, &Command::MovePartitions { moves, basis: Default::default() });
+    let reports = vec![(partition("n/1"), Report::SaveFailed(epoch, "disk full".into()))];
+    accept(&mut state, &Command::Policy(PolicyCommand::Report(owner.session, reports)));
     let basis = state.get(&Key::network(&name("m"))).map(|network| network.modified);
     let network = ApplyNetwork { basis, ..chain("m", 3) };
     let described = DescribedPartitions { count: 2, shares: vec![] };
@@ -169,13 +177,13 @@ pub fn every_kind() -> State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::Kind;
+    use crate::kind::KINDS;
 
     #[test]
     fn every_kind_is_there() {
         let state = every_kind();
         assert_eq!(state.check(), Ok(()));
-        for kind in Kind::ALL {
+        for kind in KINDS {
             assert!(state.records_of(kind).next().is_some(), "no record of kind {kind}");
         }
     }

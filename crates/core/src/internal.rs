@@ -58,6 +58,14 @@ pub fn may_trim_much(state: &crate::State, time_ms: u64) -> bool {
     })
 }
 
+/// All kinds that are visible to clients, in key order.
+pub const KINDS: [crate::Kind; crate::kind::KINDS.len()] = crate::kind::KINDS;
+
+/// What owners report about their partitions.
+pub mod status {
+    pub use crate::status::{ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition};
+}
+
 /// The gaps that large changes leave in the history.
 pub mod gaps {
     pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};
@@ -91,9 +99,10 @@ pub mod policy {
     pub use crate::{
         definition::ownership::{HOLD_MS_MAX, ownership_options},
         policy::{
-            MEMORY_MS, PolicyCommand, PolicyRecord, PolicyStep, WARM_UP_LABEL, cordons, digest,
-            due, is_cordoned, is_enabled, is_warming_up, of_partition, of_partitions,
-            of_partitions_where,
+            FAILED_SESSIONS_MAX, Lifetime, Loads, MEMORY_MS, MISSED_MS, PROBATION_CRASHES,
+            PolicyCommand, PolicyRecord, PolicyStep, Standing, WARM_UP_LABEL, cordons, digest, due,
+            failing_workers, is_cordoned, is_enabled, is_stopping, is_warming_up, lifetime,
+            of_partition, of_partitions, of_partitions_where,
         },
         served::{
             NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,

@@ -47,6 +47,7 @@ impl State {
             self.replace(in_place(change));
         }
         self.forget_reports();
+        self.forget_session_policies();
         self.identity = identity;
         self.without_history()
     }

@@ -218,9 +218,9 @@ settings! {
     // as a field of `internal::setting_table(state)`.
     added:
 
-    /// Whether a partition whose owners keep dying is granted with growing backoff: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
+    /// Whether a partition whose owners keep dying is isolated on a worker of its own (probation), and may wait for one: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
     partition_crash_backoff = 2, 0..=2, since Level::new(9), in "partitions";
-    /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
+    /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost, and former owners get 3 s to return after an outage: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
     partition_mass_loss_limit = 2, 0..=2, since Level::new(9), in "partitions";
 
     /// Exists only in this crate's unit tests, which show with it that the table can grow.

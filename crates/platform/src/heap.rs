@@ -1,6 +1,6 @@
 //! Returns freed heap memory to the system where the allocator is glibc's, which keeps it otherwise.
 //!
-//! The only unsafe code of the workspace. It changes no setting of the allocator.
+//! It changes no setting of the allocator.
 
 /// Size of a temporary allocation. It is smaller than the blocks that sled frees, so glibc takes it
 /// from the arena instead of using mmap.

@@ -19,6 +19,7 @@ macro_rules! on_linux {
 
 pub mod backoff;
 pub mod heap;
+pub mod lifeline;
 #[cfg(target_os = "linux")]
 mod linux;
 pub mod memory;
@@ -28,9 +29,12 @@ pub mod process;
 pub mod random;
 pub mod task;
 
-use std::{fs::File, io, path::Path, time::Duration};
+use std::{fs::File, io, os::fd::AsFd, path::Path, time::Duration};
 
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs};
+use rustix::{
+    fs::{FallocateFlags, FlockOperation, fallocate, flock, statvfs},
+    io::{FdFlags, fcntl_setfd},
+};
 
 /// The size and free space of a file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -93,6 +97,14 @@ pub fn try_lock(file: &File) -> io::Result<bool> {
         Err(rustix::io::Errno::WOULDBLOCK) => Ok(false),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Keeps a descriptor open in the programs that this process starts.
+///
+/// # Errors
+/// Fails if the descriptor is invalid.
+pub fn share_with_children(file: impl AsFd) -> io::Result<()> {
+    Ok(fcntl_setfd(file, FdFlags::empty())?)
 }
 
 /// Returns a text that no other open file has, on any machine or after a reboot. The fallback returns `None`.

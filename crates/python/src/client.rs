@@ -25,7 +25,7 @@ use crate::{
     session::Session,
     shards::{Router, ShardOptions, Shards},
     singleton::Singleton,
-    stateful::StatefulShards,
+    stateful::{Calls, StatefulShards},
     text::{Text, name},
     transaction::{Transaction, time_to_live},
     watch::{self, Watch},
@@ -129,6 +129,11 @@ impl Client {
         self.face.run(py, async move { Ok(call.await?.revision().get()) })
     }
 
+    fn get_blob(&self, py: Python<'_>, key: String) -> PyResult<Py<PyAny>> {
+        let client = self.embedded()?;
+        self.face.run(py, async move { Ok(client.get_blob(&key).await?) })
+    }
+
     /// Returns when an entry expires, in seconds since 1970.
     fn expires_at(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
         let call = self.client.checked()?.expires_at(key.0);
@@ -209,6 +214,8 @@ impl Client {
 
     fn singleton(&self, py: Python<'_>, name: &str, ttl: f64) -> PyResult<Singleton> {
         let client = self.hosted(py, ttl)?;
+        // Its lock file has a random name.
+        reseed_after_fork()?;
         let _runtime = runtime()?.enter();
         Ok(Singleton::start(&client, name, self.face))
     }
@@ -222,8 +229,15 @@ impl Client {
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
         let (set, face) = (self.hosted(py, options.ttl)?.shards(name, count), self.face);
-        let set = options.apply(set)?;
-        face.run(py, async move { Ok(Shards::new(set.serve_at(address).await?, face)) })
+        let (has_task, (calls, queue)) = (options.has_task, Calls::new(face));
+        let mut set = options.apply(set)?;
+        if has_task {
+            set = set.with_task(move |shard| calls.clone().task(shard, None));
+        }
+        face.run(py, async move {
+            let shards = set.serve_at(address).await?;
+            Ok((Shards::new(shards, queue.end_guard(), face), queue))
+        })
     }
 
     fn serve_stateful_shards(
@@ -235,8 +249,9 @@ impl Client {
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
         let set = self.hosted(py, options.ttl)?.shards(name, count);
-        let warm_up = options.warm_up.map(seconds).transpose()?;
-        self.face.run(py, StatefulShards::serve(options.apply(set)?, address, warm_up, self.face))
+        let (warm_up, has_task) = (options.warm_up.map(seconds).transpose()?, options.has_task);
+        let set = options.apply(set)?;
+        self.face.run(py, StatefulShards::serve(set, address, warm_up, has_task, self.face))
     }
 
     fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {

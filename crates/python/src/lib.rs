@@ -48,7 +48,7 @@ mod _native {
         session::Session,
         shards::{Router, Shard, Shards, WarmUp},
         singleton::{Run, Singleton},
-        stateful::{StateCall, StatefulShards},
+        stateful::{CallQueue, StateCall, StatefulShards},
         transaction::{Condition, Step, TransactionResult},
         watch::Watch,
         worker::{Message, Worker},

@@ -1,11 +1,15 @@
 //! Shards and routers: thin wrappers of those of the crate `quorate`.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use pyo3::{exceptions::PyRuntimeError, prelude::*};
 use quorate::{Route, ShardEvent, ShardGuard, ShardSet, WarmUps};
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+use tokio_util::sync::DropGuard;
 
 use crate::{
     client::seconds,
@@ -54,6 +58,7 @@ pub(crate) struct ShardOptions {
     restart_grace: Option<f64>,
     pub(crate) warm_up: Option<f64>,
     release_deadline: Option<f64>,
+    pub(crate) has_task: bool,
 }
 
 impl ShardOptions {
@@ -132,6 +137,32 @@ impl Shard {
         self.shard.checked().is_ok_and(|(shard, _)| shard.is_owned())
     }
 
+    #[getter]
+    fn is_leaving(&self) -> bool {
+        self.shard.checked().map_or(true, |(shard, _)| shard.is_leaving())
+    }
+
+    /// Waits up to `within` seconds until the shard is leaving. Returns whether it is.
+    fn leaving(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
+        let shard = self.shard.checked()?.0.clone();
+        let within = within.map(seconds).transpose()?.unwrap_or(Duration::MAX);
+        self.face.run(py, async move { Ok(timeout(within, shard.leaving()).await.is_ok()) })
+    }
+
+    fn give_back(&self, error: &str) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.give_back(error))
+    }
+
+    fn put_blob(&self, py: Python<'_>, key: String, value: Text) -> PyResult<Py<PyAny>> {
+        let shard = self.shard.checked()?.0.clone();
+        self.face.run(py, async move { Ok(shard.put_blob(&key, value.0).await?) })
+    }
+
+    fn get_blob(&self, py: Python<'_>, key: String) -> PyResult<Py<PyAny>> {
+        let shard = self.shard.checked()?.0.clone();
+        self.face.run(py, async move { Ok(shard.get_blob(&key).await?) })
+    }
+
     /// Returns the state of a routed shard, if its set has one.
     fn state(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
         let guard = self.shard.checked()?.1.lock();
@@ -177,6 +208,10 @@ impl Router {
         Ok(self.router.checked()?.try_route(key.0).map(|route| routed(route, self.face)))
     }
 
+    fn guard(&self, number: u32) -> PyResult<Option<Shard>> {
+        Ok(self.router.checked()?.guard(number).map(|guard| Shard::guarded(guard, self.face)))
+    }
+
     fn wait_for_move(
         &self,
         py: Python<'_>,
@@ -203,11 +238,12 @@ fn routed(route: Route, face: CallAdapter) -> Routed {
 
 impl Shards {
     /// Must be called within the runtime. Dropping the result hands the shards off in the background.
-    pub(crate) fn new(shards: quorate::Shards, face: CallAdapter) -> Self {
+    /// `calls` is dropped once this copy has left.
+    pub(crate) fn new(shards: quorate::Shards, calls: DropGuard, face: CallAdapter) -> Self {
         let ((requests, received), ready) = (mpsc::unbounded_channel(), Ready::default());
         let (router, warm_ups) =
             (InRuntime::new(shards.router()), InRuntime::new(shards.warm_ups()));
-        tokio::spawn(serve(shards, received, ready.clone()));
+        tokio::spawn(serve(shards, received, ready.clone(), calls));
         Self {
             face,
             router,
@@ -295,6 +331,7 @@ async fn serve(
     mut shards: quorate::Shards,
     mut requests: mpsc::UnboundedReceiver<Request>,
     ready: Ready,
+    _calls: DropGuard,
 ) {
     let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
     let _leaving = loop {

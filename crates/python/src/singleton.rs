@@ -1,7 +1,10 @@
 //! Singletons. A proxy job in the `quorate` crate represents the Python job, and runs as long as it
 //! does.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
 
 use parking_lot::Mutex;
 use pyo3::prelude::*;
@@ -28,6 +31,10 @@ pub(crate) struct Run {
     context: InRuntime<SingletonContext>,
     /// Cancelled when the job must end.
     ending: CancellationToken,
+    /// Cancelled when this copy no longer leads.
+    dropped: CancellationToken,
+    /// Whether the job has asked for a stop notice, so that a stop does not cancel it.
+    wants_notice: Arc<AtomicBool>,
     running: InRuntime<Mutex<Option<DropGuard>>>,
 }
 
@@ -40,13 +47,13 @@ impl Singleton {
             let (sender, ending) = (sender.clone(), parent.child_token());
             async move {
                 let (_end, finished) = (ending.clone().drop_guard(), CancellationToken::new());
+                let dropped = CancellationToken::new();
+                let _leading = dropped.clone().drop_guard();
                 let running = InRuntime::new(Mutex::new(Some(finished.clone().drop_guard())));
+                let (context, wants_notice) = (InRuntime::new(context), Arc::default());
+                let run = Run { face, context, ending, dropped, wants_notice, running };
                 // A run that is never received is dropped, which finishes it.
-                drop(
-                    sender
-                        .send(Run { face, context: InRuntime::new(context), ending, running })
-                        .await,
-                );
+                drop(sender.send(run).await);
                 finished.cancelled().await;
                 Ok(())
             }
@@ -112,12 +119,30 @@ impl Run {
     }
 
     /// Waits up to `within` seconds until the job must end. Returns whether it must.
-    #[pyo3(signature = (within = None))]
     fn lost(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
         let (context, ending) = (self.context.checked()?.clone(), self.ending.clone());
         let within = within.map(seconds).transpose()?.unwrap_or(std::time::Duration::MAX);
         self.face.run(py, async move {
             Ok(timeout(within, ending.cancelled()).await.is_ok() || !context.is_held())
+        })
+    }
+
+    /// Returns whether the job must end. From now on, a stop gives it time to return.
+    fn is_stopping(&self) -> bool {
+        self.wants_notice.store(true, Ordering::Relaxed);
+        !self.is_held() || self.ending.is_cancelled()
+    }
+
+    /// Waits until the job must be cancelled.
+    fn cancelled(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let (ending, dropped) = (self.ending.clone(), self.dropped.clone());
+        let wants_notice = self.wants_notice.clone();
+        self.face.run(py, async move {
+            ending.cancelled().await;
+            if wants_notice.load(Ordering::Relaxed) {
+                dropped.cancelled().await;
+            }
+            Ok(())
         })
     }
 

@@ -1,4 +1,4 @@
-//! Shards with `load` and `save`. Rust decides when they run, and Python takes each call from a queue.
+//! Shards with `load`, `save` or a task. Rust decides when they run, and Python takes each call from a queue.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use pyo3::prelude::*;
 use quorate::{JobError, ShardSet};
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     error::CallError,
@@ -17,7 +17,7 @@ use crate::{
 
 type Outcome = Result<Py<PyAny>, String>;
 
-/// One call of `preload`, `load` or `save`.
+/// One call of `preload`, `load`, `save` or a shard's task.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct StateCall {
     face: CallAdapter,
@@ -28,26 +28,47 @@ pub(crate) struct StateCall {
     shard: InRuntime<Option<quorate::Shard>>,
     state: Option<Arc<Py<PyAny>>>,
     reply: InRuntime<Mutex<Option<oneshot::Sender<Outcome>>>>,
+    /// Cancelled when Rust no longer waits for the call.
+    dropped: CancellationToken,
+}
+
+/// The receiving side of the queue of calls.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct CallQueue {
+    face: CallAdapter,
+    calls: InRuntime<Arc<tokio::sync::Mutex<mpsc::Receiver<StateCall>>>>,
+    ended: CancellationToken,
 }
 
 /// This copy's share of a shard set with state.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct StatefulShards {
     face: CallAdapter,
-    shared: InRuntime<Arc<Shared>>,
-}
-
-struct Shared {
-    shards: quorate::StatefulShards<Py<PyAny>>,
-    calls: tokio::sync::Mutex<mpsc::Receiver<StateCall>>,
-    stopped: CancellationToken,
+    shards: InRuntime<Arc<quorate::StatefulShards<Py<PyAny>>>>,
+    /// Ends the queue of calls.
+    ended: CancellationToken,
 }
 
 /// The sending side of the queue of calls.
 #[derive(Clone)]
-struct Calls(mpsc::Sender<StateCall>, CallAdapter);
+pub(crate) struct Calls(mpsc::Sender<StateCall>, CallAdapter);
 
 impl Calls {
+    pub(crate) fn new(face: CallAdapter) -> (Self, CallQueue) {
+        let (sender, calls) = mpsc::channel(1);
+        let calls = InRuntime::new(Arc::new(calls.into()));
+        (Self(sender, face), CallQueue { face, calls, ended: CancellationToken::new() })
+    }
+
+    /// Runs a shard's task in Python.
+    pub(crate) async fn task(
+        self,
+        shard: quorate::Shard,
+        state: Option<Arc<Py<PyAny>>>,
+    ) -> Result<(), JobError> {
+        self.call("task", shard.number(), Some(shard), state).await.map(drop)
+    }
+
     async fn call(
         self,
         kind: &'static str,
@@ -57,7 +78,9 @@ impl Calls {
     ) -> Result<Py<PyAny>, JobError> {
         let (reply, outcome) = oneshot::channel();
         let (shard, reply) = (InRuntime::new(shard), InRuntime::new(Mutex::new(Some(reply))));
-        let call = StateCall { face: self.1, kind, number, shard, state, reply };
+        let dropped = CancellationToken::new();
+        let _waiting = dropped.clone().drop_guard();
+        let call = StateCall { face: self.1, kind, number, shard, state, reply, dropped };
         self.0.send(call).await.map_err(|_| "the shards were dropped")?;
         Ok(outcome.await??)
     }
@@ -77,6 +100,39 @@ impl StateCall {
         }
         Ok(())
     }
+
+    /// Waits until Rust no longer waits for the call.
+    fn cancelled(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let dropped = self.dropped.clone();
+        self.face.run(py, async move {
+            dropped.cancelled().await;
+            Ok(())
+        })
+    }
+}
+
+impl CallQueue {
+    /// Returns a guard that ends the queue when it is dropped.
+    pub(crate) fn end_guard(&self) -> DropGuard {
+        self.ended.clone().drop_guard()
+    }
+}
+
+#[pymethods]
+impl CallQueue {
+    /// Waits for the next call. Yields `None` once this copy has left.
+    fn next(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let (calls, ended) = (self.calls.checked()?.clone(), self.ended.clone());
+        let next = async move {
+            loop {
+                let call = calls.lock().await.recv().await?;
+                if !call.dropped.is_cancelled() {
+                    return Some(call);
+                }
+            }
+        };
+        self.face.run(py, async move { Ok(ended.run_until_cancelled(next).await.flatten()) })
+    }
 }
 
 impl StatefulShards {
@@ -84,10 +140,11 @@ impl StatefulShards {
         set: ShardSet,
         address: String,
         warm_up: Option<std::time::Duration>,
+        has_task: bool,
         face: CallAdapter,
-    ) -> Result<Self, CallError> {
-        let (sender, calls) = mpsc::channel(1);
-        let [load, save, preload] = [(); 3].map(|()| Calls(sender.clone(), face));
+    ) -> Result<(Self, CallQueue), CallError> {
+        let (calls, queue) = Calls::new(face);
+        let [load, save, preload] = [(); 3].map(|()| calls.clone());
         let mut set = set.with_state(
             move |shard, state: Option<Py<PyAny>>| {
                 load.clone().call("load", shard.number(), Some(shard), state.map(Arc::new))
@@ -102,39 +159,37 @@ impl StatefulShards {
                 preload.clone().call("preload", number, None, None)
             });
         }
-        let shards = set.serve_at(address).await?;
-        let shared = Shared { shards, calls: calls.into(), stopped: CancellationToken::new() };
-        Ok(Self { face, shared: InRuntime::new(Arc::new(shared)) })
+        if has_task {
+            set = set.with_task(move |shard, state| calls.clone().task(shard, Some(state)));
+        }
+        let shards = InRuntime::new(Arc::new(set.serve_at(address).await?));
+        Ok((Self { face, shards, ended: queue.ended.clone() }, queue))
     }
 }
 
 #[pymethods]
 impl StatefulShards {
     fn router(&self) -> PyResult<Router> {
-        Ok(Router::new(self.shared.checked()?.shards.router(), self.face))
+        Ok(Router::new(self.shards.checked()?.router(), self.face))
     }
 
     fn owned(&self) -> PyResult<Vec<Shard>> {
-        let owned = self.shared.checked()?.shards.owned();
+        let owned = self.shards.checked()?.owned();
         Ok(owned.into_iter().map(|shard| Shard::new(shard, self.face)).collect())
     }
 
-    /// Waits for the next call. Yields `None` once this copy has left.
-    fn next_call(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let shared = self.shared.checked()?.clone();
-        self.face.run(py, async move {
-            let mut calls = shared.calls.lock().await;
-            Ok(shared.stopped.run_until_cancelled(calls.recv()).await.flatten())
-        })
+    #[getter]
+    fn is_ready(&self) -> bool {
+        self.shards.checked().is_ok_and(|shards| shards.is_ready())
     }
 
     fn stop(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         self.face.close(py, || {
-            let shared = Arc::clone(&self.shared);
+            let (shards, ended) = (Arc::clone(&self.shards), self.ended.clone());
             // A task of its own, so that the saves continue if the caller is cancelled.
             let stop = async move {
-                let _stopped = shared.stopped.clone().drop_guard();
-                shared.shards.stop().await
+                let _ended = ended.drop_guard();
+                shards.stop().await
             };
             async move { Ok(tokio::spawn(stop).await.unwrap_or(Err(quorate::Error::Stopped))?) }
         })

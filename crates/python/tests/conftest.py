@@ -33,6 +33,14 @@ def pytest_make_collect_report():
     return record_skip((yield))
 
 
+@pytest.fixture(scope="session", autouse=True)
+def run_dir(tmp_path_factory):
+    """Keeps the lock files of killed programs out of the user's directory."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("QUORATE_RUN_DIR", str(tmp_path_factory.mktemp("run")))
+        yield
+
+
 @pytest.fixture
 def client(quorate_cluster):
     """For code without an event loop, on an empty store."""

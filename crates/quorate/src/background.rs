@@ -2,17 +2,22 @@
 //!
 //! Invariant: no background task waits for a task of the host, except with a timeout.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::OnceLock, thread, time::Duration};
+use std::{
+    collections::BTreeMap,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    thread,
+    time::Duration,
+};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use quorate_client::internal::Successor;
-use quorate_core::MemberId;
+pub(crate) use quorate_client::internal::LogLimit;
+use quorate_client::internal::{RunLock, Successor};
 use quorate_platform::task::inherit;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     task::JoinHandle,
-    time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -23,9 +28,6 @@ use crate::{
 
 /// The pause before a background task retries a failed call.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// How often a failure that persists is logged.
-const LOG_EVERY: Duration = Duration::from_secs(10);
-
 /// A runtime that may be dropped anywhere, even in an async context.
 #[derive(Debug)]
 pub(crate) struct Threads {
@@ -79,8 +81,8 @@ pub(crate) struct Background {
     pub(crate) shard_metrics: ShardMetrics,
     /// The shard sets that the client has served, by name.
     pub(crate) served: Mutex<BTreeMap<String, ServedSet>>,
-    /// The data directory and id of the embedded node, if any.
-    pub(crate) node: OnceLock<(PathBuf, MemberId)>,
+    /// The data directory of the embedded node, if any.
+    pub(crate) node: OnceLock<PathBuf>,
 }
 
 impl Background {
@@ -97,6 +99,11 @@ impl Background {
     pub(crate) fn follow(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let task = self.aborting.clone().run_until_cancelled_owned(task);
         self.runtime.spawn(inherit(task.map(drop)))
+    }
+
+    /// Takes the lock by which a later run can tell that this holder is dead.
+    pub(crate) fn run_lock(&self, scope: &str) -> Option<Arc<RunLock>> {
+        RunLock::acquire(&self.control, self.node.get().map(PathBuf::as_path), scope)
     }
 
     /// Hands off all shards and singletons, and waits for completion.
@@ -127,20 +134,5 @@ impl OwnerClients {
         let successor = Successor::seen_by(&self.control)?;
         let (control, fenced) = (successor.client(&self.control), successor.client(&self.fenced));
         Some(Self { control, fenced })
-    }
-}
-
-/// Rate-limits the logging of a failure that is retried.
-#[derive(Debug, Default)]
-pub(crate) struct LogLimit(Option<Instant>);
-
-impl LogLimit {
-    /// Returns whether to log now, and if so starts a new interval.
-    pub(crate) fn is_due(&mut self) -> bool {
-        let is_due = self.0.is_none_or(|last| last.elapsed() >= LOG_EVERY);
-        if is_due {
-            self.0 = Some(Instant::now());
-        }
-        is_due
     }
 }

@@ -33,6 +33,7 @@
 //! disturb the cluster. Nothing here ends the process. Logs go to [`tracing`](https://docs.rs/tracing).
 
 mod background;
+mod blob;
 pub mod cluster;
 mod error;
 mod follow;

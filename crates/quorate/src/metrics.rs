@@ -39,11 +39,12 @@ impl Client {
         Metrics { shards: self.background.registry.clone(), node: self.node.clone(), identity }
     }
 
-    /// Returns whether this process should receive requests: it reaches a quorum, and is not
-    /// stopping. A node's client knows that immediately. Any other client makes a linearizable
+    /// Returns whether this process should receive requests: it reaches a quorum, is not
+    /// stopping, and its sets with state [are ready](crate::StatefulShards::is_ready). A node's client knows that immediately. Any other client makes a linearizable
     /// read, for up to 1 s.
     pub async fn is_ready(&self) -> bool {
-        if self.background.closing.is_cancelled() {
+        let is_loaded = self.background.served.lock().values().all(|it| it.is_ready());
+        if self.background.closing.is_cancelled() || !is_loaded {
             return false;
         }
         if let Some(node) = &self.node {

@@ -6,9 +6,17 @@
 //!
 //! Invariant: [`SingletonContext::is_held`] is false before another copy can lead.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use quorate_client::{Leadership, LockError, Session, SessionOptions, TransactionBuilder};
+use quorate_client::{
+    Leadership, LockError, Session, SessionOptions, TransactionBuilder, internal::RunLock,
+};
 use quorate_core::Epoch;
 use quorate_platform::task::inherit;
 use tokio::{
@@ -48,6 +56,15 @@ pub struct SingletonContext {
     client: quorate_client::Client,
     session: Session,
     leadership: Arc<Leadership>,
+    notice: Arc<StopNotice>,
+}
+
+/// Tells one run of a job that this copy stops.
+#[derive(Debug)]
+struct StopNotice {
+    stop: CancellationToken,
+    /// Whether the job has asked for it, and so gets time to return.
+    is_heeded: AtomicBool,
 }
 
 impl Client {
@@ -80,6 +97,7 @@ impl Client {
             host: self.host(),
             ttl: self.session_ttl,
             start: Box::new(start),
+            lock: self.background.run_lock(&format!("singleton-{name}")),
             stop: stop.clone(),
         };
         let task =
@@ -89,7 +107,8 @@ impl Client {
 }
 
 impl Singleton {
-    /// Cancels the job, waits until it has ended, and resigns.
+    /// Cancels the job, waits until it has ended, and resigns. A job that heeds [`SingletonContext::stopping`] is asked
+    /// to return instead.
     pub async fn stop(self) {
         drop(self.stop);
         // An error means that the node was shut down, which ends the job too.
@@ -111,6 +130,21 @@ impl SingletonContext {
         self.leadership.is_held()
     }
 
+    /// Returns whether this copy is stopping. A job that has called this or [`SingletonContext::stopping`] gets up to the
+    /// session TTL to return before it is cancelled, and leads until then.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.notice.is_heeded.store(true, Ordering::Relaxed);
+        self.notice.stop.is_cancelled()
+    }
+
+    /// Waits until [`SingletonContext::is_stopping`] is true. Cancel-safe.
+    pub async fn stopping(&self) {
+        if !self.is_stopping() {
+            self.notice.stop.cancelled().await;
+        }
+    }
+
     /// Starts a fenced transaction. Once another copy can lead, it fails with `SESSION_EXPIRED`. If an
     /// operator deletes the election's key, its precondition fails.
     pub fn transaction(&self) -> TransactionBuilder {
@@ -127,6 +161,7 @@ struct Candidate {
     host: Host,
     ttl: Duration,
     start: Box<dyn Fn(SingletonContext) -> RunningJob + Send + Sync>,
+    lock: Option<Arc<RunLock>>,
     stop: CancellationToken,
 }
 
@@ -161,17 +196,28 @@ impl Candidate {
         let opening = self.clients.control.open_session(options);
         let Some(session) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
         let session = session?;
+        if let Some(lock) = &self.lock {
+            lock.record(&self.clients.control, session.id());
+            self.stop.run_until_cancelled(lock.end_dead_sessions(&self.clients.control)).await;
+        }
+        let notice = Arc::new(StopNotice { stop: self.stop.clone(), is_heeded: false.into() });
+        let stopped = async {
+            self.stop.cancelled().await;
+            if notice.is_heeded.load(Ordering::Relaxed) {
+                self.background.aborting.run_until_cancelled(sleep(self.ttl)).await;
+            }
+        };
         // Dropping the leadership resigns, so it is kept until the job has ended.
         let (mut leadership, mut job) = (None, None);
         let led = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Ok(()),
+            () = stopped => Ok(()),
             () = self.host.blocked(self.ttl) => {
                 tracing::warn!(singleton = self.name, blocked = ?self.ttl, "the host is blocked; resigning");
                 job = None;
                 Ok(())
             }
-            led = self.lead(&session, &mut leadership, &mut job) => led,
+            led = self.lead((&session, notice.clone()), &mut leadership, &mut job) => led,
         };
         if let Some(job) = job {
             job.abort();
@@ -183,8 +229,11 @@ impl Candidate {
                 );
             }
         }
-        if let Err(error) = session.close().await {
-            tracing::debug!(singleton = self.name, %error, "the session expires instead of closing");
+        match session.close().await {
+            Ok(()) => self.lock.iter().for_each(|lock| lock.clear()),
+            Err(error) => {
+                tracing::debug!(singleton = self.name, %error, "the session expires instead of closing")
+            }
         }
         led
     }
@@ -193,7 +242,7 @@ impl Candidate {
     /// second case, `job` holds it.
     async fn lead(
         &self,
-        session: &Session,
+        (session, notice): (&Session, Arc<StopNotice>),
         leadership: &mut Option<Arc<Leadership>>,
         job: &mut Option<RunningJob>,
     ) -> Result<(), LockError> {
@@ -202,7 +251,7 @@ impl Candidate {
         let leadership = leadership.insert(Arc::new(won));
         tracing::info!(singleton, epoch = %leadership.epoch(), "starting the job");
         let (client, session) = (self.clients.fenced.clone(), session.clone());
-        let context = SingletonContext { client, session, leadership: leadership.clone() };
+        let context = SingletonContext { client, session, leadership: leadership.clone(), notice };
         let ended = tokio::select! {
             biased;
             loss = leadership.lost() => {

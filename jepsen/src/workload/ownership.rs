@@ -121,7 +121,6 @@ impl Load for Ownership {
         }
         let seed = self.bench.habits.first().map_or(0, |habit| habit.seed);
         clients.spawn(moves(self.bench.clone(), seed, stop.clone()));
-        clients.spawn(policies::allow_crashes(self.bench.clone(), stop.clone()));
         clients.spawn(policies::operate(self.bench.clone(), NETWORK, stop.clone()));
     }
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_client::{Client, definition::OwnershipOptions};
-use quorate_core::{Key, Name, PartitionId, definition::Spread};
+use quorate_core::{Name, PartitionId, definition::Spread};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -12,21 +12,6 @@ use super::{Patience, bench::Bench};
 
 const PAUSE: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-
-/// In a run without `--policies`, turns off the backoff of crash loops. Owners that are killed in turn would cause it, and
-/// leave fewer grants to check.
-pub(super) async fn allow_crashes(bench: Arc<Bench>, stop: CancellationToken) {
-    let wanted = bench.library().ok().filter(|_| !bench.has_policies);
-    let Some((client, name)) = wanted.zip(Name::new("partition_crash_backoff").ok()) else {
-        return;
-    };
-    let set = async {
-        while client.put(Key::setting(&name), "0").await.is_err() {
-            sleep(RETRY_AFTER).await;
-        }
-    };
-    stop.run_until_cancelled(set).await;
-}
 
 /// Operates on `network` until `stop`. Does nothing in a run without `--policies`.
 pub(super) async fn operate(bench: Arc<Bench>, network: &str, stop: CancellationToken) {

@@ -148,7 +148,6 @@ impl Load for Carts {
         for habit in &self.bench.habits {
             clients.spawn(self.clone().client(*habit, stop.clone()));
         }
-        clients.spawn(policies::allow_crashes(self.bench.clone(), stop.clone()));
         clients.spawn(policies::operate(self.bench.clone(), NETWORK, stop.clone()));
         let (carts, stop) = (self.clone(), stop.clone());
         clients.spawn(async move {

@@ -1,19 +1,18 @@
 """One copy of a sharded service, for the benchmark `ownership`: owner.py ENDPOINTS SET NAME OPTIONS
 
-Prints when it starts and stops to serve each shard. OPTIONS is JSON: those of `Client.shards`, `load_s` (the time that a
-shard takes to load) and `poison` (while this file exists, shard 7 kills its owner).
+Prints when it starts and stops to serve each shard. OPTIONS is JSON: those of `Client.shards`, and `load_s` (the time that a
+shard takes to load).
 """
 
 import asyncio
 import json
-import os
 import signal
 import sys
 import time
 
 import quorate
 
-SHARDS, POISON = 64, 7
+SHARDS = 64
 
 
 def tell(kind: str, number: int) -> None:
@@ -22,7 +21,7 @@ def tell(kind: str, number: int) -> None:
 
 async def main(endpoints: str, shard_set: str, name: str, text: str) -> None:
     options = json.loads(text)
-    load_s, poison = options.pop("load_s", 0), options.pop("poison", "")
+    load_s = options.pop("load_s", 0)
     loaded: set[int] = set()
 
     async def warm(warm_up: quorate.WarmUp) -> None:
@@ -36,8 +35,6 @@ async def main(endpoints: str, shard_set: str, name: str, text: str) -> None:
             tasks.create_task(warm(warm_up))
 
     async def serve(shard: quorate.Shard) -> None:
-        if shard.number == POISON and os.path.exists(poison):
-            os._exit(1)
         await asyncio.sleep(0 if shard.number in loaded else load_s)
         if shard.is_owned:
             tell("serves", shard.number)

@@ -38,6 +38,7 @@ impl Terminal {
         for name in names.filter(|name| name.to_string_lossy().starts_with("QUORATE_")) {
             shell.env_remove(name);
         }
+        shell.envs(std::env::var_os("QUORATE_RUN_DIR").map(|dir| ("QUORATE_RUN_DIR", dir)));
         shell.envs(environment.iter().map(|(name, value)| (name, value)));
         shell.args(["-c", &format!("exec 2>&1; {command}")]).current_dir(crate::pages::root());
         shell.stdin(Stdio::null()).stdout(Stdio::piped()).process_group(0);

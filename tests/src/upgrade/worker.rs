@@ -98,7 +98,7 @@ impl Drop for WorkerProcess {
     }
 }
 
-/// A `quorate` command that runs in `folder`, uses `endpoints`, and inherits no `QUORATE_*` variable.
+/// A `quorate` command that runs in `folder`, uses `endpoints`, and inherits no `QUORATE_*` variable but `QUORATE_RUN_DIR`.
 ///
 /// # Errors
 /// When the binary does not exist.
@@ -108,6 +108,7 @@ pub fn command_in(folder: &Path, binary: &Path, endpoints: &str) -> Result<Comma
     for (name, _) in env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
         command.env_remove(name);
     }
+    command.envs(env::var_os("QUORATE_RUN_DIR").map(|dir| ("QUORATE_RUN_DIR", dir)));
     command.env("QUORATE_ENDPOINTS", endpoints).env_remove("RUST_LOG").current_dir(folder);
     Ok(command)
 }

@@ -291,7 +291,7 @@ pub(crate) enum PartitionCommand {
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         network: Option<Name>,
     },
-    /// End the restart grace, backoff or warm-up of partitions now
+    /// End the waits of partitions now, and forget their crashes and failures
     #[command(after_help = RESUME_PARTITION_EXAMPLES)]
     Resume {
         /// Partitions, such as net/0
@@ -383,6 +383,8 @@ Examples:
   quorate partition move pipeline/0 pipeline/1 --to w2";
 
 const PARTITION_EXAMPLES: &str = "\
+A partition that is loading, has failed, or has had an error shows that in or below its row.
+
 Examples:
   quorate partition list
   quorate partition list --network pipeline --output json

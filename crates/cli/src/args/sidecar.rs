@@ -33,9 +33,12 @@ pub(crate) struct Sidecar {
     /// Labels of the worker, such as zone=a
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', value_parser = values::label)]
     pub(crate) labels: Vec<(String, String)>,
-    /// TTL of the session, and timeout for the program's `pong`
+    /// TTL of the session
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
+    /// Timeout for the program's `pong` [default: the TTL]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) pong_timeout: Option<Duration>,
     /// Timeout for the program's `started`
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = values::duration)]
     pub(crate) start_timeout: Duration,
@@ -60,16 +63,23 @@ const EXAMPLES: &str = r#"The program reads one JSON object per line on standard
 to standard error. It must flush each reply. By the "type" of the line:
 
   start      reply {"type":"started","address":"10.0.0.7:8080"} when you can serve
-  ping       reply {"type":"pong"}
+  ping       reply {"type":"pong"}; has "ready" for your probe, and the lease's "deadline_ms"
   prepare    warm up, then reply {"type":"ready","partition":"carts/7"}
   cancelled  discard what you prepared
   gained     serve the partition, and fence your writes with its "epoch"
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
   lost       stop immediately, then reply as to leaving
   map        route by these "owners" (--map, --follow)
+  result     the response to your get or transaction with this "id"
   error      a line of yours was ignored; see "message"
 
-It may report loads from 0 to 1: {"type":"load","partition":"carts/7","load":0.8}
+With "reports":true in started, it replies to each gained with serving or failed. It may also send:
+
+  {"type":"serving","partition":"carts/7","epoch":"0.74"}
+  {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
+  {"type":"load","partition":"carts/7","load":0.8}
+  {"type":"get","id":1,"partition":"carts/7","epoch":"0.74","key":"k"}
+  {"type":"transaction","id":2,"partition":"carts/7","epoch":"0.74","success":[...]}
 
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.

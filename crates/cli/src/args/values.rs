@@ -123,7 +123,8 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
 /// Parses a record kind.
 pub(super) fn kind(text: &str) -> Result<Kind, String> {
     Kind::from_text(text).ok_or_else(|| {
-        let kinds: Vec<_> = Kind::ALL.iter().map(|kind| kind.as_str()).collect();
+        let kinds: Vec<_> =
+            quorate_core::internal::KINDS.iter().map(|kind| kind.as_str()).collect();
         format!("expected one of {}", kinds.join(", "))
     })
 }

@@ -13,9 +13,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
-use quorate_client::{
-    Client, ClientConfig, Code, Error, Reason, SessionOptions, security::Security,
-};
+use quorate_client::{Client, ClientConfig, Error, SessionOptions, security::Security};
 use quorate_core::{Name, PartitionId};
 use quorate_worker::{
     Components, Failure, Message, Output, Process, Record, Source, Worker, WorkerOptions,
@@ -103,7 +101,6 @@ pub(crate) async fn pauses(
                 client.move_partitions(vec![id], None).await?;
             }
             Pauses::Kill => {
-                forget_crashes(&client, id).await?;
                 workers.retain(|worker| worker.name != owner);
                 let number = usize::try_from(round)? + 3;
                 workers.push(start(&access, &network, number, "to", &meter)?);
@@ -122,14 +119,6 @@ pub(crate) async fn pauses(
     client.delete(left).await.map_err(|error| context.explain(&error))?;
     let first_error = (lost > 0).then(|| format!("{lost} messages never arrived"));
     Ok(Finished { report: meter.report(args, what, rounds, lost, &times), first_error })
-}
-
-/// Keeps the kills from counting as a crash loop. Older clusters have no backoff, and refuse the call.
-async fn forget_crashes(client: &Client, id: PartitionId) -> Result<(), Error> {
-    let Err(error) = client.resume_partitions(&[id]).await else { return Ok(()) };
-    let is_older =
-        error.code() == Code::Unimplemented || error.reason() == Some(Reason::LevelTooLow);
-    if is_older { Ok(()) } else { Err(error) }
 }
 
 /// Waits until the sink's partition has an owner, and returns both.

@@ -14,7 +14,7 @@ use quorate_core::{
     ApplyOutcome, Name, PartitionId, Record,
     internal::{logical_spec, shard_counts},
 };
-use quorate_json::values::{PartitionRow, ProcessRow, network_value};
+use quorate_json::values::{ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -23,7 +23,7 @@ use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
     failure::{Exit, Failure},
-    output::{self, Format, cluster::NetworkRow, text},
+    output::{self, Format, cluster::NetworkRow, status::StatusRow, text},
 };
 
 /// Runs a `network` subcommand.
@@ -59,7 +59,10 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
 pub(super) async fn run_partition(context: &Context, command: PartitionCommand) -> Result<()> {
     let network = match command {
         PartitionCommand::List { network, follow: Follow { watch: true } } => {
-            return follow::follow(context, follow::Partitions(network)).await;
+            let range = policies::status_range(network.as_ref());
+            let client = context.client()?;
+            let has_statuses = policies::statuses(context, &client, range, 1).await?.is_some();
+            return follow::follow(context, follow::Partitions { network, has_statuses }).await;
         }
         PartitionCommand::List { network, .. } => network,
         PartitionCommand::Explain { id, not_on } => {
@@ -84,12 +87,15 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
     let client = context.client()?;
     let call = client.list_partitions(network.as_ref());
     let found = call.await.map_err(|error| context.explain(&error))?.value;
-    let rows = found.iter().map(|(id, record)| PartitionRow::new(id, &record.value));
+    let range = policies::status_range(network.as_ref());
+    let statuses = policies::statuses(context, &client, range, 0).await?.unwrap_or_default();
+    let rows = found.iter().map(|(id, record)| StatusRow::new(id, &record.value, statuses.get(id)));
+    let rows: Vec<_> = rows.collect();
     let loads = policies::if_available(
         context,
         quorate_client::internal::partition_loads(&client, network.as_ref()).await,
     )?;
-    crate::output::observed::print(context.output, &rows.collect::<Vec<_>>(), |row| &row.id, &loads)
+    crate::output::observed::print(context.output, &rows, |row| &row.partition.id, &loads)
 }
 
 #[derive(Serialize)]

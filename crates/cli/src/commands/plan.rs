@@ -2,10 +2,16 @@
 
 use anyhow::Result;
 use quorate_client::{Consistency, FoundPartition};
-use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
+use quorate_core::{
+    ApplyOutcome, Filter, Key, KeyRange, Name, PartitionId, PartitionState, PartitionStatus,
+};
 use serde_json::json;
 
-use super::{Context, decisions, network, policies::hold_rows, unlimited};
+use super::{
+    Context, decisions, network,
+    policies::{hold_rows, statuses},
+    unlimited,
+};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     output::{
@@ -15,6 +21,7 @@ use crate::{
             plan_json, plan_text,
         },
         policies::holds_text,
+        status::Reported,
     },
 };
 
@@ -129,14 +136,18 @@ pub(super) async fn explain_partition(
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
     let decisions = decisions::recent(context, &client, filter).await?;
     let holds = hold_rows(context, client.holds_of(id).await)?;
+    let range = KeyRange::Single(Key::of::<PartitionStatus>(id));
+    let statuses = statuses(context, &client, range, 0).await?.unwrap_or_default();
+    let reported = Reported::new(explained.worker.is_some(), statuses.get(id));
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
+        network::merge(&mut value, json!(reported));
         network::merge(&mut value, json!({ "decisions": decisions, "holds": holds }));
         return context.output.one("", &value);
     }
-    context
-        .output
-        .text(&(explanation_text(&explained) + &holds_text(&holds) + &decisions::text(&decisions)))
+    let status = reported.remark().map(|it| format!("\nStatus: {it}\n")).unwrap_or_default();
+    let text = explanation_text(&explained) + &status + &holds_text(&holds);
+    context.output.text(&(text + &decisions::text(&decisions)))
 }
 
 /// Runs `worker what-if-lost`: shows the plan for the loss of a worker.

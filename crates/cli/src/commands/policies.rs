@@ -1,8 +1,10 @@
-//! The commands of the ownership policies: cordons, pins and holds.
+//! The commands of the ownership policies: cordons, pins and holds. Also reads what owners have reported.
+
+use std::collections::BTreeMap;
 
 use anyhow::Result;
-use quorate_client::{Error, Response, policies::Hold};
-use quorate_core::{Name, PartitionId};
+use quorate_client::{Client, Code, Error, Response, policies::Hold};
+use quorate_core::{KeyRange, Kind, Name, PartitionId, PartitionStatus, RecordValue as _};
 use serde_json::json;
 
 use super::Context;
@@ -66,10 +68,38 @@ pub(super) fn if_available<T: Default>(
     context: &Context,
     answer: Result<Response<T>, Error>,
 ) -> Result<T> {
-    use quorate_client::Code::{PermissionDenied, Unimplemented};
+    use Code::{PermissionDenied, Unimplemented};
     match answer {
         Ok(answer) => Ok(answer.value),
         Err(error) if matches!(error.code(), Unimplemented | PermissionDenied) => Ok(T::default()),
+        Err(error) => Err(context.explain(&error)),
+    }
+}
+
+/// Returns the range of the status records of one network, or of all.
+pub(super) fn status_range(network: Option<&Name>) -> KeyRange {
+    match network {
+        Some(network) => KeyRange::in_network(Kind::PartitionStatus, network),
+        None => KeyRange::Prefix(Kind::PartitionStatus, bytes::Bytes::new()),
+    }
+}
+
+/// Reads the status records in a range, at most `limit` unless that is 0. Returns `None` if the cluster is too old to know
+/// their kind.
+pub(super) async fn statuses(
+    context: &Context,
+    client: &Client,
+    range: KeyRange,
+    limit: u32,
+) -> Result<Option<BTreeMap<PartitionId, PartitionStatus>>> {
+    match client.range(range).limit(limit).all().await {
+        Ok(found) => {
+            let found = found.value.iter().filter_map(|(key, record)| {
+                key.id::<PartitionStatus>().zip(PartitionStatus::of(&record.value).cloned())
+            });
+            Ok(Some(found.collect()))
+        }
+        Err(error) if error.code() == Code::InvalidArgument => Ok(None),
         Err(error) => Err(context.explain(&error)),
     }
 }

@@ -103,6 +103,11 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         TypedRecord::Described(_, described) => {
             format!("{} asked for", text::count(described.count.into(), "partition"))
         }
+        TypedRecord::PartitionStatus(_, status) => {
+            let worker = status.worker.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
+            let colon = if status.error.is_empty() { "" } else { ": " };
+            format!("{}{worker}{colon}{}", status.state, status.error)
+        }
         TypedRecord::Member(_, member) => member.state.to_string(),
         TypedRecord::Pool(_, pool) => {
             let (resources, tenants) = (pool.capacity.len() as u64, pool.tenants.len() as u64);

@@ -62,7 +62,9 @@ impl Shown {
 
     fn new<R: Row>(names: &[&str]) -> Self {
         let columns = R::COLUMNS.iter().copied().enumerate();
-        let columns: Vec<_> = columns.filter(|(_, it)| names.contains(&it.name())).collect();
+        let is_remark = |at: usize| R::ENDS_WITH_REMARK && at + 1 == R::COLUMNS.len();
+        let columns: Vec<_> =
+            columns.filter(|(at, it)| names.contains(&it.name()) || is_remark(*at)).collect();
         let widths = columns.iter().map(|(_, column)| column.name().len()).collect();
         Self { columns, widths }
     }

@@ -28,6 +28,7 @@ pub(crate) mod reshaping;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 pub(crate) mod snapshot;
+pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod workers;
@@ -76,8 +77,14 @@ impl Output {
 
     /// Builds the table for `rows`. Unless `wide` is set, optional columns are dropped to fit.
     pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
-        let mut table = Table::new(R::COLUMNS);
-        rows.iter().for_each(|row| table.push(row.cells()));
+        let has_remark = |row: &R| row.cells().last().is_some_and(|it| !it.is_empty());
+        let is_hidden = R::ENDS_WITH_REMARK && !rows.iter().any(has_remark);
+        let shown = R::COLUMNS.len() - usize::from(is_hidden);
+        let mut table = Table::new(&R::COLUMNS[..shown]);
+        for mut cells in rows.iter().map(Row::cells) {
+            cells.truncate(shown);
+            table.push(cells);
+        }
         if self.wide { table.wide() } else { table.drop_optional(R::SPARE) }
     }
 
@@ -142,6 +149,8 @@ pub(crate) trait Row: Serialize {
     const COLUMNS: &'static [Column];
     /// The optional columns, in the order in which they are dropped if the table is too wide.
     const SPARE: &'static [&'static str] = &[];
+    /// Whether the last column is shown only if it has text in some row.
+    const ENDS_WITH_REMARK: bool = false;
 
     /// Returns one cell per column.
     fn cells(&self) -> Vec<String>;

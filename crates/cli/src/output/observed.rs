@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use quorate_client::internal::Observations;
-use quorate_json::values::{PartitionRow, WorkerRow};
+use quorate_json::values::WorkerRow;
 use serde::Serialize;
 
 use super::{
     Column::{self, Left, Right},
     Output, Row,
     records::{demand, percent},
+    status::StatusRow,
 };
 
 /// A row with the columns OBSERVED and USAGE after its LOAD.
@@ -54,9 +55,10 @@ impl<R: Row> Observed<'_, R> {
     }
 }
 
-impl Row for Observed<'_, PartitionRow> {
-    const COLUMNS: &'static [Column] = &with_observed::<11>(PartitionRow::COLUMNS, 5);
+impl Row for Observed<'_, StatusRow> {
+    const COLUMNS: &'static [Column] = &with_observed::<12>(StatusRow::COLUMNS, 5);
     const SPARE: &'static [&'static str] = &["FIRST", "USAGE", "DEMAND", "TARGET"];
+    const ENDS_WITH_REMARK: bool = true;
 
     fn cells(&self) -> Vec<String> {
         self.cells_after(5)

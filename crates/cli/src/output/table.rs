@@ -183,7 +183,8 @@ impl fmt::Display for Table {
         for row in &self.rows {
             let (inline, below) = row.split_at(inline_columns);
             self.row(f, &widths, inline)?;
-            for text in below.iter().flat_map(|text| wrap(text, self.limit - INDENT)) {
+            let below = below.iter().filter(|text| !text.is_empty());
+            for text in below.flat_map(|text| wrap(text, self.limit - INDENT)) {
                 writeln!(f, "{:INDENT$}{text}", "")?;
             }
         }

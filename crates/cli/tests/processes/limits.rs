@@ -61,8 +61,7 @@ fn commands_get_cgroup_limits_from_the_needs_of_their_processes() {
         let mut worker = command();
         worker.args(["--endpoints", &cluster.endpoints, "--output", "json", "worker", "run"]);
         worker.args(["--name", "limited", "--listen", "127.0.0.1:0", "--components", &components]);
-        // A short TTL, so that a restarted worker soon gets its name back.
-        let worker = Running::start(worker.args(["--control-group", GROUP, "--ttl", "2s"]));
+        let worker = Running::start(worker.args(["--control-group", GROUP]));
         worker.json_where(|line| line["event"] == "registered");
         worker
     };

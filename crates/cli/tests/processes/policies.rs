@@ -2,11 +2,13 @@
 
 use std::fs;
 
-use quorate_client::{Client, ClientConfig};
-use quorate_core::{LoadId, PartitionId, SessionId};
+use quorate_client::{Client, ClientConfig, SessionOptions, WorkerProfile};
+use quorate_core::{Epoch, LoadId, Name, PartitionId, Resources, SessionId};
 use quorate_node::config::ReservedPort;
+use quorate_proto::v1::{self, ReportType, holder_service_client::HolderServiceClient};
 use quorate_testkit::internal::until_blocking;
 use serde_json::{Value, json};
+use tonic::transport::Endpoint;
 
 use crate::harness::{Cluster, NETWORK, NOWHERE, Running, command, register_at, run};
 
@@ -110,6 +112,57 @@ fn reported_loads_are_listed_beside_the_declared_ones() {
         });
         assert!(cluster.run(&list).text(0).contains("95.0%"));
     }
+}
+
+#[test]
+fn the_list_shows_what_owners_report() {
+    let (cluster, runtime) = (Cluster::start(), tokio::runtime::Runtime::new().unwrap());
+    until_blocking("the level is raised", || {
+        cluster.json(&["status"]).iter().all(|it| it["level"] == it["level_known"])
+    });
+    let (mut holder, session) = runtime.block_on(async {
+        let client = Client::new(ClientConfig::new(cluster.endpoints.split(','))).unwrap();
+        let session = client.open_session(SessionOptions::default()).await.unwrap();
+        let url = format!("http://{}", cluster.endpoints.split(',').next().unwrap());
+        let mut holder = HolderServiceClient::new(Endpoint::new(url).unwrap().connect_lazy());
+        let mut declare = v1::DeclareRequest::default();
+        declare.session = Some(session.id().into());
+        holder.declare(declare).await.unwrap();
+        let (address, capacity) = ("w1:1".to_owned(), Resources::default());
+        let profile = WorkerProfile { address, capacity, labels: [].into() };
+        client.register_worker(&Name::new("w1").unwrap(), &session, profile).await.unwrap();
+        (holder, session)
+    });
+    let mut report = |index: usize, kind: ReportType, error: &str| {
+        let epoch = cluster.json(&["partition", "list"])[index]["epoch"].clone();
+        let mut report = v1::PartitionReport::default();
+        (report.partition, report.error) = (format!("net/{index}"), error.to_owned());
+        report.r#type = kind.into();
+        report.epoch = Some(Epoch::parse(epoch.as_str().unwrap()).unwrap().into());
+        let mut request = v1::ReportPartitionsRequest::default();
+        (request.session, request.reports) = (Some(session.id().into()), vec![report]);
+        runtime.block_on(holder.report(request)).unwrap();
+    };
+    let shown = || -> Value {
+        let rows = cluster.json(&["partition", "list", "--network", "net"]);
+        rows.iter().map(|it| json!([it["status"], it["error"]])).collect()
+    };
+    let text = |arguments: &[&str]| cluster.run(arguments).text(0).to_owned();
+
+    apply(&cluster, "net", "");
+    owners_become(&cluster, &json!(["w1", "w1"]));
+    report(0, ReportType::Serving, "");
+    assert_eq!(shown(), json!([["serving", null], ["loading", null]]));
+    assert!(text(&["partition", "list"]).contains("loading"));
+    report(1, ReportType::Serving, "");
+    assert!(!text(&["partition", "list"]).contains("STATUS"));
+
+    // So that it is not granted again.
+    cluster.run(&["worker", "drain", "w1"]).text(0);
+    report(1, ReportType::Failed, "no disk");
+    assert_eq!(shown(), json!([["serving", null], ["failed", "no disk"]]));
+    assert!(text(&["partition", "list"]).contains("failed: no disk"));
+    assert!(text(&["partition", "explain", "net/1"]).contains("Status: failed: no disk"));
 }
 
 #[test]

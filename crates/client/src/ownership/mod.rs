@@ -82,11 +82,16 @@
 //!
 //! This module must not know what processes are or how they run.
 
+mod calls;
 mod event;
+pub(crate) mod holder;
 mod holdings;
 mod incarnation;
+pub(crate) mod lifecycle;
+pub(crate) mod outbox;
 pub(crate) mod partition;
 mod registration;
+pub(crate) mod run_lock;
 mod writes;
 
 use std::{fmt, time::Duration};
@@ -132,7 +137,8 @@ impl Client {
         let label = session.label.or(Some(label));
         let options = SessionOptions { label, ..session };
         let (client, worker) = (self.clone(), worker.clone());
-        let registration = Registration { client, worker, profile, options };
+        let registration =
+            Registration { client, worker, profile, options, lock: None, reports_loads: false };
         let stage = Stage::Opening(registration.open(Duration::ZERO));
         Ownership { registration, stage, name_wait_timeout: Duration::ZERO }
     }
@@ -284,14 +290,16 @@ impl Ownership {
     /// Fails if the cluster is unavailable or rejects the call. The partitions are then reassigned
     /// after the session's TTL.
     pub async fn leave(self) -> Result<(), Error> {
-        match self.stage {
+        let left = match self.stage {
             Stage::Opening(_) => Ok(()),
             Stage::Registering(session, _) => {
                 incarnation::close(&session).await;
                 Ok(())
             }
             Stage::Registered(registered) => registered.leave().await,
-        }
+        };
+        self.registration.lock.iter().filter(|_| left.is_ok()).for_each(|lock| lock.clear());
+        left
     }
 }
 

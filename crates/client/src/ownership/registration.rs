@@ -1,13 +1,18 @@
 //! Opens a worker's session and registers its name.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Name, internal::policy::WARM_UP_LABEL};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{incarnation::Incarnation, is_in_doubt};
+use super::{
+    calls::{Declare, if_supported},
+    incarnation::Incarnation,
+    is_in_doubt,
+    run_lock::RunLock,
+};
 use crate::{
     client::Client,
     error::Error,
@@ -25,6 +30,9 @@ pub(super) struct Registration {
     pub(super) worker: Name,
     pub(super) profile: WorkerProfile,
     pub(super) options: SessionOptions,
+    pub(super) lock: Option<Arc<RunLock>>,
+    /// Whether its partitions are loading until it reports them served.
+    pub(super) reports_loads: bool,
 }
 
 impl Registration {
@@ -46,15 +54,28 @@ impl Registration {
         pause: Duration,
         name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<(), Error>> {
-        let Self { client, worker, profile, .. } = self.clone();
+        let Self { client, worker, profile, lock, reports_loads, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
             let (give_up, mut logged) = (Instant::now() + name_wait_timeout, false);
+            lock.iter().for_each(|lock| lock.record(&client, session.id()));
+            let mut is_declared = !reports_loads;
             loop {
                 let retry_at = Instant::now() + RETRY_AFTER;
-                // Idempotent for the same session.
-                let registered = client.register_worker(&worker, &session, profile.clone()).await;
+                if let Some(lock) = &lock {
+                    // Each time, since the commands of a dead run take a moment to end.
+                    lock.end_dead_sessions(&client).await;
+                }
+                let registered = async {
+                    if !is_declared {
+                        if_supported(&client, Declare(session.id())).await?;
+                        is_declared = true;
+                    }
+                    // Idempotent for the same session.
+                    client.register_worker(&worker, &session, profile.clone()).await
+                };
+                let registered = registered.await;
                 let Err(error) = registered else { return Ok(()) };
                 let is_taken = error.reason() == Some(Reason::AlreadyExists);
                 if !session.is_valid() {

@@ -94,6 +94,14 @@ impl Keeper {
         self.kept.added.notify_one();
     }
 
+    /// Stops renewing all sessions, ends their leases, and returns their ids.
+    pub(crate) fn end_all(&self) -> Vec<SessionId> {
+        let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
+        self.kept.added.notify_one();
+        sessions.values().for_each(|it| it.lease.end(SessionLoss::Closed));
+        sessions.into_keys().collect()
+    }
+
     /// Stops renewing a session.
     pub(crate) fn forget(&self, id: SessionId) {
         self.kept.table.lock().sessions.remove(&id);

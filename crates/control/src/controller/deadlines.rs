@@ -50,24 +50,26 @@ impl Controller for Deadlines {
                 let known = known.entry(id.network.clone());
                 known.or_insert_with(|| ownership_options(state, &id.network)).clone()
             };
-            let reason =
-                match due(state, (partition, record), options, now.unix_ms.max(state.time_ms())) {
-                    None => continue,
-                    Some(PolicyStep::CancelMove) => "the target of a warm-up accepts no partitions",
-                    Some(PolicyStep::Release) => "a warm-up has timed out",
-                    Some(PolicyStep::Forget) => "former owners and crashes are forgotten",
-                    Some(PolicyStep::Evict(ms)) => {
-                        let owner = partition.owner.as_ref().filter(|_| led_ms >= ms);
-                        if let Some(owner) = owner.filter(|it| evicted.insert(it.session)) {
-                            let reason = format!(
-                                "worker {} has not released {id} within {ms} ms",
-                                owner.worker
-                            );
-                            acts.push(act(PolicyCommand::Enforce(id), reason));
-                        }
-                        continue;
+            let reason = match due(
+                state,
+                (&id, partition, record),
+                options,
+                now.unix_ms.max(state.time_ms()),
+            ) {
+                None => continue,
+                Some(PolicyStep::CancelMove) => "the target of a warm-up accepts no partitions",
+                Some(PolicyStep::Release) => "a warm-up has timed out",
+                Some(PolicyStep::Forget) => "former owners, crashes and errors are forgotten",
+                Some(PolicyStep::Evict(ms)) => {
+                    let owner = partition.owner.as_ref().filter(|_| led_ms >= ms);
+                    if let Some(owner) = owner.filter(|it| evicted.insert(it.session)) {
+                        let reason =
+                            format!("worker {} has not released {id} within {ms} ms", owner.worker);
+                        acts.push(act(PolicyCommand::Enforce(id), reason));
                     }
-                };
+                    continue;
+                }
+            };
             advancing.entry(reason).or_default().push(id);
         }
         let size = PARTITIONS_MAX

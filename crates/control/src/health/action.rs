@@ -69,7 +69,7 @@ pub fn why_unusable(check: &Name, action: &RecoveryAction) -> Option<String> {
     let applies = match check {
         _ if matches!(action, RecoveryAction::Command(_)) => true,
         "connection_unusable" => is_retry,
-        "partition_unowned" | "worker_mass_loss" => false,
+        "partition_unowned" | "partition_failed" | "worker_mass_loss" => false,
         _ => !is_retry && (check.starts_with("worker_") || check.starts_with("partition_")),
     };
     (!applies).then(|| format!("the action {action} does not apply to the subjects of this alert"))

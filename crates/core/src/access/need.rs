@@ -200,6 +200,15 @@ impl PolicyCommand {
             Self::Ready(id, session) => {
                 (vec![Need::of(Right::Write, Key::partition(id))], vec![*session])
             }
+            Self::Declare(session) | Self::Crashed(session) => (vec![], vec![*session]),
+            Self::Report(session, reports) => {
+                let needs =
+                    reports.iter().map(|(id, _)| Need::of(Right::Write, Key::partition(id)));
+                (needs.collect(), vec![*session])
+            }
+            Self::Stop { worker, session, warms_up: _ } => {
+                (vec![Need::of(Right::Write, Key::worker(worker))], vec![*session])
+            }
             Self::Advance(_) | Self::Enforce(_) => {
                 (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
             }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::draft::Draft;
 use crate::{
     key::Kind,
-    policy::{self, PolicyId},
+    policy,
     pool::{Allocation, AllocationState},
     record::Record,
     reply::Reply,
@@ -38,8 +38,8 @@ pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
             changed += 1;
         }
     }
-    for (id, _) in policy::of_partitions(state) {
-        draft.remember(PolicyId::Partition(id), |record| record.set_back(to_ms));
+    for (id, _) in policy::all(state) {
+        draft.remember(id, |record| record.set_back(to_ms));
     }
     Reply::Changed { changed }
 }

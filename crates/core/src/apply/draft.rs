@@ -10,8 +10,8 @@ use crate::{
     event::Change,
     expiry::Deadline,
     id::{Epoch, Revision, SessionId},
-    key::{Key, KeyRange},
-    level::WITH_POLICIES,
+    key::{Key, KeyRange, PartitionId},
+    level::{Level, WITH_POLICIES},
     name::Name,
     policy::{PolicyId, PolicyRecord},
     record::{Record, Versioned},
@@ -131,7 +131,17 @@ impl<'a> Draft<'a> {
         id: PolicyId,
         change: impl FnOnce(&mut PolicyRecord),
     ) -> bool {
-        if self.state.level() < WITH_POLICIES {
+        self.remember_since(WITH_POLICIES, id, change)
+    }
+
+    /// Like [`Draft::remember`], for facts of a later feature level.
+    pub(super) fn remember_since(
+        &mut self,
+        level: Level,
+        id: PolicyId,
+        change: impl FnOnce(&mut PolicyRecord),
+    ) -> bool {
+        if self.state.level() < level {
             return false;
         }
         let known = self.policies.get(&id).or_else(|| self.state.policy(&id));
@@ -143,6 +153,12 @@ impl<'a> Draft<'a> {
             self.policies.insert(id, after);
         }
         differs
+    }
+
+    /// Returns a partition's policy record, including uncommitted changes.
+    pub(super) fn policy(&self, id: &PartitionId) -> PolicyRecord {
+        let id = PolicyId::Partition(id.clone());
+        self.policies.get(&id).or_else(|| self.state.policy(&id)).cloned().unwrap_or_default()
     }
 
     /// Returns a network's ownership options as they were before the command.

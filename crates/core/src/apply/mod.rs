@@ -16,6 +16,7 @@ mod allocation;
 mod anti_affinity;
 mod clock;
 mod connection;
+mod crash;
 pub(crate) mod definition;
 mod draft;
 pub(crate) mod etcd;
@@ -30,6 +31,7 @@ mod pool;
 mod requirement;
 mod scale;
 mod session;
+mod status;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -308,7 +310,12 @@ fn is_bounded(command: &Command) -> bool {
             | Command::ExpireSession { .. }
             | Command::Expiry(ExpiryCommand::Expire)
             | Command::Evict(_)
-            | Command::Policy(PolicyCommand::Enforce(_))
+            | Command::Policy(
+                PolicyCommand::Enforce(_)
+                    | PolicyCommand::Report(..)
+                    | PolicyCommand::Stop { .. }
+                    | PolicyCommand::Crashed(_)
+            )
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }
@@ -317,12 +324,12 @@ fn is_bounded(command: &Command) -> bool {
 }
 
 /// Bounds the changes of one command, because a revision is never split across messages. Throughput
-/// records and described partitions are deleted with their partitions and do not count; otherwise a
+/// records, statuses and described partitions are deleted with their partitions and do not count; otherwise a
 /// network could grow too large to delete. Nor does the options entry of a deleted network.
 fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
     let settings = state.settings();
     let is_uncounted = |change: &&Change| match change.key.kind {
-        Kind::Throughput | Kind::Described => true,
+        Kind::Throughput | Kind::Described | Kind::PartitionStatus => true,
         Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,

@@ -28,6 +28,7 @@ use super::{
     anti_affinity::GroupMembers,
     draft::Draft,
     policy::{self, Ending},
+    status,
     worker::{unknown, worker},
 };
 use crate::{
@@ -88,6 +89,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         put(draft, &key, granted_to);
         let now_ms = draft.state().time_ms();
         draft.remember(PolicyId::Partition(id.clone()), |it| it.granted(&owner.worker, now_ms));
+        status::granted(draft, id, owner);
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
     }
     let mut changed = 0;
@@ -422,16 +424,20 @@ pub(super) fn request_release(
 /// Ends a partition's ownership unconditionally.
 pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     let Some(partition) = partition(draft, key) else { return };
+    let mut target = partition.target.clone();
     if let Some(id) = key.as_partition() {
         allocation::ownership_ended(draft, &id);
-        policy::ownership_ended(draft, id, &partition, ending);
+        status::remove(draft, &id);
+        if policy::ownership_ended(draft, id, &partition, ending) {
+            target = None;
+        }
     }
     if partition.state == PartitionState::Deleted {
         draft.delete(key);
         return;
     }
     let state = PartitionState::Unassigned;
-    put(draft, key, Partition { owner: None, state, ..(*partition).clone() });
+    put(draft, key, Partition { owner: None, state, target, ..(*partition).clone() });
 }
 
 /// Removes a partition from its network: immediately if it is unowned, otherwise as a tombstone
@@ -440,6 +446,7 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
     let Some(partition) = partition(draft, key) else { return };
     if let Some(id) = key.as_partition() {
         allocation::partition_gone(draft, &id);
+        status::remove(draft, &id);
         draft.delete(&Key::throughput(&id));
         draft.remember(PolicyId::Partition(id.clone()), |it| *it = PolicyRecord::default());
         draft.delete(&Key::load(&LoadId::Partition(id)));

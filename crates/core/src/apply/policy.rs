@@ -1,6 +1,6 @@
 //! The commands of the ownership policies, and the facts that other commands record for them.
 //!
-//! Invariant: nothing here ends an ownership or grants one. A policy only delays or requests a release.
+//! Invariant: no policy ends an ownership or grants one. It only delays or requests a release.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,7 @@ use super::{
     draft::Draft,
     eviction::{self, Eviction},
     ownership::{self, cancel_move, lacks, partition, request_release},
+    session, status,
     worker::{self, worker},
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
     name::Name,
     plan::{Basis, counts_on},
     policy::{
-        PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_warming_up,
+        PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_stopping, is_warming_up,
         of_partition, of_partitions, warms_up,
     },
     record::{Partition, PartitionState, Record, Worker, WorkerState},
@@ -34,6 +35,14 @@ pub(super) enum Ending {
     /// The worker left, or closed its session.
     Stopped,
     Expired,
+    /// The worker is known to have died.
+    Crashed,
+}
+
+impl Ending {
+    pub(super) fn is_crash(self) -> bool {
+        matches!(self, Self::Expired | Self::Crashed)
+    }
 }
 
 pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Reply, Rejection> {
@@ -46,10 +55,17 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         }),
         PolicyCommand::Resume(ids) => for_each(draft, ids, |draft, id, partition| {
             let forgot = draft.remember(PolicyId::Partition(id.clone()), |it| it.overrule());
+            status::forget_error(draft, id);
             end_warm_up(draft, id, partition) || forgot
         }),
         PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
         PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
+        PolicyCommand::Declare(session) => status::declare(draft, *session),
+        PolicyCommand::Report(session, reports) => status::report(draft, *session, reports),
+        PolicyCommand::Stop { worker, session, warms_up } => {
+            worker::stop(draft, (worker, *session), *warms_up)
+        }
+        PolicyCommand::Crashed(session) => session::crashed(draft, *session),
         PolicyCommand::Enforce(id) => {
             let owner = draft.state().partition(id).and_then(|it| it.owner.as_ref());
             match owner.zip(step(draft, id)) {
@@ -167,6 +183,7 @@ pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&
         record.overrule();
         record.pinned.take_if(|pinned| Some(&*pinned) != target);
     });
+    status::forget_error(draft, id);
 }
 
 /// Drops a name's claims. Returns whether a partition with a restart grace was waiting for it.
@@ -185,34 +202,35 @@ pub(super) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
     was_awaited
 }
 
-/// Records why `partition`, as it was, has lost its owner.
+/// Records why `partition`, as it was, has lost its owner. Returns whether its restart grace cancels its move: the
+/// balancer also finds targets for the partitions of a worker that stops.
 pub(super) fn ownership_ended(
     draft: &mut Draft<'_>,
     id: PartitionId,
     partition: &Partition,
     ending: Ending,
-) {
+) -> bool {
     let state = draft.state();
-    let Some(owner) = &partition.owner else { return };
-    if partition.state == PartitionState::Deleted {
-        return;
-    }
-    let drains = state.worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining);
+    let owner = partition.owner.as_ref().filter(|_| partition.state != PartitionState::Deleted);
+    let Some(owner) = owner else { return false };
+    let worker = state.worker(&owner.worker);
+    let drains = worker.is_some_and(|it| it.state == WorkerState::Draining);
     let is_moving = partition.state == PartitionState::Releasing || partition.target.is_some();
+    let stays = worker.is_some_and(|it| is_stopping(state, it))
+        && draft.options(&id.network).restart_grace_ms.is_some();
     let (now_ms, ttl_ms) =
         (state.time_ms(), state.session(owner.session).map_or(0, |it| it.ttl_ms));
     draft.remember(PolicyId::Partition(id), |record| {
-        if ending == Ending::Expired && !drains {
-            record.crashed(ttl_ms, now_ms);
-        } else if record.has_survived(ttl_ms, now_ms) {
+        if record.has_survived(ttl_ms, now_ms) {
             record.forget_crashes();
         }
         record.moving_ms = None;
         if drains || ending != Ending::Released {
             record.add_former(&owner.worker, now_ms);
-            record.may_wait = !drains && !is_moving;
+            record.may_wait = stays || !drains && !is_moving;
         }
     });
+    stays
 }
 
 /// Returns whether a move must wait for its target.
@@ -264,7 +282,7 @@ fn ready(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId) -> bool {
 
 fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
     let state = draft.state();
-    let found = (&**state.partition(id)?, of_partition(state, id)?);
+    let found = (id, &**state.partition(id)?, of_partition(state, id)?);
     due(state, found, || draft.options(&id.network), state.time_ms())
 }
 
@@ -274,9 +292,13 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     match step(draft, id) {
         Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
         Some(PolicyStep::Release) => end_warm_up(draft, id, partition),
-        Some(PolicyStep::Forget) => draft.remember(PolicyId::Partition(id.clone()), |record| {
-            *record = record.pruned(state, partition, state.time_ms());
-        }),
+        Some(PolicyStep::Forget) => {
+            let forgot = draft.remember(PolicyId::Partition(id.clone()), |record| {
+                *record = record.pruned(state, (id, partition), state.time_ms());
+            });
+            status::forget_error(draft, id);
+            forgot
+        }
         Some(PolicyStep::Evict(_)) | None => false,
     }
 }

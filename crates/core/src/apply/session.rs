@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Stamp, allocation, connection, draft::Draft, exactly_once::expired, ownership, policy::Ending,
-    validate, worker,
+    Stamp, allocation, connection, crash, draft::Draft, exactly_once::expired, ownership,
+    policy::Ending, validate, worker,
 };
 use crate::{
     command::Origin,
@@ -55,6 +55,13 @@ pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionI
     Ok(id)
 }
 
+/// Ends a session whose holder is known to have died.
+pub(super) fn crashed(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rejection> {
+    require(draft, id)?;
+    end(draft, id, Ending::Crashed);
+    Ok(Reply::Changed { changed: 1 })
+}
+
 pub(super) fn close(draft: &mut Draft<'_>, id: SessionId) -> Result<Reply, Rejection> {
     require(draft, id)?;
     end(draft, id, Ending::Stopped);
@@ -93,6 +100,7 @@ pub(crate) fn end_all(state: &State) -> Vec<Change> {
 
 /// Ends a session and everything that it holds.
 fn end(draft: &mut Draft<'_>, id: SessionId, ending: Ending) {
+    crash::session_ended(draft, id, ending);
     for key in draft.bound_to(id) {
         match key.kind {
             Kind::Entry => draft.delete(&key),

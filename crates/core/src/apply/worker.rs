@@ -18,9 +18,9 @@ use crate::{
     id::{Revision, SessionId},
     key::{Key, LoadId, PartitionId},
     label,
-    level::{Level, WITH_COMPONENTS},
+    level::{Level, WITH_COMPONENTS, WITH_REPORTS},
     name::Name,
-    policy::{PolicyId, is_cordoned},
+    policy::{PolicyId, PolicyRecord, is_cordoned},
     record::{Load, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     reply::Reply,
@@ -56,6 +56,10 @@ pub(super) fn register(
         _ if is_cordoned(draft.state(), &name) => WorkerState::Draining,
         _ => WorkerState::Active,
     };
+    if known.as_ref().is_none_or(|it| it.session.is_none()) {
+        let (id, now_ms) = (PolicyId::Worker(name.clone()), draft.state().time_ms());
+        draft.remember_since(WITH_REPORTS, id, |it| it.lifetime.registered(now_ms));
+    }
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
     if known.as_deref() != Some(&worker) {
         draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker)));
@@ -94,6 +98,24 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
         }
     }
     Ok(Reply::Changed { changed })
+}
+
+/// Drains a worker that is about to stop. One that was drained before is not expected back.
+pub(super) fn stop(
+    draft: &mut Draft<'_>,
+    (name, session): (&Name, SessionId),
+    warms_up: bool,
+) -> Result<Reply, Rejection> {
+    let found = worker(draft, name).filter(|it| it.session == Some(session));
+    if found.ok_or_else(|| expired(session))?.state == WorkerState::Draining {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    draft.remember(PolicyId::Session(session), |record| record.is_stopping = true);
+    match warms_up {
+        true => drop(drain(draft, name, true)?),
+        false => drain_at_once(draft, name),
+    }
+    Ok(Reply::Changed { changed: 1 })
 }
 
 /// Drains a live worker without waiting for any warm-up.
@@ -144,6 +166,7 @@ pub(super) fn leave(
             }
         }
     }
+    draft.remember(PolicyId::Worker(name.clone()), |it| *it = PolicyRecord::default());
     draft.delete(&Key::worker(name));
     draft.delete(&Key::load(&LoadId::Worker(name.clone())));
     Ok(Reply::Done)

@@ -13,6 +13,7 @@
 //! - networks: specs, partitions, connections and owners are consistent (see `network.rs`);
 //! - connections: statuses follow from the owners of their ends (see `connection.rs`);
 //! - policy records: each belongs to a partition that exists;
+//! - statuses: each belongs to a partition that exists, and is failed only if that has no owner;
 //! - deadlines: each belongs to an entry that exists;
 //! - pools: grants are within capacity (see `allocation.rs`).
 
@@ -31,10 +32,12 @@ use crate::{
     history::gaps::is_gap,
     id::Revision,
     key::{Key, Kind},
+    kind::KINDS,
     level::{Level, WITH_GAPS},
     record::{PartitionState, Record, Versioned},
     setting::{self, table::SettingTable},
     state::State,
+    status::{OwnerState, PartitionStatus},
 };
 
 /// A violated invariant.
@@ -82,6 +85,12 @@ impl State {
             let is_live = self.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted);
             report.require(is_live, &id, format_args!("a policy record has its partition"));
         }
+        for (id, status) in self.all::<PartitionStatus>() {
+            let partition = self.partition(&id).filter(|it| it.state != PartitionState::Deleted);
+            let fits = partition
+                .is_some_and(|it| it.owner.is_none() == (status.state == OwnerState::Failed));
+            report.require(fits, &id, format_args!("its status {} fits it", status.state));
+        }
         if report.violations.is_empty() { Ok(()) } else { Err(report.violations) }
     }
 }
@@ -104,10 +113,7 @@ impl Report {
 
 /// Returns the records of all kinds except entries, of which there may be millions.
 fn non_entry_records(state: &State) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
-    Kind::ALL
-        .into_iter()
-        .filter(|kind| *kind != Kind::Entry)
-        .flat_map(|kind| state.records_of(kind))
+    KINDS.into_iter().filter(|kind| *kind != Kind::Entry).flat_map(|kind| state.records_of(kind))
 }
 
 fn check_totals(state: &State, report: &mut Report) {

@@ -33,7 +33,7 @@ use crate::{
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
     level::{
         Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_POLICIES,
-        WITH_QUOTAS, WITH_THROUGHPUT,
+        WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
     },
     name::Name,
     notice::{self, MakeNotice},
@@ -45,6 +45,7 @@ use crate::{
         Entry, KeptReply, Load, Member, Network, Partition, PartitionState, Session, Window, Worker,
     },
     size,
+    status::PartitionStatus,
     throughput::Throughput,
     watch::Deletions,
 };
@@ -375,11 +376,28 @@ define_kinds! {
         size: |_| 0,
         notice: None,
     }
+    /// Whether a partition is loading, served or failed.
+    PartitionStatus(Arc<PartitionStatus>) = 18 {
+        name: "partition_status",
+        since: WITH_REPORTS,
+        area: Area::Networks,
+        id: PartitionId,
+        value: PartitionStatus,
+        network: Some(Place::Partition),
+        worker: None,
+        session: None,
+        size: |status| size::len(status.error.as_bytes()),
+        notice: None,
+    }
 }
 
+/// All kinds that are visible to clients, in key order.
+pub(crate) const KINDS: [Kind; in_key_order::<255>().1] = in_key_order().0;
+
 impl Kind {
-    /// All kinds that are visible to clients, in key order.
-    pub const ALL: [Self; in_key_order::<255>().1] = in_key_order().0;
+    /// The kinds that are visible to clients at feature level 9, in key order. The array's length is released API, so it
+    /// omits [`Kind::PartitionStatus`] and later kinds.
+    pub const ALL: [Self; 17] = *KINDS.first_chunk().expect("kinds are never removed");
 
     /// Kinds that are hidden from clients: they create no revisions and appear in no event. They
     /// sort after all others. The array's length is released API, so it omits later kinds; use
@@ -395,7 +413,7 @@ impl Kind {
     /// Returns the visible kind with this name, if any.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.as_str() == text)
+        KINDS.into_iter().find(|kind| kind.as_str() == text)
     }
 }
 

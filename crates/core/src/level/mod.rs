@@ -78,7 +78,11 @@ pub const LEVELS: &[(Level, &str)] = &[
          ownership policies; workers declare the networks that they serve; a watch that missed nothing resumes \
          after its revision has left the history; keys with a time to live; etcd's API deletes ranges of any size",
     ),
-    (Level(10), "a large change leaves the history of other keys intact"),
+    (
+        Level(10),
+        "a large change leaves the history of other keys intact; owners report whether they serve their partitions, and \
+         announce their stops and crashes; probation of partitions that kill their owners",
+    ),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -131,6 +135,8 @@ pub(crate) const WITH_LARGE_DELETES: Level = Level(9);
 
 /// From this level, a large change leaves a gap in the history instead of displacing the other changes.
 pub(crate) const WITH_GAPS: Level = Level(10);
+/// From this level, holders report what they serve, and how they end.
+pub(crate) const WITH_REPORTS: Level = Level(10);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

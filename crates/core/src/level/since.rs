@@ -5,7 +5,7 @@
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
     WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_POLICIES, WITH_PRESENCE, WITH_QUOTAS,
-    WITH_THROUGHPUT,
+    WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -15,6 +15,7 @@ use crate::{
     extensible::Since as _,
     key::{Key, Kind, LoadId},
     plan::Basis,
+    policy::PolicyCommand,
     pool::Holder,
     quota::QuotaId,
     setting::{self, SETTINGS},
@@ -81,7 +82,7 @@ impl Command {
             Self::SetQuota(command) => command.id.since(),
             Self::Evict(_) => WITH_EVICTIONS,
             Self::Etcd(_) => WITH_ETCD,
-            Self::Policy(_) => WITH_POLICIES,
+            Self::Policy(command) => command.since(),
             Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
         }
@@ -91,6 +92,24 @@ impl Command {
 /// Returns the highest of `levels`, or the first release's level if there are none.
 fn newest(levels: impl Iterator<Item = Level>) -> Level {
     levels.fold(RELEASED, Level::max)
+}
+
+impl PolicyCommand {
+    fn since(&self) -> Level {
+        match self {
+            Self::Cordon(_)
+            | Self::Uncordon(_)
+            | Self::Pin(..)
+            | Self::Unpin(_)
+            | Self::Resume(_)
+            | Self::Ready(..)
+            | Self::Advance(_)
+            | Self::Enforce(_) => WITH_POLICIES,
+            Self::Declare(_) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
+                WITH_REPORTS
+            }
+        }
+    }
 }
 
 impl Transaction {

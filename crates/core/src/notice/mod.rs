@@ -172,7 +172,7 @@ impl<'a> From<&'a Change> for ChangedRecord<'a> {
 /// Returns the record kinds that have notices. [`of_changes`] needs the changes of all of them,
 /// because a partition's notice depends on what happened to its worker.
 pub fn kinds() -> impl Iterator<Item = Kind> {
-    Kind::ALL.into_iter().filter(|kind| kind.notice().is_some())
+    crate::kind::KINDS.into_iter().filter(|kind| kind.notice().is_some())
 }
 
 /// Returns the notices of an event.

@@ -11,9 +11,11 @@ mod definition;
 mod etcd;
 mod eviction;
 mod expiry;
+mod level_9;
 mod policy;
 mod pools;
 mod quota;
+mod reports;
 mod throughput;
 
 use std::{collections::BTreeMap, fmt::Debug, fmt::Write as _, sync::Arc};
@@ -448,6 +450,7 @@ fn stored_bytes_stay_the_same() {
     etcd::add(&mut golden);
     policy::add(&mut golden);
     expiry::add(&mut golden);
+    reports::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

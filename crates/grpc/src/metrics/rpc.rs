@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 84] = [
+const METHODS: [&str; 88] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -92,6 +92,10 @@ const METHODS: [&str; 84] = [
     "/quorate.v1.OwnershipService/Holds",
     "/quorate.v1.OwnershipService/Cordons",
     "/quorate.v1.OwnershipService/Loads",
+    "/quorate.v1.HolderService/Declare",
+    "/quorate.v1.HolderService/Report",
+    "/quorate.v1.HolderService/Stop",
+    "/quorate.v1.HolderService/Crashed",
     "/quorate.v1.ListService/Page",
     "/quorate.v1.QuotaService/Set",
     "/quorate.v1.QuotaService/List",

@@ -20,8 +20,8 @@ use quorate_control::{
     coordinator::Coordinator,
 };
 use quorate_core::{
-    Connection, ConnectionState, ConnectionStatus, Name, Network, Partition, PartitionState,
-    Resources, Revision, State, Worker, WorkerState,
+    Connection, ConnectionState, ConnectionStatus, Name, Network, OwnerState, Partition,
+    PartitionState, PartitionStatus, Resources, Revision, State, Worker, WorkerState,
 };
 use quorate_replica::{
     config::Metrics as Limits,
@@ -223,6 +223,8 @@ struct ActionCount {
 struct PerNetwork {
     partitions: u64,
     states: BTreeMap<PartitionState, u64>,
+    /// An owned partition without a status record counts as served.
+    statuses: BTreeMap<OwnerState, u64>,
     load_ppm_sum: u64,
     load_ppm_max: u64,
     /// The loads that owners have reported, in parts per million.
@@ -253,6 +255,8 @@ impl ActionCount {
             let network = self.network(id.network.as_str());
             network.partitions += 1;
             *network.states.entry(partition.state).or_default() += 1;
+            *network.statuses.entry(OwnerState::Serving).or_default() +=
+                u64::from(partition.owner.is_some());
             network.load_ppm_sum += partition.load_ppm;
             network.load_ppm_max = network.load_ppm_max.max(partition.load_ppm);
             if let Some((load_ppm, usage)) = observed(state, &id, partition) {
@@ -260,6 +264,14 @@ impl ActionCount {
                 self.observed.add(&usage, 1);
             }
             self.demand.add(&partition.demand, 1);
+        }
+        let statuses = state.all::<PartitionStatus>();
+        for (id, status) in statuses.filter(|(_, it)| it.state != OwnerState::Serving) {
+            let counts = &mut self.network(id.network.as_str()).statuses;
+            *counts.entry(status.state).or_default() += 1;
+            if status.state == OwnerState::Loading {
+                counts.entry(OwnerState::Serving).and_modify(|it| *it = it.saturating_sub(1));
+            }
         }
     }
 
@@ -340,6 +352,7 @@ impl ActionCount {
         });
         [
             gauges("quorate_partitions", "Partitions by network and state.", partitions),
+            self.statuses(),
             gauges("quorate_workers", "Workers by state.", workers.to_vec()),
             gauges(
                 "quorate_partition_load",
@@ -353,6 +366,21 @@ impl ActionCount {
             ),
             gauges("quorate_connection_status", "Connections by network and state.", connections),
         ].into_iter().chain(self.resource_families()).collect()
+    }
+
+    fn statuses(&self) -> MetricFamily {
+        let samples = self.networks.iter().flat_map(|(name, network)| {
+            OwnerState::ALL.map(|status| {
+                let count = network.statuses.get(&status).copied().unwrap_or(0);
+                let labels = [("network", name.as_str()), ("status", status.as_str())];
+                gauge_sample(&labels, float(count))
+            })
+        });
+        gauges(
+            "quorate_partition_status",
+            "Partitions that are served, are loading, or have failed, by network.",
+            samples.collect(),
+        )
     }
 
     fn resource_families(&self) -> Vec<MetricFamily> {

@@ -224,6 +224,8 @@ fn workers_and_what_they_own_are_counted_by_state() {
         &[
             "quorate_partitions{network=\"one\",state=\"unassigned\"} 1",
             "quorate_partitions{network=\"one\",state=\"assigned\"} 1",
+            "quorate_partition_status{network=\"one\",status=\"serving\"} 1",
+            "quorate_partition_status{network=\"one\",status=\"failed\"} 0",
             "quorate_partitions{network=\"one\",state=\"releasing\"} 0",
             "quorate_workers{state=\"active\"} 1",
             "quorate_workers{state=\"down\"} 1",

@@ -28,6 +28,7 @@ mod evictions;
 mod expiry;
 mod forming;
 mod health;
+mod holders;
 mod lists;
 mod load_reports;
 mod network;

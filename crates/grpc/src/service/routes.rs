@@ -13,6 +13,7 @@ use quorate_proto::{
         definition_service_server::{self, DefinitionServiceServer},
         eviction_service_server::{self, EvictionServiceServer},
         expiry_service_server::{self, ExpiryServiceServer},
+        holder_service_server::{self, HolderServiceServer},
         list_service_server::{self, ListServiceServer},
         network_service_server::{self, NetworkServiceServer},
         ownership_service_server::{self, OwnershipServiceServer},
@@ -33,16 +34,17 @@ use tonic::{Status, service::Routes};
 
 use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
-    connections::Connections, direct::DirectStore, evictions::Evictions, health, lists::Lists,
-    load_reports::LoadReports, network::Networks, ownership::Policies, partitions::Partitions,
-    pipeline::Pipelines, quotas::Quotas, read::Reader, request_memory::RequestMemory,
-    request_size::network_bytes_max, resources::Pools, senders::Senders, sessions::Sessions,
-    snapshot::Snapshots, store::Store, workers::Workers, write::Writer,
+    connections::Connections, direct::DirectStore, evictions::Evictions, health, holders::Holders,
+    lists::Lists, load_reports::LoadReports, network::Networks, ownership::Policies,
+    partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
+    request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
+    senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
+    write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 20] = [
+const SERVICES: [&str; 21] = [
     "",
     store_service_server::SERVICE_NAME,
     expiry_service_server::SERVICE_NAME,
@@ -54,6 +56,7 @@ const SERVICES: [&str; 20] = [
     definition_service_server::SERVICE_NAME,
     partition_service_server::SERVICE_NAME,
     ownership_service_server::SERVICE_NAME,
+    holder_service_server::SERVICE_NAME,
     connection_service_server::SERVICE_NAME,
     cluster_service_server::SERVICE_NAME,
     roster_service_server::SERVICE_NAME,
@@ -122,7 +125,7 @@ pub fn routes_with(
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let policies = Policies { reader: reader.clone(), writer: writer.clone() };
-    let evictions = Evictions { writer: writer.clone() };
+    let (evictions, holders) = (Evictions { writer: writer.clone() }, Holders(writer.clone()));
     let senders = Senders::new(reader.clone(), security);
     let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
@@ -147,6 +150,7 @@ pub fn routes_with(
         .add_service(DefinitionServiceServer::new(networks).max_decoding_message_size(large))
         .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
         .add_service(OwnershipServiceServer::new(policies).max_decoding_message_size(bytes_max))
+        .add_service(HolderServiceServer::new(holders).max_decoding_message_size(bytes_max))
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))

@@ -43,6 +43,13 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Described(_, described) => {
             json!({ "network": text, "partitions": described.count, "shares": described.shares })
         }
+        TypedRecord::PartitionStatus(_, status) => json!({
+            "partition": text,
+            "status": status.state.as_str(),
+            "worker": status.worker,
+            "error": Some(&status.error).filter(|it| !it.is_empty()),
+            "failures": status.failures,
+        }),
         TypedRecord::Member(_, member) => json!({
             "id": text,
             "peer": member.peer,

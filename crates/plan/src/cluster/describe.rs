@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use quorate_core::{
     Name, Partition, PartitionId, PartitionState, State,
     definition::OwnershipOptions,
-    internal::policy::{MEMORY_MS, PolicyRecord, is_warming_up, of_partitions, ownership_options},
+    internal::policy::{
+        MEMORY_MS, PROBATION_CRASHES, PolicyRecord, is_warming_up, of_partitions, ownership_options,
+    },
 };
 
-use super::holds::{Cause, Held, Holds, SUSPECT_CRASHES};
+use super::holds::{Cause, Held, Holds};
 
 /// One policy's effect on one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,8 +40,12 @@ pub fn describe_holds(
         let Some(partition) = state.partition(&id) else { continue };
         let options = options.entry(id.network.clone());
         let options = options.or_insert_with(|| ownership_options(state, &id.network));
-        let found =
-            [held(&holds, &id, record), moving(state, partition, record, options), claim(record)];
+        let found = [
+            held(&holds, &id, record),
+            moving(state, partition, record, options),
+            unsaved(partition, record),
+            claim(record),
+        ];
         all.extend(found.into_iter().flatten().map(|(policy, worker, until_ms, text)| {
             DescribedHold { partition: id.clone(), policy, worker: worker.cloned(), until_ms, text }
         }));
@@ -50,27 +56,43 @@ pub fn describe_holds(
 
 type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;
 
-fn held<'a>(holds: &Holds, id: &PartitionId, record: &'a PolicyRecord) -> Effect<'a> {
+fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PolicyRecord) -> Effect<'a> {
     let died = format!("{} owners in a row died with it", record.crashes);
     let Some(&Held { cause, until_ms }) = holds.held.get(id) else {
-        let is_named = holds.crash_loops.contains_key(id);
-        return is_named.then(|| ("crash_loop", None, None, format!("{died}; it is on probation")));
+        let worker = holds.probation.get(id);
+        let place = worker.map(|it| format!("; it is on probation, alone on worker {it}"));
+        let is_described = worker.is_some() || holds.crash_loops.contains_key(id);
+        return is_described
+            .then(|| ("crash_loop", worker, None, died + &place.unwrap_or_default()));
     };
-    let last = &record.former.last()?.worker;
+    let last = record.former.last().map(|it| &it.worker);
     let (policy, worker, text) = match cause {
         Cause::RestartGrace => {
-            ("restart_grace", Some(last), format!("it waits for worker {last} to restart"))
+            ("restart_grace", last, format!("it waits for worker {} to restart", last?))
         }
         Cause::CrashLoop => {
-            ("crash_loop", None, format!("{died}; it is granted again after a backoff"))
+            ("crash_loop", None, format!("{died}; it waits for a worker to restart"))
         }
-        Cause::MassLoss => (
-            "mass_loss",
-            Some(last),
-            "most of its fleet was lost, and the survivors take no more".to_owned(),
-        ),
+        Cause::MassLoss => {
+            ("mass_loss", last, "most of its fleet was lost, and the survivors take no more".into())
+        }
+        Cause::Outage => ("outage", last, "its former owner may be about to return".into()),
+        Cause::Failed => {
+            let count = record.failures.count;
+            (
+                "failed",
+                None,
+                format!("{count} owners in a row gave it back; it is retried after a pause"),
+            )
+        }
     };
     Some((policy, worker, Some(until_ms), text))
+}
+
+fn unsaved<'a>(partition: &'a Partition, record: &PolicyRecord) -> Effect<'a> {
+    let owner = &partition.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
+    let text = format!("worker {owner} could not save it, so the balancer leaves it there");
+    Some(("unsaved", Some(owner), None, text))
 }
 
 fn moving<'a>(
@@ -96,7 +118,7 @@ fn claim(record: &PolicyRecord) -> Effect<'_> {
     if let Some(pinned) = &record.pinned {
         return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
     }
-    let first = record.former.first().filter(|_| record.crashes < SUSPECT_CRASHES)?;
+    let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
     let text = format!("it returns to worker {} when that has room", first.worker);
     Some(("affinity", Some(&first.worker), Some(first.left_ms.saturating_add(MEMORY_MS)), text))
 }

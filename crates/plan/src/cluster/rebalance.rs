@@ -13,7 +13,10 @@
 //! none of those is suitable. It costs almost nothing if a similar search has already failed. Ties
 //! go to the lower index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorate_core::{
     Name, WorkerState,
@@ -29,6 +32,7 @@ use super::{
     policy::{BalancePolicy, MoveScope},
     rejected,
     spread::Crowding,
+    ties::{LIKELY_TO_FAIL, Tie},
     traffic,
     usage::Usage,
     view::{ClusterView, Wish},
@@ -239,15 +243,17 @@ impl<'a> Draft<'a> {
         let Wish { target, avoid } = &view.partitions[partition as usize].wish;
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
         let tie = view.ties.of.get(&partition);
-        let target = number(target).filter(|_| tie.is_none_or(|it| it.avoid.is_none()));
-        let avoid = tie.and_then(|it| it.avoid).or(number(avoid));
+        let (probation, avoid) = (tie.and_then(|it| it.probation), number(avoid));
         let claims = tie.into_iter().flat_map(|it| &it.claims).copied();
-        let mut preferred = target.into_iter().chain(claims.filter(|it| Some(*it) != avoid));
+        let preferred = probation.into_iter().chain(number(target));
+        let preferred = preferred.chain(claims.filter(|it| Some(*it) != avoid));
+        let mut preferred = preferred.filter(|it| view.aversion(partition, *it) == 0);
         let fits = |worker: &u32| {
             self.usage.of(partition) != Some(*worker) && self.usage.fits(partition, *worker)
         };
         let place = preferred.find(fits).or_else(|| self.best(partition, avoid));
-        let place = place.or_else(|| avoid.filter(fits));
+        let places = place.into_iter().chain(avoid.filter(fits));
+        let place = places.min_by_key(|it| view.aversion(partition, *it));
         if place.is_none() {
             self.no_fit.add(&self.usage, partition);
         }
@@ -329,7 +335,11 @@ impl<'a> Draft<'a> {
             closed.flat_map(|worker| self.usage.members(worker)).chain(&view.sums.unplaced);
         let pending = unsure.copied().filter_map(|it| Some((it, self.needs_worker(it)?)));
         let held = |partition| view.ties.of.get(&partition).and_then(|tie| tie.held);
-        let pending = pending.filter(|(it, _)| held(*it).is_none_or(|it| it == Cause::MassLoss));
+        let is_withheld = |tie: &Tie| {
+            matches!(tie.held, Some(Cause::RestartGrace | Cause::CrashLoop | Cause::Outage))
+        };
+        let pending = pending.filter(|(it, _)| !view.is_tied(*it, is_withheld));
+        let is_capped = |it| held(it) == Some(Cause::MassLoss);
         let grants = self.policy.moves == MoveScope::Grants;
         let pending = pending.filter(|(_, why)| !grants || *why == MoveReason::Place);
         let sized = pending.map(|(it, why)| (self.usage.size(it, &self.totals), it, why));
@@ -340,7 +350,12 @@ impl<'a> Draft<'a> {
         let is_claimed =
             |it| view.is_tied(it, |tie| tie.claims.iter().any(|it| view.is_active(*it)));
         pending.sort_by_key(|(_, it, why)| {
-            (*why == MoveReason::Place, held(*it).is_some(), !is_claimed(*it))
+            (
+                *why == MoveReason::Place,
+                is_capped(*it),
+                !is_claimed(*it),
+                Reverse(view.suspicion(*it)),
+            )
         });
         for (_, partition, why) in pending {
             self.place(partition, why);
@@ -349,7 +364,12 @@ impl<'a> Draft<'a> {
 
     /// Moves a partition to the best worker, or queues it for a retry if it fits nowhere.
     pub(super) fn place(&mut self, partition: u32, why: MoveReason) {
-        match self.choose(partition) {
+        let view = self.usage.view;
+        let waits = |to: &u32| {
+            let has_failed = |tie: &Tie| tie.held == Some(Cause::Failed);
+            view.is_tied(partition, has_failed) && view.aversion(partition, *to) >= LIKELY_TO_FAIL
+        };
+        match self.choose(partition).filter(|to| !waits(to)) {
             Some(to) => self.shift(partition, to, why),
             None => {
                 self.is_unplaced[partition as usize] = true;
@@ -365,7 +385,9 @@ impl<'a> Draft<'a> {
         !self.moved[at]
             && !self.is_unplaced[at]
             && !view.partitions[at].rests
-            && !view.is_tied(partition, |tie| tie.is_pinned)
+            && !view.is_tied(partition, |tie| {
+                tie.is_pinned || tie.is_unsaved || tie.probation.is_some()
+            })
     }
 
     /// Returns whether a partition needs a worker but has fit nowhere so far.

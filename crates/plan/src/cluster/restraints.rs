@@ -41,6 +41,8 @@ pub struct Restrained {
     pub is_out_of_budget: bool,
     /// Whether some fleet expects workers back.
     pub is_waiting: bool,
+    /// Whether some worker gets no partitions for now: it is kept for probation, or cannot load.
+    pub has_closed_workers: bool,
 }
 
 /// Like [`rebalance`](super::rebalance), for a view that was kept up to date with `state`.
@@ -53,13 +55,16 @@ pub fn rebalance_within(
 ) -> Restrained {
     view.tie(state, &Holds::of(state, restraints.now_ms));
     let known = restraints.excluded.iter().filter_map(|name| view.worker(name));
-    let active: Vec<u32> = known.filter(|worker| view.is_active(*worker)).collect();
+    let active: Vec<u32> =
+        known.filter(|it| view.is_active(*it) && !view.ties.closed.contains(it)).collect();
     let in_flight: Vec<u32> =
         restraints.in_flight.iter().filter_map(|name| view.worker(name)).collect();
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
     let (plan, is_out_of_budget) = rebalance_with(view, policy, &in_flight);
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
-    Restrained { plan, is_out_of_budget, is_waiting: !view.ties.waiting.is_empty() }
+    let (is_waiting, has_closed_workers) =
+        (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
+    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers }
 }
 
 /// Returns the load of each active worker, in parts per million of its fleet's fair share. Idle fleets are omitted.

@@ -5,7 +5,7 @@
 
 use quorate_core::{internal::policy::zone_is_taken, plan::Obstacle};
 
-use super::usage::Usage;
+use super::{holds::Cause, usage::Usage};
 
 /// A violated constraint, with indexes instead of names. Variants are in the order of [`Obstacle`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,8 +57,8 @@ impl<'a> Usage<'a> {
         if let Some((group, partition)) = self.shared(partition, worker) {
             return Some(Rule::AntiAffinity { group, partition });
         }
-        let cap =
-            view.ties.caps.get(&worker).filter(|_| view.is_tied(partition, |it| it.held.is_some()));
+        let is_capped = view.is_tied(partition, |it| it.held == Some(Cause::MassLoss));
+        let cap = view.ties.caps.get(&worker).filter(|_| is_capped);
         let partitions_max =
             view.workers[worker as usize].partitions_max.min(*cap.unwrap_or(&u64::MAX));
         let full = self.members(worker).len() as u64 >= partitions_max;

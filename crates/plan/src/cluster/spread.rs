@@ -1,5 +1,5 @@
 //! Spreads what should not fail together: suspects of a crash loop and the shards of a process over workers, and
-//! anti-affinity groups over zones, then racks.
+//! anti-affinity groups over zones, then racks. Before that, it keeps partitions from workers where they would fail.
 //!
 //! This ranks above balance and traffic and below every hard constraint. Invariant: no optional move increases a
 //! partition's crowding, so spreading and balancing cannot undo each other.
@@ -11,6 +11,7 @@ use super::{rebalance::Draft, topology::DOMAIN_LEVELS, usage::Usage};
 /// How many others a partition would fail together with on some worker. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Crowding {
+    aversion: usize,
     suspects: usize,
     siblings: usize,
     nearby: [usize; DOMAIN_LEVELS],
@@ -19,10 +20,11 @@ pub(super) struct Crowding {
 impl Usage<'_> {
     pub(super) fn crowding(&self, partition: u32, worker: u32) -> Crowding {
         let (view, home) = (self.view, self.of(partition));
-        let suspects =
-            self.suspects.get(&worker).filter(|_| view.is_tied(partition, |it| it.is_suspect));
+        let suspects = view.suspicion(partition).zip(self.suspects.get(&worker));
         Crowding {
-            suspects: suspects.map_or(0, |count| count - usize::from(home == Some(worker))),
+            aversion: view.aversion(partition, worker),
+            suspects: suspects
+                .map_or(0, |(own, all)| all - own * usize::from(home == Some(worker))),
             siblings: self.spread.siblings(&view.groups, partition, worker),
             nearby: self.spread.nearby(view, (partition, home), worker),
         }
@@ -32,12 +34,18 @@ impl Usage<'_> {
     pub(super) fn is_crowded(&self, partition: u32, crowding: Crowding) -> bool {
         let least = self.spread.unavoidable(self.view, (partition, self.of(partition)));
         let is_uneven = crowding.nearby.iter().zip(least).any(|(count, least)| *count > least);
-        crowding.suspects > 0 || crowding.siblings > 0 || is_uneven
+        crowding.aversion > 0 || crowding.suspects > 0 || crowding.siblings > 0 || is_uneven
     }
 
     /// Returns whether a move would increase a partition's crowding.
     pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
         self.crowding(partition, to) > self.crowding(partition, from)
+    }
+
+    /// Like `crowds`, for the return to a former owner, which mere suspicion does not prevent.
+    pub(super) fn crowds_at_home(&self, partition: u32, from: u32, to: u32) -> bool {
+        let crowding = |worker| Crowding { suspects: 0, ..self.crowding(partition, worker) };
+        crowding(to) > crowding(from)
     }
 }
 

@@ -3,10 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    PartitionId, State,
+    Key, Name, OwnerState, PartitionId, SessionId, State, Worker,
     definition::Spread,
-    internal::policy::{
-        PolicyRecord, of_partition, of_partitions, of_partitions_where, ownership_options,
+    internal::{
+        owned_by,
+        policy::{
+            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PolicyRecord, Standing, of_partition,
+            of_partitions, of_partitions_where, ownership_options,
+        },
+        status,
     },
     plan::MoveReason,
 };
@@ -17,12 +22,31 @@ use super::{
     view::ClusterView,
 };
 
+/// The weight of a suspect that stands out: those are kept apart first.
+const PRIME_SUSPICION: usize = 1 << 16;
+
+/// The reasons for a partition to avoid a worker. Each outweighs all lesser ones together.
+const JUST_RETURNED: usize = 1;
+const UNPROVEN: usize = 2;
+const CLOSED: usize = 4;
+/// From here, a partition that was given back is retried only after a pause.
+pub(super) const LIKELY_TO_FAIL: usize = 8;
+const HAS_FAILED: usize = 16;
+
 /// What the policies say about the partitions of a view. Empty for a view that was not built from a state.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ties {
     pub(super) of: BTreeMap<u32, Tie>,
     /// The most partitions that each survivor of a mass loss is granted.
     pub(super) caps: BTreeMap<u32, u64>,
+    /// The workers that have just returned from an outage.
+    pub(super) returners: BTreeSet<u32>,
+    /// The workers that get partitions only as a last resort, except the one that is on probation there.
+    pub(super) closed: BTreeSet<u32>,
+    /// Those of them that cannot load.
+    pub(super) failing: BTreeSet<u32>,
+    /// The session of each worker, and whether it serves a partition. Empty unless some partition was given back.
+    pub(super) loaders: BTreeMap<u32, (SessionId, bool)>,
     /// The groups whose members may not share a zone.
     pub(super) strict: BTreeSet<u32>,
     /// The fleets that expect workers back, and so make no optional moves.
@@ -37,10 +61,21 @@ pub(super) struct Tie {
     /// Whether it is away from a former owner, which need not exist now.
     pub(super) is_guest: bool,
     pub(super) is_pinned: bool,
-    /// Whether it may have killed its owners.
-    pub(super) is_suspect: bool,
-    /// The owner that a suspect has just lost. Any target that it had is void then.
-    pub(super) avoid: Option<u32>,
+    /// Whether its owner could not save it.
+    pub(super) is_unsaved: bool,
+    /// How much it weighs among the suspects of a worker. 0 if it has not been in enough crashes.
+    pub(super) suspicion: usize,
+    /// The worker that it is to have to itself.
+    pub(super) probation: Option<u32>,
+    /// The workers that could not load or serve it, the latest last.
+    pub(super) failed_on: Vec<u32>,
+    /// How many owners in a row gave it back, if it has no owner yet.
+    pub(super) given_back: usize,
+    /// If it has failed so often that all other workers are likely to fail too: the newest of those sessions. A later
+    /// one may run a fixed release.
+    pub(super) hopeless_until: Option<SessionId>,
+    /// Whether its former owner may be about to return from an outage.
+    pub(super) is_orphan: bool,
     pub(super) held: Option<Cause>,
 }
 
@@ -69,26 +104,10 @@ impl ClusterView {
         let mut awaited = BTreeMap::new();
         for (id, record) in records {
             let Some(partition) = self.partition(&id) else { continue };
-            let (is_suspect, is_pinned) =
-                (record.crashes >= SUSPECT_CRASHES, record.pinned.is_some());
-            let former = record.former.iter().map(|it| &it.worker).filter(|_| !is_pinned);
-            let claims = record.pinned.iter().chain(former).filter(|_| !is_suspect);
-            let held = holds.held.get(&id).map(|it| it.cause);
-            if held.is_some_and(|cause| cause != Cause::CrashLoop) {
+            let tie = self.tie_of(state, holds, &id, record);
+            if tie.held.is_some_and(|cause| !matches!(cause, Cause::CrashLoop | Cause::Failed)) {
                 awaited.insert(&self.partitions[partition as usize].requires, partition);
             }
-            let tie = Tie {
-                claims: claims.filter_map(|name| self.worker(name)).collect(),
-                is_guest: !record.former.is_empty(),
-                is_pinned,
-                is_suspect,
-                avoid: record
-                    .former
-                    .last()
-                    .filter(|_| is_suspect && record.granted_ms.is_none())
-                    .and_then(|it| self.worker(&it.worker)),
-                held,
-            };
             ties.of.insert(partition, tie);
         }
         for partition in awaited.into_values() {
@@ -98,6 +117,13 @@ impl ClusterView {
         }
         ties.caps =
             holds.caps.iter().filter_map(|(name, cap)| Some((self.worker(name)?, *cap))).collect();
+        ties.returners = holds.returners.iter().filter_map(|it| self.worker(it)).collect();
+        ties.closed = holds.closed.iter().filter_map(|it| self.worker(it)).collect();
+        ties.failing = holds.failing.iter().filter_map(|it| self.worker(it)).collect();
+        if ties.of.values().any(|it| it.given_back > 0) {
+            let loader = |it: u32| Some((it, loader(state, &self.workers[it as usize].name)?));
+            ties.loaders = self.worker_numbers().filter_map(loader).collect();
+        }
         for (network, groups) in self.groups.hard_by_network() {
             if ownership_options(state, network).spread == Spread::Required {
                 ties.strict.extend(groups);
@@ -106,22 +132,91 @@ impl ClusterView {
         self.ties = ties;
     }
 
+    fn tie_of(&self, state: &State, holds: &Holds, id: &PartitionId, record: &PolicyRecord) -> Tie {
+        let is_pinned = record.pinned.is_some();
+        let has_affinity = !is_pinned && record.crashes < PROBATION_CRASHES;
+        let former = record.former.iter().map(|it| &it.worker).filter(|_| has_affinity);
+        let probation = holds.probation.get(id);
+        let claims = probation.into_iter().chain(&record.pinned).chain(former);
+        let (sessions, failures) = (&record.failures.sessions, record.failures.count as usize);
+        let is_unowned = state.partition(id).is_some_and(|it| it.owner.is_none());
+        let given_back = if is_unowned { failures } else { 0 };
+        let is_hopeless = given_back >= FAILED_SESSIONS_MAX;
+        let failed_on = sessions.iter().filter_map(|it| state.bound_to(*it));
+        let failed_on = failed_on.flatten().filter_map(Key::id::<Worker>);
+        Tie {
+            claims: claims.filter_map(|name| self.worker(name)).collect(),
+            is_guest: !record.former.is_empty(),
+            is_pinned,
+            is_unsaved: record.failures.is_unsaved,
+            suspicion: match record.evidence.standing {
+                Standing::Unremarkable => usize::from(record.crashes >= SUSPECT_CRASHES),
+                Standing::Shared | Standing::Sole => PRIME_SUSPICION,
+            },
+            probation: probation.and_then(|name| self.worker(name)),
+            failed_on: failed_on.filter_map(|name| self.worker(&name)).collect(),
+            given_back,
+            hopeless_until: sessions.iter().copied().max().filter(|_| is_hopeless),
+            is_orphan: holds.orphans.contains(id),
+            held: holds.held.get(id).map(|it| it.cause),
+        }
+    }
+
+    /// Returns the weight of a suspect.
+    pub(super) fn suspicion(&self, partition: u32) -> Option<usize> {
+        self.ties.of.get(&partition).map(|tie| tie.suspicion).filter(|it| *it > 0)
+    }
+
+    /// Returns how much a partition should stay away from a worker: 0 if not at all, and most if it has just failed there.
+    pub(super) fn aversion(&self, partition: u32, worker: u32) -> usize {
+        let is_closed = self.ties.closed.contains(&worker);
+        let Some(tie) = self.ties.of.get(&partition) else {
+            return CLOSED * usize::from(is_closed);
+        };
+        let failures = tie.failed_on.iter().position(|it| *it == worker).map_or(0, |at| at + 1);
+        let is_own = tie.probation == Some(worker);
+        let loader = self.ties.loaders.get(&worker).filter(|_| tie.given_back > 0);
+        let is_hopeless = |(session, _): &(SessionId, bool)| {
+            // Failures on workers that serve nothing say little about the partition, until it could have tried them all.
+            let serves = |it: &u32| self.ties.loaders.get(it).is_some_and(|(_, serves)| *serves);
+            let is_to_blame = tie.failed_on.iter().any(serves)
+                || tie.given_back >= FAILED_SESSIONS_MAX + 2 * self.workers.len();
+            let is_failing = self.ties.failing.contains(&worker);
+            tie.hopeless_until.is_some_and(|it| is_failing || is_to_blame && *session <= it)
+        };
+        let reasons = [
+            (JUST_RETURNED, !is_own && tie.is_orphan && self.ties.returners.contains(&worker)),
+            (UNPROVEN, !is_own && loader.is_some_and(|(_, serves)| !serves)),
+            (CLOSED, !is_own && is_closed),
+            (LIKELY_TO_FAIL, loader.is_some_and(is_hopeless)),
+        ];
+        let weights = reasons.into_iter().filter_map(|(weight, applies)| applies.then_some(weight));
+        HAS_FAILED * failures + weights.sum::<usize>()
+    }
+
     /// Returns whether a partition has a tie for which `test` holds.
     pub(super) fn is_tied(&self, partition: u32, test: impl FnOnce(&Tie) -> bool) -> bool {
         self.ties.of.get(&partition).is_some_and(test)
     }
 }
 
+/// Returns a worker's session, and whether it serves any partition.
+fn loader(state: &State, worker: &Name) -> Option<(SessionId, bool)> {
+    let is_served = |id: PartitionId| {
+        status::of_partition(state, &id).is_none_or(|it| it.state == OwnerState::Serving)
+    };
+    let serves = owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()).any(is_served);
+    Some((state.worker(worker)?.session?, serves))
+}
+
 impl Draft<'_> {
-    /// Returns partitions to those of the `takers` that have a claim, up to their share. A pin needs no share. Cooldowns and
+    /// Returns partitions to those of the `takers` that have a claim, up to their share. A pin or probation needs no share. Cooldowns and
     /// budgets do not apply: a grant settles the claim, so each is used once.
     pub(super) fn return_home(&mut self, takers: impl Fn(u32) -> bool) {
         let (view, mut fair) = (self.usage.view, None);
         for (&partition, tie) in &view.ties.of {
-            let Some(from) = self.usage.of(partition).filter(|_| !self.moved[partition as usize])
-            else {
-                continue;
-            };
+            let may_move = !self.moved[partition as usize] && !tie.is_unsaved;
+            let Some(from) = self.usage.of(partition).filter(|_| may_move) else { continue };
             let stronger = tie.claims.iter().copied().take_while(|claim| *claim != from);
             let mut is_wanted = |to: u32| {
                 let fair =
@@ -130,7 +225,9 @@ impl Draft<'_> {
                 let usage = &self.usage;
                 // Beyond this, balancing would undo the move and so make room for the next claim.
                 let has_room = usage.load_with(to, partition) <= ceiling.max(usage.load(from));
-                (tie.is_pinned || (has_room && !usage.crowds(partition, from, to)))
+                let is_bound = tie.is_pinned || tie.probation == Some(to);
+                (is_bound || (has_room && !usage.crowds_at_home(partition, from, to)))
+                    && view.aversion(partition, to) == 0
                     && usage.fits(partition, to)
             };
             // A weaker claim is tried at once, or it would cause a move when the stronger one lapses.

@@ -32,7 +32,7 @@ pub(super) struct Usage<'a> {
     /// The effective capacity for computing loads, by worker, then by resource. Never 0.
     weight: Vec<u128>,
     pub(super) spread: GroupPlaces,
-    /// The number of suspects on each worker that has any.
+    /// The total suspicion on each worker that has any.
     pub(super) suspects: BTreeMap<u32, usize>,
     /// The aggregated traffic of each hub.
     hub_traffic: BTreeMap<u32, TrafficByNode>,
@@ -70,9 +70,9 @@ impl<'a> Usage<'a> {
             }
         }
         let mut suspects = BTreeMap::new();
-        for (partition, _) in view.ties.of.iter().filter(|(_, tie)| tie.is_suspect) {
+        for (partition, tie) in view.ties.of.iter().filter(|(_, tie)| tie.suspicion > 0) {
             view.worker_of[*partition as usize]
-                .inspect(|it| *suspects.entry(*it).or_default() += 1);
+                .inspect(|it| *suspects.entry(*it).or_default() += tie.suspicion);
         }
         Self {
             view,
@@ -102,8 +102,8 @@ impl<'a> Usage<'a> {
             let view = self.view;
             self.holdings.remove(view, partition, from);
             self.spread.take(view, partition, from);
-            if view.is_tied(partition, |tie| tie.is_suspect) {
-                self.suspects.entry(from).and_modify(|count| *count -= 1);
+            if let Some(suspicion) = view.suspicion(partition) {
+                self.suspects.entry(from).and_modify(|sum| *sum -= suspicion);
             }
             self.update_hubs(partition, |by_node, rate| by_node.remove(&view.topology, from, rate));
         }
@@ -119,8 +119,8 @@ impl<'a> Usage<'a> {
         let view = self.view;
         self.holdings.add(view, partition, to);
         self.spread.put(view, partition, to);
-        if view.is_tied(partition, |tie| tie.is_suspect) {
-            *self.suspects.entry(to).or_default() += 1;
+        if let Some(suspicion) = view.suspicion(partition) {
+            *self.suspects.entry(to).or_default() += suspicion;
         }
         self.update_hubs(partition, |by_node, rate| by_node.add(&view.topology, to, rate));
     }

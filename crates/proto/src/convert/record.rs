@@ -7,8 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
     DescribedPartitions, Entry, Generation, Key, KeyedRecord, Load, Member, MemberState, Name,
-    Network, Owner, Partition, PartitionId, PartitionState, PlacedProcess, Record, Resources,
-    Revision, Session, TypedRecord, Versioned, Worker, WorkerState,
+    Network, Owner, OwnerState, Partition, PartitionId, PartitionState, PartitionStatus,
+    PlacedProcess, Record, Resources, Revision, Session, TypedRecord, Versioned, Worker,
+    WorkerState,
 };
 
 use super::{
@@ -117,6 +118,12 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             count: described.count,
             shares: described.shares.clone(),
         }),
+        TypedRecord::PartitionStatus(_, status) => Value::PartitionStatus(v1::PartitionStatus {
+            state: status.state.number(),
+            worker: name_or_empty(status.worker.as_ref()),
+            error: status.error.clone(),
+            failures: status.failures,
+        }),
         TypedRecord::Member(_, member) => Value::Member(v1::MemberRecord {
             peer_address: member.peer.clone(),
             client_address: member.client.clone(),
@@ -150,6 +157,14 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
     }
 }
 
+fn read_status(message: v1::PartitionStatus) -> Result<PartitionStatus, ConvertError> {
+    let mut status = PartitionStatus::default();
+    status.state = decode_enum(message.state, OwnerState::from_number).within("state")?;
+    status.worker = optional_name(&message.worker, "worker")?;
+    (status.error, status.failures) = (message.error, message.failures);
+    Ok(status)
+}
+
 fn read_value(
     key: &Key,
     session: Option<v1::SessionId>,
@@ -169,6 +184,9 @@ fn read_value(
         }
         Value::Described(v1::DescribedPartitions { count, shares }) => {
             Record::Described(Arc::new(DescribedPartitions { count, shares }))
+        }
+        Value::PartitionStatus(status) => {
+            Record::PartitionStatus(Arc::new(read_status(status).within("partition_status")?))
         }
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,

@@ -10,11 +10,12 @@ use quorate_core::{
     ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport, ConnectionState,
     ConnectionStatus, DescribedPartitions, EdgeThroughput, Entry, Epoch, Filter, Generation, Guard,
     Holder, Key, KeyRange, KeyedRecord, Kind, Load, LoadId, LogIndex, Member, MemberId,
-    MemberState, Name, Network, NetworkSpec, Operation, OperationReply, Owner, Parallelism,
-    Partition, PartitionId, PartitionPolicy, PartitionState, Permission, PlacedProcess, Pool,
-    PoolPolicy, Precondition, Preemption, Process, ProcessEdge, ProcessThroughput, Record,
-    Resources, RestoreEpoch, Revision, Right, Role, Session, SessionId, Severity, Tenant, Term,
-    Test, Throughput, Token, Transaction, TransactionReply, Versioned, Worker, WorkerState,
+    MemberState, Name, Network, NetworkSpec, Operation, OperationReply, Owner, OwnerState,
+    Parallelism, Partition, PartitionId, PartitionPolicy, PartitionState, PartitionStatus,
+    Permission, PlacedProcess, Pool, PoolPolicy, Precondition, Preemption, Process, ProcessEdge,
+    ProcessThroughput, Record, Resources, RestoreEpoch, Revision, Right, Role, Session, SessionId,
+    Severity, Tenant, Term, Test, Throughput, Token, Transaction, TransactionReply, Versioned,
+    Worker, WorkerState, internal::KINDS,
 };
 use quorate_proto::convert::{Consistency, Header, NetworkNumbers, ResumeToken, Start, WatchSpec};
 
@@ -32,7 +33,7 @@ pub(crate) fn revision() -> impl Strategy<Value = Revision> {
 }
 
 pub(crate) fn kind() -> impl Strategy<Value = Kind> {
-    select(Kind::ALL.to_vec())
+    select(KINDS.to_vec())
 }
 
 pub(crate) fn key() -> impl Strategy<Value = Key> {
@@ -273,6 +274,9 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
         (name(), network).prop_map(|(id, it)| (Key::network(&id), Record::Network(Arc::new(it)))),
         (partition_id(), partition())
             .prop_map(|(id, it)| (Key::partition(&id), Record::Partition(Arc::new(it)))),
+        (partition_id(), partition_status()).prop_map(|(id, it)| {
+            (Key::of::<PartitionStatus>(&id), Record::PartitionStatus(Arc::new(it)))
+        }),
         (connection_id(), connection())
             .prop_map(|(id, it)| (Key::connection(&id), Record::Connection(Arc::new(it)))),
         (connection_id(), connection_status()).prop_map(|(id, it)| {
@@ -325,6 +329,15 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
             }
         ),
     ]
+}
+
+fn partition_status() -> impl Strategy<Value = PartitionStatus> {
+    let fields = (select(OwnerState::ALL.to_vec()), option::of(name()), ".{0,12}", any::<u32>());
+    fields.prop_map(|fields| {
+        let mut status = PartitionStatus::default();
+        (status.state, status.worker, status.error, status.failures) = fields;
+        status
+    })
 }
 
 fn partition_id() -> impl Strategy<Value = PartitionId> {

@@ -1,7 +1,8 @@
 //! What is converted by its number or name has the same one on the wire.
 
 use quorate_core::{
-    ApplyOutcome, ConnectionState, Kind, PartitionState, Severity, WorkerState, plan::ProcessReason,
+    ApplyOutcome, ConnectionState, Kind, OwnerState, PartitionState, Severity, WorkerState,
+    internal::KINDS, plan::ProcessReason,
 };
 use quorate_proto::{Reason, v1};
 
@@ -12,7 +13,7 @@ fn on_the_wire(prefix: &str, name: &str) -> String {
 
 #[test]
 fn kinds_have_their_numbers() {
-    for kind in Kind::ALL {
+    for kind in KINDS {
         assert_eq!(v1::Kind::from(kind).as_str_name(), on_the_wire("KIND", kind.as_str()));
     }
     assert!(Kind::INTERNAL.iter().all(|kind| v1::Kind::from(*kind) == v1::Kind::Unspecified));
@@ -31,6 +32,7 @@ fn states_have_their_numbers() {
     check! {
         WorkerState as WorkerState = "WORKER_STATE",
         PartitionState as PartitionState = "PARTITION_STATE",
+        OwnerState as OwnerState = "OWNER_STATE",
         Severity as AlertSeverity = "ALERT_SEVERITY",
         ApplyOutcome as ApplyOutcome = "APPLY_OUTCOME",
         ProcessReason as ProcessReason = "PROCESS_REASON",

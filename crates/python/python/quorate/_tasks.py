@@ -35,16 +35,20 @@ class Task:
         done, _ = await asyncio.wait([self._task], timeout=timeout)
         return bool(done)
 
-    async def supervise(self, run: _native.Run) -> None:
-        """Waits for its end, and cancels it when the run must end."""
+    def cancel_with(self, work: _native.Run | _native.StateCall) -> None:
+        """Cancels it when Rust cancels the work that it does."""
 
-        async def cancel_when_lost() -> None:
-            await run.lost()
+        async def watch() -> None:
+            await work.cancelled()
             self._task.cancel()
 
-        watcher = Task(cancel_when_lost)
+        watcher = Task(watch)
+        self._task.add_done_callback(lambda _: watcher._task.cancel())
+
+    async def supervise(self, run: _native.Run) -> None:
+        """Waits for its end, and cancels it with the run."""
+        self.cancel_with(run)
         try:
             await self.join()
         finally:
-            watcher._task.cancel()
             self._task.cancel()

@@ -83,6 +83,11 @@ class Client:
         revision: int = await self.native.put(key, value, session.native if session else None, ttl)
         return revision
 
+    async def get_blob(self, key: str) -> bytes | None:
+        """Reads what `Shard.put_blob` has written; None when there is none."""
+        found: bytes | None = await self.native.get_blob(key)
+        return found
+
     async def expires_at(self, key: Text) -> float | None:
         """When an entry expires, in seconds since 1970 on the cluster's clock. None if it is absent or has no time to live."""
         at: float | None = await self.native.expires_at(key)
@@ -254,7 +259,7 @@ class Client:
         await self.native.pin(list(partitions), None, False)
 
     async def resume(self, *partitions: str) -> None:
-        """Ends the restart grace, backoff or warm-up of partitions now."""
+        """Ends the restart grace, probation or warm-up of partitions now."""
         await self.native.resume(list(partitions))
 
     async def holds(self, network: str | None = None) -> list[Hold]:

@@ -38,6 +38,20 @@ class Shard:
         """Whether this process still owns it. It turns false before another process gets the shard, and stays false."""
         return self._native.is_owned
 
+    @property
+    def is_leaving(self) -> bool:
+        """Whether its handoff has begun, or its ownership has ended. It turns false if a failed save cancels the move."""
+        return self._native.is_leaving
+
+    async def leaving(self, timeout: float | None = None) -> bool:
+        """Waits up to `timeout` seconds until `is_leaving`, and returns whether that happened."""
+        is_leaving: bool = await self._native.leaving(timeout)
+        return is_leaving
+
+    def give_back(self, error: object) -> None:
+        """Hands the shard off because this copy cannot serve it. The registry shows `error`, and another copy is preferred."""
+        self._native.give_back(repr(error) if isinstance(error, BaseException) else str(error))
+
     async def get(self, key: Text) -> Record | None:
         """Reads an entry, without a quorum if possible. It is linearizable if the key is only written through this shard."""
         found: Record | None = await self._native.get(key)
@@ -46,6 +60,15 @@ class Shard:
     async def put(self, key: Text, value: Text, *, ttl: float | None = None) -> int:
         """A fenced write. Returns the revision. With `ttl`, the key is deleted after that many seconds."""
         return (await self.transaction([], [Step.put(key, value, ttl=ttl)])).revision
+
+    async def put_blob(self, key: str, value: Text) -> None:
+        """A fenced, atomic write of a value that may be too large for one entry. Read it with `get_blob`."""
+        await self._native.put_blob(key, value)
+
+    async def get_blob(self, key: str) -> bytes | None:
+        """Reads what `put_blob` has written; None when there is none."""
+        found: bytes | None = await self._native.get_blob(key)
+        return found
 
     async def delete(self, key: Text) -> bool:
         """A fenced delete. Returns whether the key existed."""
@@ -100,14 +123,17 @@ class Route:
     state: Any
     """What `load` returned for a local shard. See `Shards.with_state`."""
 
-    def __init__(self, router: _native.Router, key: Text) -> None:
-        self._router, self._key = router, key
+    def __init__(self, router: _native.Router, key: Any, *, is_number: bool = False) -> None:
+        self._router, self._key, self._is_number = router, key, is_number
         self.shard = self.address = self.state = None
 
     async def __aenter__(self) -> Self:
         if self.shard is not None:
             raise RuntimeError("a route can be entered only once: ask the router again")
-        shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key)
+        if self._is_number:
+            shard = self._router.guard(self._key)
+        else:
+            shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key)
         self.shard = Shard(shard) if shard else None
         self.state = shard.state() if shard else None
         return self
@@ -135,6 +161,10 @@ class Router:
         """
         return Route(self._native, key)
 
+    def guard(self, number: int) -> Route:
+        """Like `route` for a shard's number, but it never waits: `shard` is None unless it is served here."""
+        return Route(self._native, number, is_number=True)
+
     async def wait_for_move(self, key: Text, address: str, timeout: float) -> bool:
         """Waits up to `timeout` seconds until the key is no longer routed to `address`, and returns whether that happened.
 
@@ -142,6 +172,24 @@ class Router:
         """
         has_moved: bool = await self._native.wait_for_move(key, address, timeout)
         return has_moved
+
+
+async def _dispatch(calls: _native.CallQueue, functions: dict[str, Callable[..., Any]]) -> None:
+    while call := await calls.next():
+        running = Task(_run, call, functions.get(call.kind))
+        if call.kind == "task":
+            running.cancel_with(call)
+
+
+async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> None:
+    shard, state = call.arguments()
+    arguments = (Shard(shard), state) if shard else (call.number,)
+    try:
+        call.finish(await function(*arguments) if function else None, None)
+    except BaseException as error:
+        call.finish(None, repr(error))
+        if not isinstance(error, Exception):
+            raise
 
 
 class StatefulShards:
@@ -157,8 +205,8 @@ class StatefulShards:
     async def __aenter__(self) -> Self:
         if self._native is not None:
             raise RuntimeError("shards can be entered only once: ask the client again")
-        self._native = await self._serve()
-        Task(self._dispatch)
+        self._native, calls = await self._serve()
+        Task(self._dispatch, calls)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -169,6 +217,11 @@ class StatefulShards:
         """A router whose routes are local for this copy's loaded shards, and have their `state`."""
         return Router(self._get().router())
 
+    @property
+    def is_ready(self) -> bool:
+        """For a readiness probe: false until the first loads have ended, while most loads fail, and outside the `with`."""
+        return self._native is not None and self._native.is_ready
+
     def owned(self) -> list[Shard]:
         """The loaded shards that this copy serves now, by number."""
         return [Shard(it) for it in self._get().owned()]
@@ -178,20 +231,9 @@ class StatefulShards:
             raise RuntimeError("shards are served only inside `with`")
         return self._native
 
-    async def _dispatch(self) -> None:
-        while call := await self._get().next_call():
-            Task(self._run, call)
-
-    async def _run(self, call: _native.StateCall) -> None:
-        shard, state = call.arguments()
-        arguments = (Shard(shard), state) if shard else (call.number,)
-        function = self._functions.get(call.kind)
-        try:
-            call.finish(await function(*arguments) if function else None, None)
-        except BaseException as error:
-            call.finish(None, repr(error))
-            if not isinstance(error, Exception):
-                raise
+    async def _dispatch(self, calls: _native.CallQueue) -> None:
+        """A method, so that the shards are served even if the caller keeps only the router."""
+        await _dispatch(calls, self._functions)
 
 
 class Shards:
@@ -209,16 +251,19 @@ class Shards:
     def __init__(
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
-        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **options}
+        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, "has_task": False, **options}
         self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
         self._last: _native.Shard | None = None
+        self._functions: dict[str, Callable[..., Any]] = {}
 
     async def __aenter__(self) -> Self:
         if self._joined is not None:
             raise RuntimeError("shards can be entered only once: ask the client again")
-        shards: _native.Shards = await self._client.serve_shards(*self._options)
+        shards, calls = await self._client.serve_shards(*self._options)
         self._joined = shards, Router(shards.router())
+        if self._functions:
+            Task(_dispatch, calls, self._functions)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -247,29 +292,49 @@ class Shards:
         """The shards that this copy serves now, by number."""
         return [Shard(it) for it in self._get()[0].owned()]
 
+    def with_task(self, task: Callable[[Shard], Any]) -> Self:
+        """Runs `task(shard)` for each owned shard. Call it before the `with`.
+
+        The task returns once `shard.leaving()` is true, and the handoff waits for that, up to `handoff_timeout`. After that
+        time, or if the shard is lost, it is cancelled, unless it runs in a thread. If it raises, it starts again; the third
+        exception within a minute gives the shard back.
+        """
+        if self._joined is not None:
+            raise RuntimeError("call with_task before the `with`")
+        check_job(task, "task", "a shard")
+        self._functions["task"] = lambda shard, _: task(shard)
+        self._options[3]["has_task"] = True
+        return self
+
     def with_state(
         self,
         load: Callable[[Shard, Any], Any],
         save: Callable[[Shard, Any], Any],
         *,
         preload: Callable[[int], Any] | None = None,
+        task: Callable[[Shard, Any], Any] | None = None,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
         `load(shard, preloaded)` returns the state, and requests wait for it. `save(shard, state)` runs after the shard's last
-        request. Both run concurrently across shards, and are retried if they raise. With the option `warm_up`,
+        request. Both run concurrently across shards, and are retried if they raise. The third failed `load` gives the shard
+        back, and a `save` or `preload` that keeps failing cancels an optional move. With the option `warm_up`,
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
+        `task(shard, state)` runs between `load` and `save`, as in `with_task`.
         """
         if self._joined is not None:
             raise RuntimeError("call with_state before the `with`")
-        functions: dict[str, Callable[..., Any]] = {"load": load, "save": save}
+        functions: dict[str, Callable[..., Any]] = {**self._functions, "load": load, "save": save}
+        if task is not None:
+            functions["task"] = task
         if preload is not None:
             if self._options[3]["warm_up"] is None:
                 raise ValueError("preload needs the option warm_up")
             functions["preload"] = preload
         for name, function in functions.items():
             check_job(function, name, "a shard")
-        return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options), functions)
+        options = {**self._options[3], "has_task": "task" in functions}
+        return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     async def warm_ups(self) -> AsyncIterator[WarmUp]:
         """The shards that are about to move here, until this copy leaves. There are none without the option `warm_up`."""

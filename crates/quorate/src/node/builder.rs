@@ -178,7 +178,7 @@ impl NodeBuilder {
                     .map_err(|error| StartError::of(StartErrorKind::Other, error))??;
                 let node = assemble(coordinator, security, threads, consensus)
                     .map_err(StartError::other)?;
-                node.client.background.node.get_or_init(|| (data_dir, node.member_id()));
+                node.client.background.node.get_or_init(|| data_dir);
                 wait_until_ready(&node, &waiting).await.map_err(StartError::other)?;
                 Ok(node)
             });

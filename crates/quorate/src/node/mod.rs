@@ -11,6 +11,7 @@ mod start_error;
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, thread, time::Duration};
 
 use futures::FutureExt as _;
+use quorate_client::internal::close_sessions;
 use quorate_core::MemberId;
 use quorate_node_core::internal::announce_stop;
 use tokio::{sync::oneshot, time::timeout};
@@ -91,7 +92,7 @@ impl Node {
         Error::Failed(self.coordinator().failed().await.to_string())
     }
 
-    /// Stops gracefully: hands off shards and singletons, transfers its vote and leadership, and
+    /// Stops gracefully: hands off shards and singletons, closes the sessions of its client and so releases their locks, transfers its vote and leadership, and
     /// closes the data directory. If you consume [`Shards::next`](crate::Shards::next), keep doing
     /// so during the shutdown.
     ///
@@ -124,7 +125,11 @@ impl Node {
                     save_other_copies(&client.background, &ends_quorum).await;
                 }
                 client.background.aborting.cancel();
-                if timeout(RELEASE_MAX, client.close()).await.is_err() {
+                let closing = async {
+                    client.close().await;
+                    close_sessions(&client).await;
+                };
+                if timeout(RELEASE_MAX, closing).await.is_err() {
                     tracing::debug!("the node's sessions expire instead of closing");
                 }
                 drop((routes, direct));

@@ -12,7 +12,7 @@ use quorate_core::Epoch;
 use tokio::{sync::Notify, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Shard, ShardGuard, progress::Progress};
+use super::{Shard, ShardGuard};
 
 /// How long after `Shards::stop` a host may ask for its first event.
 const FIRST_READ_MAX: Duration = Duration::from_secs(1);
@@ -41,7 +41,8 @@ fn ownership_id(shard: &Shard) -> OwnershipId {
 pub(super) struct Events {
     queue: Mutex<Queue>,
     changed: Notify,
-    pub(super) progress: Progress,
+    /// Notified when the host reads an event.
+    pub(super) read: Notify,
     /// Cancelled once this copy has left the set.
     pub(super) finished: CancellationToken,
     /// Cancelled when the host first asks for an event.
@@ -70,7 +71,7 @@ impl Events {
             let is_finished = self.finished.is_cancelled();
             let event = self.queue.lock().pop();
             if event.is_some() || is_finished {
-                self.progress.advance();
+                self.read.notify_one();
                 return event;
             }
             self.finished.run_until_cancelled(self.changed.notified()).await;

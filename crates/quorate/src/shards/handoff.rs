@@ -1,133 +1,328 @@
-//! One ownership period, from the grant to the point at which the partition may be released.
+//! Carries out the lifecycle's directives for a host in this process.
 //!
 //! ```text
-//! granted -> (load) -> routed here -> release requested -> requests finish -> save, or Leaving is dropped
-//!                           \____________ session lost, host blocked, handoff timeout ______-> lost
+//! Load: `load`, then route here -> Quiesce: requests and tasks finish -> Save: `save`, or `Leaving` is dropped
 //! ```
+//!
+//! Invariant: a shard is no longer owned when its loss is reported.
 
-use futures::future::{join, join_all};
-use quorate_client::OwnedPartition;
-use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
+use std::collections::BTreeMap;
 
-use super::{Shard, definition::numbers, lifecycle::Lifecycle, owner::Owner, shard::AnyState};
+use futures::{
+    FutureExt as _, StreamExt as _,
+    future::{AbortHandle, Abortable, BoxFuture, abortable, join_all, try_join_all},
+    stream::FuturesUnordered,
+};
+use quorate_client::{
+    Client, IncomingPartition, OwnedPartition,
+    internal::{Directive, Holder, Lifecycle, Step},
+};
+use quorate_core::{Epoch, PartitionId};
+use quorate_platform::task;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-/// A partition that may be released. Drop it afterwards, so that a shard is no longer owned when its
-/// loss is reported.
-pub(super) struct Ended<'a> {
-    pub(super) partition: OwnedPartition,
-    _shards: Vec<Option<Serving<'a>>>,
+use super::{Shard, WarmUp, definition::numbers, owner::Owner, shard::AnyState};
+
+/// How a piece of the host's work has ended.
+enum Outcome {
+    Loaded(Result<Vec<Option<AnyState>>, String>),
+    Quiesced,
+    /// With the reason why the state is lost all the same, if it is.
+    Saved(Result<Option<&'static str>, String>),
+    Discarded,
+    Prepared(Result<Vec<Option<AnyState>>, String>),
+    /// A move did not happen, although this copy was ready.
+    Abandoned,
 }
 
-/// Serves a partition's shards until `handoff` is cancelled and they are handed off, or until they are lost.
-pub(super) async fn own(
-    owner: &Owner,
-    client: quorate_client::Client,
-    partition: OwnedPartition,
-    handoff: CancellationToken,
-) -> Ended<'_> {
-    let shards = numbers(partition.processes()).map(|number| {
-        let has_load = owner.table.has_load.clone();
-        serve(owner, Shard::new(number, partition.clone(), client.clone(), has_load), &handoff)
-    });
-    let shards = join_all(shards);
-    let _shards = tokio::select! {
-        biased;
-        () = partition.ended() => Vec::new(),
-        (shards, ()) = join(shards, handoff.cancelled()) => shards,
-    };
-    Ended { partition, _shards }
-}
+/// Finished work, for [`Hosting::finish`].
+pub(super) struct Done(PartitionId, Outcome);
 
-/// Returns `None` if the handoff began before the shard was loaded.
-async fn serve<'a>(
+/// The shards of one copy, and the work in progress for them.
+pub(super) struct Hosting<'a> {
     owner: &'a Owner,
-    shard: Shard,
-    handoff: &CancellationToken,
-) -> Option<Serving<'a>> {
-    let Some(lifecycle) = &owner.lifecycle else {
-        let mut serving = Serving::begin(owner, shard, None);
-        serving.with_events(handoff).await;
-        return Some(serving);
-    };
-    let state = handoff.run_until_cancelled(lifecycle.load(&shard, &owner.table)).await?;
-    let mut serving = Serving::begin(owner, shard, Some(state.clone()));
-    serving.with_state(handoff, lifecycle, state).await;
-    Some(serving)
+    client: Client,
+    owned: BTreeMap<PartitionId, Owned<'a>>,
+    incoming: BTreeMap<PartitionId, Incoming>,
+    work: FuturesUnordered<Abortable<BoxFuture<'a, Done>>>,
+    /// Shards whose ends are reported once the holder has released them.
+    ended: Vec<Owned<'a>>,
 }
 
-/// A shard that is routed here. Dropping it reports how the ownership ended.
+struct Owned<'a> {
+    epoch: Epoch,
+    shards: Vec<Shard>,
+    /// Empty until all are loaded.
+    serving: Vec<Serving<'a>>,
+    work: Option<Work>,
+}
+
+struct Incoming {
+    preloaded: Vec<Option<AnyState>>,
+    /// Tells the host's warm-ups of the grant. Dropping it cancels them.
+    granted: watch::Sender<bool>,
+    _work: Work,
+}
+
+/// Dropping it cancels the work.
+struct Work(AbortHandle);
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl<'a> Hosting<'a> {
+    /// `client` makes the host's fenced writes.
+    pub(super) fn new(owner: &'a Owner, client: Client) -> Self {
+        let (owned, incoming, work, ended) = Default::default();
+        Self { owner, client, owned, incoming, work, ended }
+    }
+
+    /// Carries out all directives that the holder has.
+    pub(super) fn obey(&mut self, holder: &mut Holder) {
+        while let Some(directive) = holder.directive() {
+            match directive {
+                Directive::Prepare(partition) => self.prepare(&partition),
+                Directive::Cancel(partition) => drop(self.incoming.remove(partition.id())),
+                Directive::Own(it, epoch, step) => {
+                    self.step(&mut holder.lifecycle, (it, epoch), step)
+                }
+            }
+        }
+        holder.notify();
+        self.ended.clear();
+    }
+
+    /// Waits until some work has ended. Cancel safe.
+    pub(super) async fn done(&mut self) -> Done {
+        loop {
+            match self.work.next().await {
+                Some(Ok(done)) => return done,
+                Some(Err(_)) => {}
+                None => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Answers the directive that the work was for.
+    pub(super) fn finish(&mut self, lifecycle: &mut Lifecycle, Done(id, outcome): Done) {
+        let (now, owner) = (Instant::now(), self.owner);
+        match (outcome, self.owned.get_mut(&id)) {
+            (Outcome::Prepared(Ok(preloaded)), _) => {
+                let work = self.start(&id, sleep(owner.move_max()).map(|()| Outcome::Abandoned));
+                self.incoming
+                    .entry(id.clone())
+                    .and_modify(|it| (it.preloaded, it._work) = (preloaded, work));
+                lifecycle.prepared(&id, now);
+            }
+            (Outcome::Prepared(Err(error)), _) => lifecycle.preload_failed(&id, &error, now),
+            (Outcome::Abandoned, _) => drop(self.incoming.remove(&id)),
+            (_, None) => {}
+            (Outcome::Loaded(Ok(states)), Some(owned)) => {
+                let serve = |(shard, state)| Serving::begin(owner, shard, state);
+                owned.serving = owned.shards.iter().cloned().zip(states).map(serve).collect();
+                lifecycle.loaded(&id, owned.epoch, now);
+            }
+            (Outcome::Loaded(Err(error)), Some(owned)) => {
+                owned.shards.iter().for_each(|it| owner.table.explain(it.number(), &error));
+                lifecycle.failed(&id, owned.epoch, &error, now);
+                self.owned.remove(&id);
+            }
+            (Outcome::Quiesced, Some(owned)) => lifecycle.quiesced(&id, owned.epoch, now),
+            (Outcome::Saved(Err(error)), Some(owned)) => {
+                lifecycle.failed(&id, owned.epoch, &error, now)
+            }
+            (Outcome::Saved(Ok(loss)), Some(&mut Owned { epoch, .. })) => {
+                self.end(lifecycle, (&id, epoch), loss);
+            }
+            (Outcome::Discarded, Some(&mut Owned { epoch, .. })) => {
+                self.end(lifecycle, (&id, epoch), None)
+            }
+        }
+    }
+
+    fn step(
+        &mut self,
+        lifecycle: &mut Lifecycle,
+        (partition, epoch): (OwnedPartition, Epoch),
+        step: Step,
+    ) {
+        let (id, owner) = (partition.id().clone(), self.owner);
+        if self.owned.get(&id).is_some_and(|it| it.epoch != epoch) {
+            self.owned.remove(&id);
+        }
+        let owned = self.owned.get_mut(&id);
+        let work = match (step, owned) {
+            (Step::Load, None) => return self.load(partition),
+            (Step::Load, Some(owned)) if owned.serving.is_empty() => return,
+            (Step::Load, Some(_)) => return lifecycle.loaded(&id, epoch, Instant::now()),
+            (Step::Quiesce, Some(owned)) if !owned.serving.is_empty() => {
+                owned.serving.iter().for_each(Serving::withdraw);
+                unguarded(&owned.shards).map(|()| Outcome::Quiesced).boxed()
+            }
+            (Step::Save { is_idle }, Some(owned)) => save(owner, owned, is_idle),
+            (Step::Resume, Some(owned)) => {
+                return owned.serving.iter_mut().for_each(Serving::publish);
+            }
+            // The next session waits for the requests in flight.
+            (Step::Discard(cause), Some(owned)) if !partition.may_act() => {
+                owned.serving.drain(..).for_each(|mut it| it.loss = Some(cause.clone()));
+                unguarded(&owned.shards).map(|()| Outcome::Discarded).boxed()
+            }
+            (Step::Discard(cause) | Step::Overdue(cause), _) => {
+                return self.end(lifecycle, (&id, epoch), Some(&cause));
+            }
+            _ => return self.end(lifecycle, (&id, epoch), None),
+        };
+        let work = self.start(&id, work);
+        self.owned.entry(id).and_modify(|it| it.work = Some(work));
+    }
+
+    fn load(&mut self, partition: OwnedPartition) {
+        let (id, owner) = (partition.id(), self.owner);
+        let incoming = self.incoming.remove(id).inspect(|it| _ = it.granted.send_replace(true));
+        let mut preloaded = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
+        let shard = |number| {
+            Shard::new(number, partition.clone(), self.client.clone(), owner.inbox.clone())
+        };
+        let shards: Vec<Shard> = numbers(partition.processes()).map(shard).collect();
+        let loads = shards.iter().map(|shard| {
+            let (shard, preloaded) = (shard.clone(), preloaded.next().flatten());
+            async move {
+                let Some(callbacks) = &owner.state else { return Ok(None) };
+                owner.table.explain(shard.number(), "load has not finished");
+                callbacks.load(shard, preloaded).await.map(Some)
+            }
+        });
+        let work = self.start(id, try_join_all(loads).map(Outcome::Loaded));
+        let owned =
+            Owned { epoch: partition.epoch(), shards, serving: Vec::new(), work: Some(work) };
+        self.owned.insert(id.clone(), owned);
+    }
+
+    /// Runs `preload`, or tells the host of the shards and waits until it is ready for all.
+    fn prepare(&mut self, partition: &IncomingPartition) {
+        let (owner, (granted, outcome)) = (self.owner, watch::channel(false));
+        let (numbers, tracker) = (numbers(partition.processes()), TaskTracker::new());
+        let work = if let Some(callbacks) = &owner.state {
+            try_join_all(numbers.map(|it| callbacks.preload(it))).map(Outcome::Prepared).boxed()
+        } else {
+            for number in numbers {
+                let (token, granted, patience) =
+                    (tracker.token(), outcome.clone(), owner.move_max());
+                owner.warm_ups.push(WarmUp { number, token, granted, patience });
+            }
+            tracker.close();
+            async move { tracker.wait().map(|()| Outcome::Prepared(Ok(Vec::new()))).await }.boxed()
+        };
+        let incoming =
+            Incoming { preloaded: Vec::new(), granted, _work: self.start(partition.id(), work) };
+        self.incoming.insert(partition.id().clone(), incoming);
+    }
+
+    /// Lets the partition go. `loss` is the reason, unless it was handed off.
+    fn end(
+        &mut self,
+        lifecycle: &mut Lifecycle,
+        (id, epoch): (&PartitionId, Epoch),
+        loss: Option<&str>,
+    ) {
+        if let Some(mut owned) = self.owned.remove(id) {
+            if loss.is_some() && self.owner.state.is_none() {
+                tracing::warn!(shard = %id, "releasing a shard whose guard was not dropped or whose Leaving event was not read");
+            }
+            owned.serving.iter_mut().for_each(|it| it.loss = loss.map(str::to_owned));
+            owned.shards.iter().for_each(|it| self.owner.table.explain(it.number(), ""));
+            self.ended.push(owned);
+        }
+        lifecycle.stopped(id, epoch, Instant::now());
+    }
+
+    fn start(&self, id: &PartitionId, work: impl Future<Output = Outcome> + Send + 'a) -> Work {
+        let id = id.clone();
+        let (work, handle) = abortable(work.map(|outcome| Done(id, outcome)).boxed());
+        self.work.push(work);
+        Work(handle)
+    }
+}
+
+fn unguarded(shards: &[Shard]) -> impl Future<Output = ()> + use<> {
+    let waits = shards.iter().cloned().map(|it| async move { it.unguarded().await });
+    join_all(waits.collect::<Vec<_>>()).map(drop)
+}
+
+/// Runs `save`, or has the host read and drop `Leaving`.
+fn save<'a>(owner: &'a Owner, owned: &mut Owned<'a>, is_idle: bool) -> BoxFuture<'a, Outcome> {
+    let saves = owned.serving.iter_mut().map(|serving| {
+        serving.task = None;
+        let (shard, state) = (serving.shard.clone(), serving.state.clone());
+        async move {
+            match owner.state.as_ref().zip(state) {
+                // A stuck request must not cost the changes of all others, so the state is saved regardless.
+                Some((callbacks, state)) => callbacks.save(shard, state).await?,
+                None if is_idle => {
+                    owner.events.leaving(&shard).await;
+                    shard.unguarded().await;
+                }
+                None => {}
+            }
+            Ok(())
+        }
+    });
+    let loss = (!is_idle).then_some("it was saved while a request still held it");
+    try_join_all(saves.collect::<Vec<_>>()).map(move |it| Outcome::Saved(it.map(|_| loss))).boxed()
+}
+
+/// A shard that requests could reach. Dropping it reports how the ownership ended.
 struct Serving<'a> {
     owner: &'a Owner,
     shard: Shard,
+    state: Option<AnyState>,
+    task: Option<AbortOnDropHandle<()>>,
     /// Why the shard is lost if it ends now. `None` once it is handed off.
     loss: Option<String>,
 }
 
 impl<'a> Serving<'a> {
     fn begin(owner: &'a Owner, shard: Shard, state: Option<AnyState>) -> Self {
+        let loss = Some("the ownership ended without a handoff".to_owned());
+        let mut serving = Self { owner, shard, state, task: None, loss };
         owner.metrics.owned.inc();
-        owner.table.publish(&shard, state);
-        owner.events.gained(&shard);
-        Self { owner, shard, loss: Some("the ownership ended without a handoff".to_owned()) }
+        serving.publish();
+        owner.events.gained(&serving.shard);
+        serving
     }
 
-    async fn with_events(&mut self, handoff: &CancellationToken) {
-        let Owner { events, handoff_timeout, .. } = self.owner;
-        let leaving = async {
-            events.leaving(&self.shard).await;
-            self.shard.unguarded().await;
-        };
-        if self.finish_requests(handoff).await
-            && events.progress.completes(*handoff_timeout, leaving).await
-        {
-            self.loss = None;
-        } else {
-            tracing::warn!(
-                shard = %self.shard.partition().id(),
-                timeout = ?handoff_timeout,
-                "releasing a shard whose guard was not dropped or whose Leaving event was not read"
-            );
-        }
+    fn publish(&mut self) {
+        self.shard.set_leaving(false);
+        self.owner.table.publish(&self.shard, self.state.clone());
+        let supervise = |job| super::job::supervise(job, self.shard.guard(self.state.clone()));
+        self.task =
+            self.owner.job.clone().map(supervise).map(task::spawn).map(AbortOnDropHandle::new);
     }
 
-    async fn with_state(
-        &mut self,
-        handoff: &CancellationToken,
-        lifecycle: &Lifecycle,
-        state: AnyState,
-    ) {
-        let Owner { events, handoff_timeout, .. } = self.owner;
-        // A stuck request must not cost the changes of all others, so the state is saved regardless.
-        let is_idle = self.finish_requests(handoff).await;
-        let cause = self.loss.insert("save did not finish in time".to_owned());
-        if events
-            .progress
-            .completes(*handoff_timeout, lifecycle.save(&self.shard, state, cause))
-            .await
-        {
-            self.loss = (!is_idle).then(|| "it was saved while a request still held it".to_owned());
-        }
-    }
-
-    /// Waits for the handoff to start, then for the routed requests. Returns false if they time out.
-    async fn finish_requests(&self, handoff: &CancellationToken) -> bool {
-        handoff.cancelled().await;
+    fn withdraw(&self) {
         self.owner.table.withdraw(&self.shard);
-        timeout(self.owner.handoff_timeout, self.shard.unguarded()).await.is_ok()
+        self.shard.set_leaving(true);
     }
 }
 
 impl Drop for Serving<'_> {
     fn drop(&mut self) {
-        let Owner { table, events, lifecycle, metrics, .. } = self.owner;
-        table.withdraw(&self.shard);
+        let Owner { events, state, metrics, .. } = self.owner;
+        self.withdraw();
         metrics.owned.dec();
         let Some(cause) = self.loss.take() else { return metrics.handed_off.inc() };
         metrics.lost.inc();
-        match lifecycle {
-            Some(lifecycle) => lifecycle.report_loss(self.shard.number(), cause),
-            None => events.lost(&self.shard),
+        if let Some(callbacks) = state {
+            return callbacks.report_loss(self.shard.number(), cause);
         }
+        events.lost(&self.shard);
     }
 }

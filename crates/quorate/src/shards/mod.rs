@@ -9,39 +9,42 @@
 //!   events, or load and save             router
 //! ```
 
+mod callbacks;
 mod definition;
 mod events;
 pub(crate) mod external;
 mod handoff;
-mod lifecycle;
+mod job;
 mod map;
 pub(crate) mod metrics;
 mod owner;
 pub(crate) mod pause;
-mod progress;
 mod router;
 mod shard;
 pub(crate) mod stateful;
 mod table;
-mod takeover;
 mod warm_up;
 
 use std::{sync::Arc, time::Duration};
 
-use futures::future::BoxFuture;
-use quorate_client::{WorkerProfile, definition::OwnershipOptions};
-use quorate_core::Name;
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate_client::definition::OwnershipOptions;
 use quorate_platform::task::inherit;
-use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, oneshot},
+    task::JoinHandle,
+    time::sleep,
+};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
+    callbacks::StateKeeper,
     definition::{CopyOptions, Definition},
     events::Events,
-    lifecycle::Lifecycle,
     owner::Owner,
     pause::ServedSet,
-    takeover::RunLock,
+    shard::Inbox,
 };
 pub use self::{
     events::ShardEvent,
@@ -51,7 +54,7 @@ pub use self::{
     warm_up::{WarmUp, WarmUps},
 };
 use crate::{
-    Client, Error,
+    Client, Error, JobError,
     background::{LogLimit, RETRY_AFTER},
 };
 
@@ -69,12 +72,13 @@ impl Client {
             handoff_timeout: HANDOFF_TIMEOUT,
             copy: CopyOptions::default(),
             ownership: OwnershipOptions::default(),
+            task: None,
         }
     }
 }
 
 /// A shard set that this process may serve or route to. See [`Client::shards`].
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 #[must_use = "call serve_at or router"]
 pub struct ShardSet {
     client: Client,
@@ -83,6 +87,14 @@ pub struct ShardSet {
     handoff_timeout: Duration,
     copy: CopyOptions,
     ownership: OwnershipOptions,
+    task: Option<job::Task>,
+}
+
+impl std::fmt::Debug for ShardSet {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut set = f.debug_struct("ShardSet");
+        set.field("name", &self.name).field("count", &self.count).finish_non_exhaustive()
+    }
 }
 
 impl ShardSet {
@@ -130,11 +142,24 @@ impl ShardSet {
         self
     }
 
+    /// Runs `task` for each shard while this copy serves it, on the runtime that calls `serve_at`.
+    ///
+    /// The task should return after [`Shard::leaving`]: the handoff waits for it, up to the handoff timeout. It is
+    /// cancelled if the shard is lost. After an error or a panic it starts again a second later, and the third within a
+    /// minute [gives the shard back](Shard::give_back).
+    pub fn with_task<Task>(mut self, task: impl Fn(Shard) -> Task + Send + Sync + 'static) -> Self
+    where
+        Task: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        self.task = Some(Arc::new(move |(shard, _)| task(shard).boxed()));
+        self
+    }
+
     /// Creates the set unless it exists, and takes this copy's share of it. Routers elsewhere get
     /// `address`, which also identifies this copy across restarts unless it has an identity.
     ///
-    /// After a crash, it waits until the previous run's session has expired, unless the data directory of
-    /// an embedded node proves that run dead. On an embedded node, it also waits for a quorum.
+    /// After a crash, it waits until the previous run's session has expired, unless a file lock on this
+    /// machine proves that run dead. On an embedded node, it also waits for a quorum.
     ///
     /// # Errors
     /// Fails with [`Error::Invalid`] if the set exists with another count or another live process
@@ -148,12 +173,12 @@ impl ShardSet {
     fn start(
         self,
         address: String,
-        lifecycle: Option<Arc<Lifecycle>>,
+        state: Option<Arc<StateKeeper>>,
     ) -> BoxFuture<'static, Result<Shards, Error>> {
         Box::pin(async move {
             let mut log = LogLimit::default();
             loop {
-                match self.serve(&address, lifecycle.clone()).await {
+                match self.serve(&address, state.clone()).await {
                     Err(error) if self.client.should_retry_startup(&error, &mut log) => {
                         sleep(RETRY_AFTER).await
                     }
@@ -163,57 +188,41 @@ impl ShardSet {
         })
     }
 
-    /// On an embedded node, ends what an earlier run has left: a pause, and its session.
-    async fn recover(
-        &self,
-        set: &Name,
-        profile: &mut WorkerProfile,
-    ) -> Result<Option<RunLock>, Error> {
-        let Some((dir, member)) = self.client.background.node.get() else { return Ok(None) };
-        pause::resume(&self.client, set).await?;
-        let lock = RunLock::acquire(dir, *member, set).unwrap_or_else(|error| {
-            tracing::warn!(%set, %error, "cannot lock the set's file; a restart after a crash waits for the session TTL");
-            None
-        });
-        if let Some(lock) = &lock {
-            lock.take_over(&self.client.background.control, profile).await?;
-        }
-        Ok(lock)
-    }
-
-    async fn serve(
-        &self,
-        address: &str,
-        lifecycle: Option<Arc<Lifecycle>>,
-    ) -> Result<Shards, Error> {
+    async fn serve(&self, address: &str, state: Option<Arc<StateKeeper>>) -> Result<Shards, Error> {
         let background = &self.client.background;
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
         let definition = Definition::new(&self.name, self.count)?;
-        let (worker, mut profile, options) = external::enroll(self, address).await?;
-        let lock = self.recover(&definition.name, &mut profile).await?;
+        let (worker, profile, options) = external::enroll(self, address).await?;
+        if background.node.get().is_some() {
+            pause::resume(&self.client, &definition.name).await?;
+        }
         let is_paused = pause::follow(&self.client, &definition.name).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
         let warm_ups = WarmUps::new(stop.clone());
-        if let Some(lifecycle) = lifecycle.clone() {
+        if state.is_some() {
             events.unsubscribe();
-            background.follow(lifecycle.warm_up(warm_ups.clone()));
         }
+        let (given_back, giving_back) = mpsc::unbounded_channel();
         let served = ServedSet {
             definition: definition.clone(),
             worker: worker.clone(),
-            events: lifecycle.is_none().then(|| events.clone()),
+            events: state.is_none().then(|| events.clone()),
+            table: router.table().clone(),
             timeout: self.handoff_timeout.saturating_mul(2).saturating_add(self.client.session_ttl),
         };
         let owner = Owner {
-            lifecycle,
-            lock,
+            state,
+            job: self.task.clone().map(|task| (task, Handle::current())),
+            lock: background.run_lock(&format!("shards-{}", self.name)),
+            inbox: Inbox { loads: Default::default(), given_back },
             is_paused,
             metrics: background.shard_metrics.of(&self.name),
             options,
-            warm_ups: self.ownership.warm_up_ms.map(|_| warm_ups.clone()),
+            warms_up: self.ownership.warm_up_ms.is_some(),
+            warm_ups: warm_ups.clone(),
             client: self.client.clone(),
             host: self.client.host(),
             definition,
@@ -225,7 +234,9 @@ impl ShardSet {
             stop: stop.clone(),
         };
         let (registered, registration) = oneshot::channel();
-        let task = background.owners.spawn_on(inherit(owner.run(registered)), &background.runtime);
+        let task = background
+            .owners
+            .spawn_on(inherit(owner.run(registered, giving_back)), &background.runtime);
         let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
         background.served.lock().insert(self.name.clone(), served);

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{definition::Definition, events::Events};
+use super::{definition::Definition, events::Events, table::Table};
 use crate::{background::Background, mirror::LiveMirror};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -33,6 +33,7 @@ pub(crate) struct ServedSet {
     pub(super) worker: Name,
     /// `None` for a set with `load` and `save`. Others have state only if the host reads their events.
     pub(super) events: Option<Arc<Events>>,
+    pub(super) table: Arc<Table>,
     /// How long the other copies may take to release another shard.
     pub(super) timeout: Duration,
 }
@@ -82,6 +83,10 @@ pub(crate) async fn save_other_copies<'a>(background: &Background, ends_quorum: 
 }
 
 impl ServedSet {
+    pub(crate) fn is_ready(&self) -> bool {
+        self.table.is_ready()
+    }
+
     async fn pause(&self, client: &Client, ends_quorum: EndsQuorum<'_>) {
         let mut session = None;
         let waited = self.wait_for_others(client, &mut session, ends_quorum).await;

@@ -71,6 +71,16 @@ impl Router {
         self.0.table.route(self.shard_of(key))
     }
 
+    /// Returns the guard of a shard by its number, if this process serves it. Keep it while you work on the shard: a
+    /// handoff waits for it.
+    #[must_use]
+    pub fn guard(&self, number: u32) -> Option<ShardGuard> {
+        match self.0.table.route(number)? {
+            Route::Local(guard) => Some(guard),
+            Route::Remote(_) => None,
+        }
+    }
+
     /// Returns where a key is served. Waits while its shard has no owner or is moving.
     ///
     /// # Errors

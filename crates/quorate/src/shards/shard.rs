@@ -2,6 +2,7 @@
 
 use std::{
     any::Any,
+    fmt::Display,
     ops::Deref,
     sync::{
         Arc,
@@ -10,14 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_client::{
     Call, Client, Error, FoundRecord, IntoKey, IntoRange, OwnedPartition, TransactionBuilder,
-    internal::{fenced_transaction, get_direct, owner_read_revision},
+    internal::{Loads, fenced_transaction, get_direct, owner_read_revision},
     transaction::Commit,
 };
 use quorate_core::Epoch;
-use tokio::sync::Notify;
+use tokio::sync::{mpsc, watch};
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
 /// The host's state of a shard.
@@ -34,9 +34,17 @@ struct State {
     client: Client,
     guards: TaskTracker,
     was_routed: AtomicBool,
-    load: Mutex<Option<f64>>,
-    /// Notified of the first reported load.
-    has_load: Arc<Notify>,
+    is_leaving: watch::Sender<bool>,
+    is_given_back: AtomicBool,
+    inbox: Inbox,
+}
+
+/// Where shards send what the host says about them.
+#[derive(Debug, Clone)]
+pub(super) struct Inbox {
+    pub(super) loads: Loads,
+    /// Each shard sends at most one.
+    pub(super) given_back: mpsc::UnboundedSender<(OwnedPartition, String)>,
 }
 
 /// Keeps a shard from being handed off until it is dropped, for at most the handoff timeout.
@@ -52,7 +60,7 @@ impl Shard {
         number: u32,
         partition: OwnedPartition,
         client: Client,
-        has_load: Arc<Notify>,
+        inbox: Inbox,
     ) -> Self {
         let guards = TaskTracker::new();
         // Closing a tracker only lets its wait end; it still hands out tokens.
@@ -63,8 +71,9 @@ impl Shard {
             client,
             guards,
             was_routed: false.into(),
-            load: Mutex::default(),
-            has_load,
+            is_leaving: watch::Sender::new(false),
+            is_given_back: false.into(),
+            inbox,
         }))
     }
 
@@ -91,6 +100,33 @@ impl Shard {
     /// Waits until [`Shard::is_owned`] is false.
     pub async fn ended(&self) {
         self.0.partition.ended().await;
+    }
+
+    /// Returns whether the shard's handoff has begun, or its ownership has ended. It turns false again if a failed save
+    /// cancels the move.
+    #[must_use]
+    pub fn is_leaving(&self) -> bool {
+        *self.0.is_leaving.borrow() || !self.is_owned()
+    }
+
+    /// Waits until [`Shard::is_leaving`] is true. Work that holds a [`ShardGuard`] should then finish: fenced writes
+    /// succeed until it has. Cancel-safe.
+    pub async fn leaving(&self) {
+        let mut is_leaving = self.0.is_leaving.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_leaving.wait_for(|it| *it) => {}
+            () = self.ended() => {}
+        }
+    }
+
+    /// Gives up a shard that this copy cannot serve. It is handed off as usual, and tried on another copy. The registry
+    /// shows it as failed, with this error.
+    pub fn give_back(&self, error: impl Display) {
+        if !self.0.is_given_back.swap(true, Ordering::Relaxed) {
+            // A copy that has left owns nothing.
+            drop(self.0.inbox.given_back.send((self.0.partition.clone(), error.to_string())));
+        }
     }
 
     /// Reads an entry, without a quorum if possible. The read is linearizable, provided that the key is
@@ -131,15 +167,11 @@ impl Shard {
     /// Reports the shard's load to the balancer, from 0 (idle) to 1 (fully busy); other values are
     /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
     pub fn report_load(&self, load: f64) {
-        if !load.is_nan() && self.0.load.lock().replace(load.clamp(0.0, 1.0)).is_none() {
-            self.0.has_load.notify_one();
-        }
+        self.0.inbox.loads.set(&self.0.partition, load);
     }
 
-    /// Returns the reported load, in parts per million.
-    #[expect(clippy::cast_possible_truncation, reason = "the load is between 0 and 1")]
-    pub(super) fn load_ppm(&self) -> Option<u64> {
-        self.0.load.lock().map(|load| (load * 1e6) as u64)
+    pub(super) fn set_leaving(&self, is_leaving: bool) {
+        self.0.is_leaving.send_replace(is_leaving);
     }
 
     pub(super) fn partition(&self) -> &OwnedPartition {

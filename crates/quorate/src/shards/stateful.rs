@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 
 use super::{
     Router, Shard, ShardGuard, ShardSet, Shards,
-    lifecycle::{Callbacks, Lifecycle},
+    callbacks::{Callbacks, StateKeeper},
     shard::AnyState,
 };
 use crate::{Error, JobError};
@@ -28,14 +28,15 @@ pub struct StatefulShardSet<S> {
 #[must_use = "dropping it gives the shards up"]
 pub struct StatefulShards<S> {
     shards: Shards,
-    lifecycle: Arc<Lifecycle>,
+    keeper: Arc<StateKeeper>,
     state: PhantomData<fn() -> S>,
 }
 
 impl ShardSet {
     /// Gives each shard a state in memory. Both functions run on the runtime that calls `serve_at`,
     /// concurrently across shards. They are retried after an error or a panic and can be cancelled, so
-    /// they must be idempotent.
+    /// they must be idempotent. After three failures, `load` gives the shard back, and `save` cancels a move that was
+    /// optional.
     ///
     /// `load` runs after the grant, and requests wait for it. Its second argument is the result of
     /// [`StatefulShardSet::warm_up`], if any. `save` runs after the shard's last request and before
@@ -50,7 +51,6 @@ impl ShardSet {
         Load: Future<Output = Result<S, JobError>> + Send + 'static,
         Save: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let typed = |state: AnyState| state.downcast::<S>().expect("the callbacks produce an S");
         let callbacks = Callbacks {
             load: Arc::new(move |(shard, preloaded)| {
                 load(shard, preloaded.map(typed).and_then(Arc::into_inner)).map_ok(erase).boxed()
@@ -62,13 +62,18 @@ impl ShardSet {
     }
 }
 
+fn typed<S: Send + Sync + 'static>(state: AnyState) -> Arc<S> {
+    state.downcast().expect("the callbacks produce an S")
+}
+
 fn erase<S: Send + Sync + 'static>(state: S) -> AnyState {
     Arc::new(state)
 }
 
 impl<S: Send + Sync + 'static> StatefulShardSet<S> {
     /// Makes a planned move wait up to `timeout` for `preload`, which gets the shard's number. The
-    /// previous owner still serves the shard meanwhile, so `load` must bring the result up to date.
+    /// previous owner still serves the shard meanwhile, so `load` must bring the result up to date. An error cancels
+    /// a move that was optional.
     pub fn warm_up<Preload>(
         mut self,
         timeout: Duration,
@@ -82,15 +87,29 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Self { set: self.set.warm_up(timeout), ..self }
     }
 
+    /// Like [`ShardSet::with_task`], with the shard's state. The task starts after `load`, and ends before `save`.
+    pub fn with_task<Task>(
+        mut self,
+        task: impl Fn(Shard, Arc<S>) -> Task + Send + Sync + 'static,
+    ) -> Self
+    where
+        Task: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        self.set.task = Some(Arc::new(move |(shard, state)| {
+            task(shard, typed(state.expect("a shard of this set has a state"))).boxed()
+        }));
+        self
+    }
+
     /// Takes this copy's share of the set, like [`ShardSet::serve_at`].
     ///
     /// # Errors
     /// Fails like [`ShardSet::serve_at`].
     pub async fn serve_at(self, address: impl ToString) -> Result<StatefulShards<S>, Error> {
         let Self { set, callbacks, state } = self;
-        let lifecycle = Arc::new(Lifecycle::new(set.name.clone(), callbacks, Handle::current()));
-        let shards = set.start(address.to_string(), Some(lifecycle.clone())).await?;
-        Ok(StatefulShards { shards, lifecycle, state })
+        let keeper = Arc::new(StateKeeper::new(set.name.clone(), callbacks, Handle::current()));
+        let shards = set.start(address.to_string(), Some(keeper.clone())).await?;
+        Ok(StatefulShards { shards, keeper, state })
     }
 }
 
@@ -107,7 +126,7 @@ impl<S: 'static> StatefulShards<S> {
     /// Panics if the guard is from another set.
     #[must_use]
     pub fn state<'a>(&self, shard: &'a ShardGuard) -> &'a S {
-        let is_ours = shard.partition().id().network.as_str() == self.lifecycle.set;
+        let is_ours = shard.partition().id().network.as_str() == self.keeper.set;
         state_of(shard).filter(|_| is_ours).expect("the guard must come from this set's router")
     }
 
@@ -117,12 +136,20 @@ impl<S: 'static> StatefulShards<S> {
         self.shards.owned()
     }
 
+    /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or it has had
+    /// none for three seconds, and while it fails to load more shards than it has served, and more than one.
+    /// [`Client::is_ready`](crate::Client::is_ready) includes it.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.shards.router.table().is_ready() && !self.shards.stop.is_cancelled()
+    }
+
     /// Waits until shards have ended without being saved, and returns [`Error::StateLost`]. It returns
     /// each loss once. Cancel-safe.
     pub async fn lost(&self) -> Error {
         loop {
-            let has_losses = self.lifecycle.has_losses.notified();
-            if let Some(error) = self.lifecycle.take_losses() {
+            let has_losses = self.keeper.has_losses.notified();
+            if let Some(error) = self.keeper.take_losses() {
                 return error;
             }
             has_losses.await;
@@ -138,7 +165,7 @@ impl<S: 'static> StatefulShards<S> {
     pub async fn stop(&self) -> Result<(), Error> {
         self.shards.stop();
         self.shards.events.0.finished.cancelled().await;
-        self.lifecycle.losses().map_or(Ok(()), Err)
+        self.keeper.losses().map_or(Ok(()), Err)
     }
 }
 

@@ -24,8 +24,8 @@ pub(super) struct Table {
     has_left: AtomicBool,
     /// Whether another copy accepts shards.
     has_successor: AtomicBool,
-    /// Notified when the host first reports a load for a shard.
-    pub(super) has_load: Arc<Notify>,
+    /// False while this process has yet to load its first shards, or cannot.
+    is_ready: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -35,21 +35,6 @@ struct Slot {
     /// Why a shard that was granted to this process is not served yet.
     loading: Option<String>,
     remote: Option<Arc<str>>,
-}
-
-/// Marks a shard as loading, until it is dropped.
-pub(super) struct Loading<'a>(&'a Table, u32);
-
-impl Loading<'_> {
-    pub(super) fn explain(&self, cause: &str) {
-        self.0.change(self.1, |slot| slot.loading = Some(cause.to_owned()));
-    }
-}
-
-impl Drop for Loading<'_> {
-    fn drop(&mut self) {
-        self.0.change(self.1, |slot| slot.loading = None);
-    }
 }
 
 impl Table {
@@ -62,7 +47,7 @@ impl Table {
             is_stopped: false.into(),
             has_left: false.into(),
             has_successor: false.into(),
-            has_load: Arc::default(),
+            is_ready: true.into(),
         }
     }
 
@@ -83,7 +68,9 @@ impl Table {
 
     /// Routes a shard's requests to this process.
     pub(super) fn publish(&self, shard: &Shard, state: Option<AnyState>) {
-        self.change(shard.number(), |slot| (slot.local, slot.state) = (Some(shard.clone()), state));
+        self.change(shard.number(), |slot| {
+            (slot.local, slot.state, slot.loading) = (Some(shard.clone()), state, None);
+        });
     }
 
     /// Stops routing a shard's requests to this process, unless a later epoch has replaced this
@@ -97,13 +84,25 @@ impl Table {
     }
 
     pub(super) fn set_remote(&self, number: u32, address: Option<Arc<str>>) {
-        self.change(number, |slot| slot.remote = address);
+        self.change(number, |slot| {
+            slot.loading.take_if(|_| address.is_some());
+            slot.remote = address;
+        });
     }
 
-    pub(super) fn loading(&self, number: u32) -> Loading<'_> {
-        let loading = Loading(self, number);
-        loading.explain("load has not finished");
-        loading
+    /// Records why a shard that was granted to this process is not served. An empty cause clears that.
+    pub(super) fn explain(&self, number: u32, cause: &str) {
+        self.change(number, |slot| {
+            slot.loading = Some(cause.to_owned()).filter(|it| !it.is_empty())
+        });
+    }
+
+    pub(super) fn set_ready(&self, is_ready: bool) {
+        self.is_ready.store(is_ready, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::SeqCst)
     }
 
     pub(super) fn load_problem(&self, number: u32) -> Option<String> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::{FutureExt as _, future::join_all};
-use quorate::{Client, Node, ShardSet, StatefulShards};
+use quorate::{Client, Node, ShardSet, StatefulShards, store::SessionOptions};
 use quorate_testkit::internal::{DEADLINE, soon, until};
 use tokio::time::sleep;
 
@@ -33,6 +33,21 @@ async fn a_shutdown_hands_off_the_shards_and_a_restarted_node_gets_its_share_bac
     let (_restarted, second) = start(1).await;
     copies.push(second);
     even(&copies, 4).await;
+}
+
+#[tokio::test]
+async fn a_shutdown_releases_the_locks_of_its_node() {
+    let rig = Rig::new(1);
+    let (seed, joined) =
+        (rig.builder(0).start().await.unwrap(), rig.builder(1).start().await.unwrap());
+    let open = async |node: &Node| {
+        node.client().open_session(SessionOptions::new(UNREACHED)).await.unwrap()
+    };
+    let (holder, waiter) = (open(&joined).await, open(&seed).await);
+    let lock = holder.lock("billing").await.unwrap();
+    joined.shutdown().await;
+    assert!(!lock.is_held());
+    drop(soon("the lock", waiter.lock("billing")).await.unwrap());
 }
 
 #[tokio::test]

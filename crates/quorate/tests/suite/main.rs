@@ -2,10 +2,12 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+mod background;
 #[path = "../common/mod.rs"]
 mod common;
 mod follow;
 mod policies;
+mod scenarios;
 mod shards;
 mod singleton;
 mod stateful;

@@ -6,7 +6,7 @@ use quorate_node::core::Revision;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    programs::{LOCK, ROLES, Role, SINGLETON},
+    programs::{LOCK, ROLES, Role, SET, SHARDS, SINGLETON},
     story::{At, Claim, Story, Told},
 };
 use crate::SimCluster;
@@ -17,7 +17,7 @@ pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Every member takes a write, every watch passes that write, every locker gets the lock again,
-/// every worker has a session, and a copy runs the singleton.
+/// every worker has a session, a copy runs the singleton, and every shard is served.
 pub(super) async fn check(cluster: &SimCluster, story: &Story) -> Result<(), String> {
     let (healed, mut revision) = (story.now(), Revision(0));
     for id in cluster.members() {
@@ -41,7 +41,8 @@ pub(super) async fn check(cluster: &SimCluster, story: &Story) -> Result<(), Str
 
 fn missing(told: &Told, (healed, now): (At, At), revision: Revision) -> Option<String> {
     let since = |at| told.beliefs.iter().filter(move |belief| belief.until > at);
-    let problem = |(number, role): (usize, &Role)| match role {
+    let problem = |(number, role): (usize, &Role)| {
+        match role {
         Role::Subscriber => {
             let position = told.streams.get(&number).map(|it| it.position).unwrap_or_default();
             (position < revision)
@@ -55,8 +56,14 @@ fn missing(told: &Told, (healed, now): (At, At), revision: Revision) -> Option<S
         Role::Worker => (!since(now).any(|it| it.program == number))
             .then(|| format!("worker {number} is not registered")),
         Role::Service => (!since(now).any(|it| matches!(it.claim, Claim::Lock(SINGLETON, _))))
-            .then(|| "no copy runs the singleton".to_owned()),
+            .then(|| "no copy runs the singleton".to_owned())
+            .or_else(|| {
+                let is_shard = |claim: &Claim| matches!(claim, Claim::Partition(id, _) if id.network.as_str() == SET);
+                let served = since(now).filter(|it| is_shard(&it.claim)).count();
+                (served < SHARDS as usize).then(|| format!("{served} of {SHARDS} shards are served"))
+            }),
         Role::DirectCaller | Role::Caller | Role::Operator => None,
+    }
     };
     ROLES.iter().enumerate().find_map(problem)
 }

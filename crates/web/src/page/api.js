@@ -113,6 +113,9 @@ export async function callList(path, body, signal) {
   }
 }
 
+/** An error handler that runs `fallback` if a coordinator of an older release, behind a proxy, refuses a kind of record. */
+export const ifUnknownKind = (fallback) => (error) => (/\bkinds?\b/.test(error.field ?? "") ? fallback() : Promise.reject(error));
+
 /** Runs `work` until it succeeds or fails permanently, and returns its result. */
 export async function retry(work, signal) {
   const source = {};

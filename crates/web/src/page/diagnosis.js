@@ -9,6 +9,7 @@ const BACKLOG_MIN = 10;
 
 /** Findings from the most to the least severe, by the names of workers' problems where they have one. */
 const KINDS = {
+  given_back: ["bad", "Cannot be served"],
   unassigned: ["bad", "No worker"],
   process_stuck: ["bad", "Stuck"],
   source_failing: ["bad", "Source failing"],
@@ -23,17 +24,18 @@ const KINDS = {
   dead_letters: ["warn", "Dead letters"],
   other: ["warn", "Warning"],
   moving: ["warn", "Moving"],
+  loading: ["warn", "Not served yet"],
 };
 const ORDER = Object.keys(KINDS);
 
 /**
- * `partitions`, `throughput` and `connections` are values of the network's records. `problems` has
+ * `partitions`, `statuses`, `throughput` and `connections` are values of the network's records. `problems` has
  * `{ kind, process, cause }`; `deadLetters` and `discarded` map processes to counts. `lag` has the
  * `{ amount, unit }` of each source, and `orders` the names of the keys that suspend the network.
  *
  * Returns the figures of `processes` by id, the `findings` with the worst first, the overall `status`, and totals.
  */
-export function diagnose({ partitions, throughput, connections, problems, deadLetters, discarded, lag, orders }) {
+export function diagnose({ partitions, statuses, throughput, connections, problems, deadLetters, discarded, lag, orders }) {
   const reports = new Map(throughput.flatMap((it) => it.processes.map((report) => [report.process, report])));
   const processes = new Map(partitions.filter((it) => it.state !== "deleted").flatMap((partition) => partition.processes.map((id) => {
     // The shards of a process share its dead-letter queue.
@@ -44,7 +46,7 @@ export function diagnose({ partitions, throughput, connections, problems, deadLe
   const measured = [...processes.values()].filter((it) => it.isMeasured);
   const isFailing = (id) => problems.some((it) => it.kind === "dead_letters_growing" && it.process === id);
   const findings = [
-    ...placementFindings(partitions, connections),
+    ...placementFindings(partitions, statuses, connections),
     ...(orders.includes("pause") ? [finding("paused", [], "sources, timers and callers wait for `quorate network resume NAME`", "the network")] : []),
     ...(orders.includes("lock") ? [finding("suspended", [], "sources are held until the change is complete", "the network")] : []),
     ...problems.map(({ kind, process, cause }) => finding(Object.hasOwn(KINDS, kind) ? kind : "other", [process], cause)),
@@ -108,13 +110,18 @@ function bottleneck(processes) {
     .sort((one, other) => isSaturated(other) - isSaturated(one) || other.backlog - one.backlog)[0];
 }
 
-function placementFindings(partitions, connections) {
+function placementFindings(partitions, statuses, connections) {
+  const reported = new Map(statuses.map((it) => [it.partition, it]));
+  const having = (status) => partitions.filter((it) => reported.get(it.id)?.status === status);
+  const failed = having("failed");
   const about = (kind, found, cause) => (found.length
     ? [finding(kind, found.flatMap((it) => it.processes), cause, found.length === 1 ? `partition ${found[0].id}` : count(found.length, "partition"))]
     : []);
   const broken = connections.filter((it) => ["broken", "failed"].includes(it.state));
   return [
-    ...about("unassigned", partitions.filter((it) => it.state === "unassigned"), "not assigned to any worker"),
+    ...about("given_back", failed, reported.get(failed[0]?.id)?.error ?? "given back by the last owner"),
+    ...about("loading", having("loading"), "being loaded by the owner"),
+    ...about("unassigned", partitions.filter((it) => it.state === "unassigned" && reported.get(it.id)?.status !== "failed"), "not assigned to any worker"),
     ...about("moving", partitions.filter((it) => ["releasing", "deleted"].includes(it.state)), "waiting to be released by the current worker"),
     ...broken.map((it) => finding("link_failing", [], it.error ?? it.state, `connection ${it.id}`)),
   ];

@@ -1,6 +1,6 @@
 // One network: its health, its graph, its partitions on their workers, and its dead letters.
 
-import { call, poll, retry } from "./api.js";
+import { call, ifUnknownKind, poll, retry } from "./api.js";
 import { DeadLetters, readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, count, el, number, percent, soon, update } from "./dom.js";
@@ -30,8 +30,10 @@ export async function network(name, place, signal, access) {
   let [failures, health, drawn] = [null, null, null];
 
   const load = (id) => records.of("load").get(id)?.value.load_ppm ?? 0;
+  const status = (id) => records.of("partition_status").get(id)?.value;
   // Looked up at the click: an element outlives the record that it was made from.
-  const explain = (id, process) => explainPartition(records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm);
+  const explain = (id, process) => explainPartition(
+    records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm, status(id));
   const choose = (id) => {
     const process = health.processes.get(id);
     if (process || records.of("partition").has(id)) explain(process?.partition.id ?? id, process);
@@ -46,10 +48,13 @@ export async function network(name, place, signal, access) {
       update(title, [el("h1", {}, name), el("span", { class: "soft" }, "This network does not exist.")]);
       return;
     }
-    health = diagnose({ partitions, throughput: records.values("throughput"), connections: records.values("connection_status"), ...failures });
+    health = diagnose({
+      partitions, statuses: records.values("partition_status"), throughput: records.values("throughput"),
+      connections: records.values("connection_status"), ...failures,
+    });
     update(title, summary(name, health, partitions));
     update(findings, findingItems(health.findings));
-    showWorkers(boxes, workers.values("worker"), partitions, { load, explain, access });
+    showWorkers(boxes, workers.values("worker"), partitions, { load, status, explain, access });
     const isGrouped = health.processes.size > BOXES_MAX;
     drawing.element.hidden = !spec || (isGrouped && partitions.length > BOXES_MAX);
     if (drawing.element.hidden) return;
@@ -68,8 +73,9 @@ export async function network(name, place, signal, access) {
     }
   };
 
+  const follow = (kinds) => records.follow({ kinds, network: name }, signal);
   await Promise.all([
-    records.follow({ kinds: KINDS, network: name }, signal),
+    follow([...KINDS, "partition_status"]).catch(ifUnknownKind(() => follow(KINDS))),
     access.readsAll("workers") && workers.follow({ kinds: ["worker"] }, signal),
     poll(async () => {
       failures = await readFailures(name, signal);
@@ -106,16 +112,18 @@ function grouped(partitions, { processes, findings }) {
 }
 
 /** Workers as boxes with their partitions. A partition that has just moved is animated. */
-function showWorkers(place, workers, partitions, { load, explain, access }) {
+function showWorkers(place, workers, partitions, { load, status, explain, access }) {
   const states = new Map(workers.map((it) => [it.name, it.state]));
   const before = new Map([...place.querySelectorAll(".chip")].map((chip) => [chip.dataset.id, chip.dataset.owner]));
   const owned = Map.groupBy(partitions, (it) => it.owner ?? "");
   const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys()])].filter((it) => it).sort();
   const chip = (partition) => {
     const owner = partition.owner ?? "";
+    const { status: state = "serving", error } = status(partition.id) ?? {};
+    const remarks = [state === "serving" ? null : state, error].filter((it) => it);
     const element = el("button", {
-      class: `chip${(before.get(partition.id) ?? owner) === owner ? "" : " moved"}`,
-      title: `${partition.id}: ${count(partition.processes.length, "process")}, load ${percent(load(partition.id))}`,
+      class: `chip${state === "serving" ? "" : ` ${state}`}${(before.get(partition.id) ?? owner) === owner ? "" : " moved"}`,
+      title: [`${partition.id}: ${count(partition.processes.length, "process")}, load ${percent(load(partition.id))}`, ...remarks].join("\n"),
       "data-id": partition.id, "data-owner": owner, onclick: () => explain(partition.id),
     }, String(partitionIndex(partition)));
     element.style.backgroundColor = color(partition);

@@ -1,7 +1,7 @@
 // The list of networks, with the health of each.
 
 import { prefixScope } from "./access.js";
-import { callList, poll } from "./api.js";
+import { callList, ifUnknownKind, poll } from "./api.js";
 import { readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, el, number } from "./dom.js";
@@ -57,7 +57,7 @@ async function list(access, signal) {
 
 async function health(name, signal) {
   const values = async (kind) => (await readAll(kind, prefixScope(`${name}/`), signal)).map((it) => it.value);
-  const [partitions, throughput, connections, failures] = await Promise.all(
-    [values("partition"), values("throughput"), values("connection_status"), readFailures(name, signal)]);
-  return diagnose({ partitions, throughput, connections, ...failures });
+  const [partitions, statuses, throughput, connections, failures] = await Promise.all(
+    [values("partition"), values("partition_status").catch(ifUnknownKind(() => [])), values("throughput"), values("connection_status"), readFailures(name, signal)]);
+  return diagnose({ partitions, statuses, throughput, connections, ...failures });
 }

@@ -10,6 +10,7 @@ use std::{
     process::{Command, Stdio},
 };
 
+use quorate_platform::lifeline::Lifeline;
 use rustix::{
     io::Errno,
     process::{
@@ -24,6 +25,7 @@ use super::message::How;
 pub(super) struct Group {
     /// The command's process id, which is also the group id.
     leader: Pid,
+    _lifeline: Lifeline,
 }
 
 impl Group {
@@ -35,10 +37,13 @@ impl Group {
         let missing = || io::Error::new(io::ErrorKind::InvalidInput, "a command is missing");
         let (program, arguments) = command.split_first().ok_or_else(missing)?;
         let stdin = stdin.map_or_else(Stdio::null, Stdio::from);
+        let lifeline = Lifeline::new()?;
         let child = Command::new(program).args(arguments).stdin(stdin).process_group(0).spawn()?;
         // Dropping `child` neither kills nor reaps it: `Group` does both.
         let leader = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-        Ok(Self { leader: leader.expect("process ids are positive and fit") })
+        let leader = leader.expect("process ids are positive and fit");
+        lifeline.attach(leader);
+        Ok(Self { leader, _lifeline: lifeline })
     }
 
     /// Returns the process group id.

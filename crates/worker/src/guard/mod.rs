@@ -14,6 +14,7 @@
 //!
 //! Invariants: as long as the guard runs, no member of the command's process group runs after the
 //! owner's last deadline; and none is left when the guard reports that the command has ended. A
+//! guard that is killed takes the group with it. A
 //! process that deliberately leaves the group (`setsid`) is not supervised.
 //!
 //! This module must not know what the lease is for, such as a lock or a partition.

@@ -27,7 +27,8 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate_client::{
-    Client, Error, OwnershipEvent, Reason, SessionOptions, WorkerProfile, internal::Successor,
+    Client, Error, Ownership, OwnershipEvent, Reason, SessionOptions, WorkerProfile,
+    internal::{RunLock, Successor, with_run_lock},
     security::Security,
 };
 use quorate_core::{
@@ -236,7 +237,7 @@ impl Worker {
         let (bound, listener) = bind(options.listen).await.map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let profile = profile(&options, &components, bound, &acceptor);
-        let own = |it: &Client| it.own_partitions(&name, profile.clone(), options.session.clone());
+        let own = ownership_loops(&client, &name, &profile, &options.session);
         let mut ownership = own(&client);
         // A name is free once its last session has ended, which may be that of this worker's
         // previous run.
@@ -292,6 +293,19 @@ impl Worker {
         ownership.leave().await?;
         Ok(())
     }
+}
+
+/// Returns a function that makes the worker's ownership loop for a client. A later run takes over from this one once it
+/// and its commands are dead.
+fn ownership_loops<'a>(
+    client: &Client,
+    name: &'a Name,
+    profile: &'a WorkerProfile,
+    session: &'a SessionOptions,
+) -> impl Fn(&Client) -> Ownership + use<'a> {
+    let lock = RunLock::acquire(client, None, &format!("worker-{name}"));
+    let lock = lock.and_then(RunLock::shared_with_children);
+    move |it| with_run_lock(it.own_partitions(name, profile.clone(), session.clone()), lock.clone())
 }
 
 async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {

@@ -78,7 +78,6 @@ impl Messages {
 impl Load for Messages {
     fn start(&mut self, clients: &mut JoinSet<()>, stop: &CancellationToken) {
         self.registers.start(clients, stop);
-        clients.spawn(super::policies::allow_crashes(self.bench.clone(), stop.clone()));
         for (number, habit) in self.bench.habits.iter().take(WORKERS).enumerate() {
             let (bench, supply) = (self.bench.clone(), self.supply.clone());
             let (name, seed) = (name(&format!("w{}", number + 1)), habit.seed);

@@ -142,6 +142,22 @@ fn of_networks(all: &mut Requests) {
     }
 }
 
+/// What holders report about themselves.
+fn of_holders(all: &mut Requests) {
+    let mut served = v1::PartitionReport::default();
+    (served.partition, served.epoch) = (p(), epoch());
+    served.r#type = v1::ReportType::Serving.into();
+    let mut report = v1::ReportPartitionsRequest::default();
+    (report.session, report.reports) = (session(), vec![served]);
+    all.insert("Holder/Report", report.encode_to_vec());
+    requests! { all:
+        // The same on the wire as the requests of HolderService.
+        "Holder/Crashed": CloseSessionRequest { session: session() };
+        "Holder/Declare": CloseSessionRequest { session: session() };
+        "Holder/Stop": LeaveWorkerRequest { name: n(), session: session() };
+    }
+}
+
 /// Keys, streams, pools and workers.
 #[expect(clippy::needless_update, reason = "some requests have one field")]
 fn of_data(all: &mut Requests) {
@@ -288,7 +304,7 @@ async fn every_method_needs_the_documented_permissions() {
     }
 
     let mut requests = Requests::new();
-    for add in [of_people, of_networks, of_data] {
+    for add in [of_people, of_networks, of_holders, of_data] {
         add(&mut requests);
     }
     let mut table = String::new();

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientConfig, Reason};
-use quorate_core::{Key, Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
+use quorate_core::{Name, NetworkSpec, PartitionId, PartitionPolicy, Process};
 use quorate_tests::{
     cluster::Cluster,
     ownership::{Write, violations},
@@ -217,10 +217,6 @@ async fn no_two_sessions_own_a_partition() -> Result<()> {
     for (worker, _) in WORKERS {
         field.fleet.start(worker)?;
     }
-    // Killing owners in turn is a crash loop, and a backoff would leave fewer grants to check.
-    let backoff = Key::setting(&name("partition_crash_backoff"));
-    let not_raised = |error| NotYet(format!("the feature level is not raised: {error}"));
-    try_until(async || Ok(client.put(&backoff, "0").await.map_err(not_raised)?)).await?;
     client.apply_network(&name("net"), spec()).await?;
     field.until_owners(|owners| owners.iter().all(Option::is_some)).await?;
 

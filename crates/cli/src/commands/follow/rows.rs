@@ -6,17 +6,18 @@ use bytes::Bytes;
 use quorate_client::{NetworkNumbers, sessions::FoundSession};
 use quorate_core::{
     AllocationId, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load, LoadId, Name,
-    Network, PartitionId, Pool, Record, SessionId, Worker,
+    Network, PartitionId, PartitionStatus, Pool, Record, RecordValue as _, SessionId, Worker,
     setting::{SETTINGS, definition},
 };
-use quorate_json::values::{
-    AllocationRow, ConnectionRow, PartitionRow, PoolRow, PoolUse, WorkerRow,
-};
+use quorate_json::values::{AllocationRow, ConnectionRow, PoolRow, PoolUse, WorkerRow};
 
 use super::{RecordList, Records};
 use crate::{
     commands::network,
-    output::{cluster::NetworkRow, records::EntryRow, sessions::SessionRow, settings::SettingRow},
+    output::{
+        cluster::NetworkRow, records::EntryRow, sessions::SessionRow, settings::SettingRow,
+        status::StatusRow,
+    },
 };
 
 fn of_kinds(kinds: &[Kind]) -> Filter {
@@ -24,23 +25,32 @@ fn of_kinds(kinds: &[Kind]) -> Filter {
 }
 
 /// `partition list`.
-pub(in crate::commands) struct Partitions(pub(in crate::commands) Option<Name>);
+pub(in crate::commands) struct Partitions {
+    /// Selects only the partitions of this network.
+    pub(in crate::commands) network: Option<Name>,
+    /// Whether the cluster knows status records. An older one refuses a filter that names them.
+    pub(in crate::commands) has_statuses: bool,
+}
 
 impl RecordList for Partitions {
     type Id = PartitionId;
-    type Row = PartitionRow;
+    type Row = StatusRow;
 
     fn filter(&self) -> Filter {
-        Filter { network: self.0.clone(), ..of_kinds(&[Kind::Partition]) }
+        let mut filter = Filter { network: self.network.clone(), ..of_kinds(&[Kind::Partition]) };
+        filter.kinds.extend(self.has_statuses.then_some(Kind::PartitionStatus));
+        filter
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<PartitionId> {
-        key.as_partition().into_iter().collect()
+        key.as_partition().or_else(|| key.id::<PartitionStatus>()).into_iter().collect()
     }
 
-    fn row(&self, id: &PartitionId, records: &Records) -> Option<PartitionRow> {
+    fn row(&self, id: &PartitionId, records: &Records) -> Option<StatusRow> {
+        let status = records.get(&Key::of::<PartitionStatus>(id));
+        let status = status.and_then(|record| PartitionStatus::of(&record.value));
         match &records.get(&Key::partition(id))?.value {
-            Record::Partition(partition) => Some(PartitionRow::new(id, partition)),
+            Record::Partition(partition) => Some(StatusRow::new(id, partition, status)),
             _ => None,
         }
     }

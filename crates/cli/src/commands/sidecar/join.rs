@@ -1,15 +1,22 @@
 //! Checks the network or shard set that the sidecar is to serve, and declares its worker.
 
+use std::{sync::Arc, time::Duration};
+
 use quorate::{Error, ShardSet, internal};
-use quorate_client::{Client, ErrorKind, WorkerProfile};
+use quorate_client::{
+    Client, ErrorKind, WorkerProfile,
+    internal::{HolderOptions, Loads, RunLock},
+};
 use quorate_core::internal::policy::shard_set_label;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{
     protocol::Mode,
-    worker::{RETRY_AFTER, Worker, is_transient},
+    worker::{Worker, is_transient},
 };
 use crate::args::Sidecar as Args;
+
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Fails if the cluster is unreachable or contradicts the arguments.
 pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
@@ -36,8 +43,25 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
     Ok(())
 }
 
+/// Takes the lock that the program inherits, and ends the sessions of earlier runs that are dead.
+pub(super) async fn lock(client: &Client, args: &Args) -> Option<Arc<RunLock>> {
+    if args.follow {
+        return None;
+    }
+    let lock = RunLock::acquire(client, None, &format!("shards-{}", args.network));
+    let lock = lock.and_then(RunLock::shared_with_children)?;
+    lock.end_dead_sessions(client).await;
+    Some(lock)
+}
+
 /// Returns the worker for a program that serves at `address`. Creates a missing shard set.
-pub(super) async fn worker(client: &Client, args: &Args, address: String) -> Result<Worker, Error> {
+pub(super) async fn worker(
+    client: &Client,
+    args: &Args,
+    address: String,
+    reports_loads: bool,
+    lock: Option<Arc<RunLock>>,
+) -> Result<Worker, Error> {
     let (name, mut profile, mode) = if let Some(set) = shard_set(client, args) {
         let (name, profile, _) = loop {
             match internal::enroll(&set, &address).await {
@@ -56,7 +80,15 @@ pub(super) async fn worker(client: &Client, args: &Args, address: String) -> Res
     };
     profile.capacity = args.capacity.clone().unwrap_or_default();
     profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
-    Ok(Worker::new(client.clone(), &name, profile, args.ttl, mode))
+    let options = HolderOptions {
+        reports_loads,
+        handoff_timeout: args.handoff_timeout,
+        stop_warm_up: None,
+        drains_older_cluster: false,
+        lock,
+        loads: Loads::default(),
+    };
+    Ok(Worker::new(client, &name, profile, args.ttl, mode, options))
 }
 
 fn shard_set(client: &Client, args: &Args) -> Option<ShardSet> {

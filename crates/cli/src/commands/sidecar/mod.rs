@@ -1,7 +1,7 @@
 //! `sidecar`: owns partitions for a program, and speaks JSON lines with it.
 //!
 //! ```text
-//!   cluster <-> ownership loop <-> ledger <-> pipes <-> program
+//!   cluster <-> holder <-> worker <-> pipes <-> program
 //!                    \-- deadline --> supervisor process --/ SIGKILL
 //! ```
 //!
@@ -11,24 +11,31 @@
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
 mod join;
-mod ledger;
 mod program;
 mod protocol;
+mod store;
 mod worker;
 
-use std::{process::ExitCode, time::Duration};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use futures::future::{LocalBoxFuture, OptionFuture};
+use futures::{
+    FutureExt as _,
+    future::{LocalBoxFuture, OptionFuture},
+};
 use quorate::internal::OwnerMap;
-use quorate_client::Client;
+use quorate_client::{
+    Client,
+    internal::{RunLock, when_some},
+};
 use quorate_worker::guard::{How, Pace};
 use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::{
     program::{Activity, Program},
-    protocol::{Event, Reply, partition_id},
+    protocol::{Event, Reply, Request, parse_epoch, partition_id},
+    store::{Call, Store},
     worker::{Worker, idle_deadline},
 };
 use super::Context;
@@ -41,7 +48,7 @@ use crate::{
 
 /// The longest interval between checks of the timeouts.
 const TICK_MAX: Duration = Duration::from_millis(500);
-const PINGS_PER_TTL: u32 = 10;
+const PINGS_PER_TIMEOUT: u32 = 10;
 /// Ends the feedback loop with a program that prints every line that it reads.
 const ERRORS_PER_TICK_MAX: u32 = 20;
 /// How much of a malformed line, and of the message about it, is reported.
@@ -55,6 +62,9 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
     let client = context.client()?;
     join::check(&client, &args).await.map_err(|error| explain(context, error))?;
+    let lock = join::lock(&client, &args).await;
+    let store = context.client_of(context.client_config().with_exactly_once());
+    let store = Store::new(store.map_err(|it| context.explain(&it))?, args.network.clone());
     let map =
         (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, args.shards));
     let mut map = OptionFuture::from(map).await.transpose().map_err(|it| explain(context, it))?;
@@ -73,10 +83,13 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         client: &client,
         program,
         map,
+        store,
+        lock,
         joining: None,
         worker: None,
         probe: if args.follow { Probe::Off } else { Probe::Starting(Instant::now()) },
         errors: 0,
+        is_stopping: false,
     };
     let end = sidecar.serve(&mut stop).await;
     sidecar.finish(end, &mut stop).await
@@ -88,11 +101,14 @@ struct Sidecar<'a> {
     client: &'a Client,
     program: Program,
     map: Option<OwnerMap>,
+    store: Store,
+    lock: Option<Arc<RunLock>>,
     joining: Option<LocalBoxFuture<'a, Result<Worker, quorate::Error>>>,
     worker: Option<Worker>,
     probe: Probe,
     /// Malformed lines since the last tick.
     errors: u32,
+    is_stopping: bool,
 }
 
 /// The liveness probe's state, and when it began. Without the probe, keep-alives would hold the
@@ -109,6 +125,8 @@ enum End {
     /// A stop was requested, and the program has released everything.
     HandedOff,
     Exited(How),
+    /// A reply is overdue, so the program must be killed.
+    Overdue(Failure),
 }
 
 impl Sidecar<'_> {
@@ -116,10 +134,14 @@ impl Sidecar<'_> {
     async fn serve(&mut self, stop: &mut StopSignal) -> Result<End> {
         let mut tick = interval(Pace::of(self.args.ttl).told_every.min(TICK_MAX));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut is_stopping = false;
-        while !is_stopping || self.worker.as_ref().is_some_and(|it| !it.ledger.is_empty()) {
-            self.reconcile();
-            let worker = self.worker.as_mut().filter(|it| it.accepts_events());
+        while !self.is_stopping
+            || self.worker.as_ref().is_some_and(|it| !it.holder.lifecycle.is_finished())
+        {
+            if let Err(failure) = self.reconcile() {
+                return Ok(End::Overdue(failure));
+            }
+            // Results wait while the program is behind, so that a ping is never queued after many.
+            let takes_results = self.program.is_flushed();
             tokio::select! {
                 activity = self.program.next() => match activity? {
                     Activity::Line(line) => self.receive(&line),
@@ -130,16 +152,19 @@ impl Sidecar<'_> {
                     self.joining = None;
                     self.worker = Some(joined.map_err(|error| explain(self.context, error))?);
                 }
-                applied = when_some(worker.map(Worker::next)) => {
-                    applied.map_err(|error| self.context.explain(&error))?;
+                advanced = when_some(self.worker.as_mut().map(Worker::advance)) => {
+                    advanced.map_err(|error| self.context.explain(&error))?;
                 }
+                result = self.store.next(), if takes_results => self.program.send(&result),
                 () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
-                _ = tick.tick() => self.tick()?,
+                _ = tick.tick() => if let Err(failure) = self.tick() {
+                    return Ok(End::Overdue(failure));
+                },
                 signal = stop.requested() => {
-                    if std::mem::replace(&mut is_stopping, true) {
+                    if std::mem::replace(&mut self.is_stopping, true) {
                         bail!("the program was killed: {signal} during the handoff");
                     }
-                    self.worker.iter_mut().for_each(|it| it.ledger.stop(Instant::now()));
+                    self.worker.iter_mut().for_each(|it| it.holder.stop());
                 }
             }
         }
@@ -148,15 +173,27 @@ impl Sidecar<'_> {
 
     /// Ends the program and leaves the cluster.
     async fn finish(self, end: Result<End>, stop: &mut StopSignal) -> Result<ExitCode> {
-        let Self { args, mut program, mut worker, .. } = self;
-        if end.is_err() && !program.end(Signal::KILL, args.ttl).await {
+        let Self { args, mut program, mut worker, is_stopping, .. } = self;
+        let (has_failed, may_run) = match &end {
+            Ok(End::HandedOff) => (false, false),
+            Ok(End::Exited(how)) => (!matches!(how, How::Exit(0)), false),
+            Ok(End::Overdue(_)) => (true, true),
+            Err(_) => (program.is_stuck(), true),
+        };
+        // A signal to all processes of a service may end the program before it is noticed here.
+        let has_crashed = has_failed && !is_stopping && stop.requested().now_or_never().is_none();
+        if may_run && !program.end(Signal::KILL, args.ttl).await {
             tracing::error!("the program's exit is not confirmed; letting the session expire");
-            worker.take().into_iter().for_each(Worker::abandon);
+            worker.take().into_iter().for_each(|it| it.holder.abandon());
         }
         let exit = async {
-            if let End::Exited(how) = end? {
-                tracing::warn!(status = ?how, "the program exited");
-                return Ok(how.exit_code());
+            match end? {
+                End::Exited(how) => {
+                    tracing::warn!(status = ?how, "the program exited");
+                    return Ok(how.exit_code());
+                }
+                End::Overdue(failure) => bail!(failure),
+                End::HandedOff => {}
             }
             tokio::select! {
                 ended = program.terminate(args.handoff_timeout) => ended.map(|()| ExitCode::SUCCESS),
@@ -166,12 +203,16 @@ impl Sidecar<'_> {
                 }
             }
         };
-        tokio::join!(exit, OptionFuture::from(worker.map(Worker::leave))).0
+        tokio::join!(exit, OptionFuture::from(worker.map(|it| it.leave(has_crashed)))).0
     }
 
-    fn reconcile(&mut self) {
+    /// Sends the program its events. Fails if a `released` is overdue.
+    fn reconcile(&mut self) -> Result<(), Failure> {
         match &mut self.worker {
-            Some(worker) => worker.reconcile(&mut self.program),
+            Some(worker) => worker.reconcile(&mut self.program).map_err(|(id, epoch)| {
+                let reply = format!("`released` for {id} in epoch {epoch}");
+                overdue(&reply, self.args.handoff_timeout, "--handoff-timeout")
+            })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
         // Changes of the map are coalesced while the program is behind.
@@ -179,11 +220,13 @@ impl Sidecar<'_> {
         if let Some(owners) = owners.filter(|it| !it.is_empty()) {
             self.program.send(&Event::map(owners));
         }
+        Ok(())
     }
 
-    /// Pings the program and reports loads. Fails if a reply is overdue.
+    /// Pings the program. Fails if a reply is overdue.
     fn tick(&mut self) -> Result<(), Failure> {
-        let Args { ttl, start_timeout, handoff_timeout, .. } = *self.args;
+        let Args { ttl, start_timeout, pong_timeout, .. } = *self.args;
+        let pong_timeout = pong_timeout.unwrap_or(ttl);
         let count = std::mem::take(&mut self.errors).saturating_sub(ERRORS_PER_TICK_MAX);
         if count > 0 {
             tracing::warn!(count, "ignored more malformed lines of the program");
@@ -192,22 +235,20 @@ impl Sidecar<'_> {
             Probe::Starting(at) if at.elapsed() > start_timeout => {
                 return Err(overdue("`started`", start_timeout, "--start-timeout"));
             }
-            Probe::Pinged(at) if at.elapsed() > ttl => return Err(overdue("`pong`", ttl, "--ttl")),
-            Probe::Replied(at) if at.elapsed() > ttl / PINGS_PER_TTL => {
-                self.program.send(&Event::Ping);
+            Probe::Pinged(at) if at.elapsed() > pong_timeout => {
+                return Err(overdue("`pong`", pong_timeout, "--pong-timeout"));
+            }
+            Probe::Replied(at) if at.elapsed() > ttl.min(pong_timeout) / PINGS_PER_TIMEOUT => {
+                let worker = self.worker.as_ref();
+                self.program.send(&Event::Ping {
+                    ready: worker.is_some_and(|it| it.holder.lifecycle.is_ready()),
+                    deadline_ms: worker.and_then(Worker::valid_until_ms),
+                });
                 self.probe = Probe::Pinged(Instant::now());
             }
             _ => {}
         }
-        let Some(worker) = &mut self.worker else { return Ok(()) };
-        worker.report_loads();
-        match worker.ledger.oldest_request() {
-            Some((at, id, epoch)) if at.elapsed() > handoff_timeout => {
-                let reply = format!("`released` for {id} in epoch {epoch}");
-                Err(overdue(&reply, handoff_timeout, "--handoff-timeout"))
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     /// Handles a line of the program. A malformed one is reported and changes nothing.
@@ -215,7 +256,9 @@ impl Sidecar<'_> {
         if line.trim_ascii().is_empty() {
             return;
         }
-        let Err(error) = Reply::parse(line).and_then(|reply| self.apply(reply)) else { return };
+        let Err(error) = Reply::parse(line).and_then(|reply| self.apply(reply, line.len())) else {
+            return;
+        };
         self.errors += 1;
         if self.errors <= ERRORS_PER_TICK_MAX {
             let excerpt = |text: &str| text.chars().take(EXCERPT_CHARS_MAX).collect::<String>();
@@ -225,28 +268,60 @@ impl Sidecar<'_> {
         }
     }
 
-    fn apply(&mut self, reply: Reply) -> Result<(), String> {
-        let id = |text: &str| partition_id(&self.args.network, text);
+    fn apply(&mut self, reply: Reply, bytes: usize) -> Result<(), String> {
+        let (args, now) = (self.args, Instant::now());
+        let id = |text: &str| partition_id(&args.network, text);
+        let is_answer = matches!(
+            reply,
+            Reply::Ready { .. }
+                | Reply::Released { .. }
+                | Reply::Serving { .. }
+                | Reply::Failed { .. }
+        );
         match (reply, self.probe, &mut self.worker) {
-            (Reply::Started { address }, Probe::Starting(_), _) => {
+            (Reply::Started { address, reports }, Probe::Starting(_), _) => {
                 let address = address.ok_or("missing field `address`")?;
-                self.joining = Some(Box::pin(join::worker(self.client, self.args, address)));
-                self.probe = Probe::Replied(Instant::now());
+                let (reports, lock) = (reports.unwrap_or(false), self.lock.clone());
+                self.joining =
+                    Some(Box::pin(join::worker(self.client, args, address, reports, lock)));
+                self.probe = Probe::Replied(now);
             }
             (Reply::Started { .. }, Probe::Off, _) => {}
             (Reply::Started { .. }, ..) => return Err("`started` was sent before".to_owned()),
-            (Reply::Pong {}, Probe::Pinged(_), _) => self.probe = Probe::Replied(Instant::now()),
+            (Reply::Pong {}, Probe::Pinged(_), _) => self.probe = Probe::Replied(now),
             (Reply::Pong {}, ..) => return Err("`pong` must follow `ping`".to_owned()),
+            (Reply::Get(request), ..) => self.request(Call::Get, request, bytes),
+            (Reply::Transaction(request), ..) => self.request(Call::Transaction, request, bytes),
             (_, _, None) => return Err("this program has no partitions".to_owned()),
-            (Reply::Ready { partition }, _, Some(worker)) => worker.ready(&id(&partition)?),
+            (Reply::Ready { partition }, _, Some(worker)) => {
+                worker.holder.lifecycle.prepared(&id(&partition)?, now);
+            }
+            (Reply::Serving { partition, epoch }, _, Some(worker)) => {
+                worker.holder.lifecycle.loaded(&id(&partition)?, parse_epoch(&epoch)?, now);
+            }
+            (Reply::Failed { partition, epoch, error }, _, Some(worker)) => {
+                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
+                worker.failed(&id(&partition)?, epoch, &error);
+            }
             (Reply::Released { partition, epoch }, _, Some(worker)) => {
-                worker.ledger.released(&id(&partition)?, &epoch)?;
+                worker.released(&id(&partition)?, parse_epoch(&epoch)?)?;
             }
             (Reply::Load { partition, load }, _, Some(worker)) => {
-                worker.ledger.set_load(&id(&partition)?, load);
+                worker.set_load(&id(&partition)?, load);
             }
         }
+        // A program with one thread reaches the ping only after the events before it.
+        if is_answer && let Probe::Pinged(at) = &mut self.probe {
+            *at = now;
+        }
         Ok(())
+    }
+
+    fn request(&mut self, call: Call, request: Request, bytes: usize) {
+        let lifecycle = self.worker.as_ref().map(|it| &it.holder.lifecycle);
+        if let Some(refusal) = self.store.start(call, request, bytes, lifecycle) {
+            self.program.send(&refusal);
+        }
     }
 }
 
@@ -259,13 +334,5 @@ fn explain(context: &Context, error: quorate::Error) -> anyhow::Error {
     match error {
         quorate::Error::Call(error) => context.explain(&error),
         other => Failure::rejected(other.to_string()).into(),
-    }
-}
-
-/// Waits for a future, or forever if there is none.
-async fn when_some<T>(future: Option<impl Future<Output = T>>) -> T {
-    match future {
-        Some(future) => future.await,
-        None => std::future::pending().await,
     }
 }

@@ -5,7 +5,10 @@
 use std::{collections::VecDeque, ffi::OsString, io, os::fd::AsFd as _, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use quorate_client::session::{BootClock, Clock as _};
+use quorate_client::{
+    internal::when_some,
+    session::{BootClock, Clock as _},
+};
 use quorate_worker::guard::{Guard, Guarded, How, News};
 use rustix::process::Signal;
 use tokio::{
@@ -14,10 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{
-    protocol::{Event, LINE_BYTES_MAX},
-    when_some,
-};
+use super::protocol::{Event, LINE_BYTES_MAX};
 use crate::failure::Failure;
 
 /// The most input that the program may leave unread.
@@ -99,9 +99,14 @@ impl Program {
         self.unsent.is_empty()
     }
 
+    /// Returns whether it has left too much input unread.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.unsent.len() > UNREAD_BYTES_MAX
+    }
+
     /// Waits for the program's next activity. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Activity> {
-        if self.unsent.len() > UNREAD_BYTES_MAX {
+        if self.is_stuck() {
             bail!("the program was killed: it does not read its standard input");
         }
         let unsent = self.unsent.as_slices().0;

@@ -5,6 +5,7 @@
 use quorate::internal::{PartitionOwner, shard_number};
 use quorate_core::{Epoch, Name, PartitionId, PlacedProcess};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 /// The maximum length of a program's line.
 pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
@@ -13,15 +14,31 @@ pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Event {
-    Start { network: String, shards: Option<u32> },
-    Ping,
+    Start {
+        network: String,
+        shards: Option<u32>,
+    },
+    Ping {
+        ready: bool,
+        deadline_ms: Option<u64>,
+    },
     Prepare(Subject),
     Cancelled(Subject),
     Gained(Subject),
     Leaving(Subject),
     Lost(Subject),
-    Map { owners: Vec<Owner> },
-    Error { message: String, line: String },
+    Map {
+        owners: Vec<Owner>,
+    },
+    Result {
+        id: Value,
+        #[serde(flatten)]
+        fields: Value,
+    },
+    Error {
+        message: String,
+        line: String,
+    },
 }
 
 /// The partition that an event is about.
@@ -95,11 +112,23 @@ impl Event {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Reply {
-    Started { address: Option<String> },
+    Started { address: Option<String>, reports: Option<bool> },
     Pong {},
     Ready { partition: String },
     Released { partition: String, epoch: String },
     Load { partition: String, load: f64 },
+    Serving { partition: String, epoch: String },
+    Failed { partition: String, epoch: Option<String>, error: String },
+    Get(Request),
+    Transaction(Request),
+}
+
+/// A request to the store. Its fields are checked later, so that a mistake gets a `result`.
+#[derive(Debug, Deserialize)]
+pub(super) struct Request {
+    pub(super) id: Value,
+    #[serde(flatten)]
+    pub(super) fields: Map<String, Value>,
 }
 
 impl Reply {
@@ -111,20 +140,19 @@ impl Reply {
         if !line.trim_ascii_start().starts_with(b"{") {
             return Err("expected a JSON object; write logs to standard error".to_owned());
         }
-        let is_epoch = |text: &str| {
-            text.split_once('.')
-                .is_some_and(|(a, b)| a.parse::<u64>().and(b.parse::<u64>()).is_ok())
-        };
         match serde_json::from_slice(line).map_err(|error| error.to_string())? {
             Self::Load { load, .. } if !(0.0..=1.0).contains(&load) => {
                 Err("`load` must be from 0 to 1".to_owned())
             }
-            Self::Released { epoch, .. } if !is_epoch(&epoch) => {
-                Err("`epoch` must be that of the event, such as \"0.74\"".to_owned())
-            }
             reply => Ok(reply),
         }
     }
+}
+
+/// Parses an epoch. The error is a message for the program's author.
+pub(super) fn parse_epoch(text: &str) -> Result<Epoch, String> {
+    Epoch::parse(text)
+        .ok_or_else(|| "`epoch` must be that of the event, such as \"0.74\"".to_owned())
 }
 
 /// Parses the id of one of the network's partitions.

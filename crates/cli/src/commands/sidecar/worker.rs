@@ -6,31 +6,26 @@
 //!                                          `lost`           SIGKILL   granted to another
 //! ```
 //!
-//! Invariant: while the ledger has entries, the program's deadline is before the expiry of the
-//! session that they were granted to. A program that releases them all outlives that session.
+//! Invariant: while the program holds partitions, its deadline is before the expiry of the session
+//! that they were granted to. A program that releases them all outlives that session.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use quorate_client::{
-    Client, Error, ErrorKind, Ownership, OwnershipEvent, Reason, Session, SessionOptions,
-    WorkerProfile,
+    Client, Error, ErrorKind, OwnedPartition, Reason, SessionOptions, WorkerProfile,
+    internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step},
     session::{BootClock, Clock as _},
 };
-use quorate_core::{Name, PartitionId};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::task::AbortOnDropHandle;
+use quorate_core::{Epoch, Name, PartitionId};
+use tokio::time::{Instant, timeout};
 
 use super::{
-    ledger::{Effect, Ledger},
     program::Program,
-    protocol::Mode,
+    protocol::{Event, Mode},
 };
-
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(500);
-const REPORT_EVERY: Duration = Duration::from_secs(1);
-const LOADS_PER_REPORT_MAX: usize = 1_000;
-/// How many TTLs a previous run's session may hold the name. A new leader restarts its TTL.
-const PREVIOUS_RUN_TTLS: u32 = 3;
 
 /// Returns the deadline of a program without a session: a little less than a new session gives.
 pub(super) fn idle_deadline(ttl: Duration) -> Duration {
@@ -39,162 +34,164 @@ pub(super) fn idle_deadline(ttl: Duration) -> Duration {
 
 /// Dropping it frees the partitions, so the program must have released them or be dead.
 pub(super) struct Worker {
-    pub(super) ledger: Ledger,
-    client: Client,
+    pub(super) holder: Holder,
+    mode: Mode,
     ttl: Duration,
-    ownership: Ownership,
-    /// The session under which the worker is registered.
-    session: Option<Session>,
-    /// A lost session, until the program has released its partitions.
-    lost: Option<Session>,
     /// The latest deadline that was given without a session.
     idle_until: Duration,
-    name_taken_since: Option<Instant>,
-    retry_at: Option<Instant>,
-    closing: Option<AbortOnDropHandle<()>>,
-    reporting: Option<AbortOnDropHandle<()>>,
+    /// Each partition's latest epoch and load. A `load` line has no epoch, and outlasts a change of it.
+    latest: BTreeMap<PartitionId, (Epoch, Option<f64>)>,
+    loads: Loads,
+    log: LogLimit,
 }
 
 impl Worker {
     pub(super) fn new(
-        client: Client,
+        client: &Client,
         name: &Name,
         profile: WorkerProfile,
         ttl: Duration,
         mode: Mode,
+        options: HolderOptions,
     ) -> Self {
-        let options = SessionOptions { margin: Some(ttl / 5), ..SessionOptions::new(ttl) };
+        let session = SessionOptions { margin: Some(ttl / 5), ..SessionOptions::new(ttl) };
+        let ownership = client.own_partitions(name, profile, session).with_warm_up();
         Self {
-            ledger: Ledger::new(mode),
-            ownership: client.own_partitions(name, profile, options).with_warm_up(),
-            client,
+            loads: options.loads.clone(),
+            holder: Holder::new(ownership, options),
+            mode,
             ttl,
-            session: None,
-            lost: None,
             idle_until: idle_deadline(ttl),
-            name_taken_since: None,
-            retry_at: None,
-            closing: None,
-            reporting: None,
+            latest: BTreeMap::new(),
+            log: LogLimit::default(),
         }
     }
 
-    /// Carries out the ledger's effects, and extends the program's deadline as far as is safe.
-    pub(super) fn reconcile(&mut self, program: &mut Program) {
-        for effect in self.ledger.take_effects() {
-            match effect {
-                Effect::Send(event) => program.send(&event),
-                Effect::Release(partition) => self.ownership.release(&partition),
-            }
+    /// Sends the program its events, and extends its deadline as far as is safe. Fails with a
+    /// partition whose `released` is overdue.
+    pub(super) fn reconcile(&mut self, program: &mut Program) -> Result<(), (PartitionId, Epoch)> {
+        while let Some(directive) = self.holder.directive() {
+            let event = match directive {
+                Directive::Prepare(it) => {
+                    Some(Event::Prepare(self.mode.subject(it.id(), None, it.processes())))
+                }
+                Directive::Cancel(it) => {
+                    Some(Event::Cancelled(self.mode.subject(it.id(), None, it.processes())))
+                }
+                Directive::Own(it, epoch, step) => self.event(&it, epoch, &step)?,
+            };
+            event.iter().for_each(|it| program.send(it));
         }
         if let Some(until) = self.lease_deadline() {
             program.extend(until);
-        } else if self.ledger.is_empty() {
+        } else if !self.holder.lifecycle.holds_any() {
             self.idle_until = idle_deadline(self.ttl);
             program.extend(self.idle_until);
-            if let Some(lost) = self.lost.take() {
-                self.closing = Some(AbortOnDropHandle::new(tokio::spawn(close(lost))));
-            }
         }
+        Ok(())
+    }
+
+    fn event(
+        &mut self,
+        partition: &OwnedPartition,
+        epoch: Epoch,
+        step: &Step,
+    ) -> Result<Option<Event>, (PartitionId, Epoch)> {
+        let id = partition.id();
+        let latest = self.latest.entry(id.clone()).or_default();
+        latest.0 = epoch;
+        latest.1.into_iter().for_each(|load| self.loads.set(partition, load));
+        let event = match step {
+            Step::Load | Step::Resume => Event::Gained,
+            Step::Save { .. } => Event::Leaving,
+            Step::Discard(_) => Event::Lost,
+            // `leaving` covers the work in flight, too.
+            Step::Quiesce => {
+                self.holder.lifecycle.quiesced(id, epoch, Instant::now());
+                return Ok(None);
+            }
+            Step::Interrupt => return Ok(None),
+            Step::Overdue(_) => return Err((id.clone(), epoch)),
+        };
+        Ok(Some(event(self.mode.subject(id, Some(epoch), partition.processes()))))
+    }
+
+    /// Returns how much longer the session is valid, if it is.
+    fn remaining(&self) -> Option<Duration> {
+        Some(self.holder.session()?.remaining()).filter(|it| !it.is_zero())
     }
 
     /// Returns the middle of a valid session's safety margin. The clock is read first, so a stall
     /// can only make it earlier.
     fn lease_deadline(&self) -> Option<Duration> {
-        let (now, remaining) = (BootClock.now(), self.session.as_ref()?.remaining());
-        (!remaining.is_zero()).then(|| now + remaining + self.ttl / 10)
+        Some(BootClock.now() + self.remaining()? + self.ttl / 10)
     }
 
-    /// Returns whether [`Self::next`] may be called. A new session waits for the release of the
-    /// old one's partitions, and grants wait until the lease covers the program's deadline.
-    pub(super) fn accepts_events(&self) -> bool {
-        self.lost.is_none() && self.lease_deadline().is_none_or(|until| until >= self.idle_until)
+    /// Returns the Unix time in milliseconds until which the session is valid.
+    pub(super) fn valid_until_ms(&self) -> Option<u64> {
+        let until = SystemTime::now().duration_since(UNIX_EPOCH).ok()? + self.remaining()?;
+        until.as_millis().try_into().ok()
     }
 
-    /// Applies the next ownership event to the ledger. Errors are permanent. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<(), Error> {
-        if let Some(at) = self.retry_at {
-            sleep_until(at).await;
-            self.retry_at = None;
-        }
-        let event = match self.ownership.next().await {
-            Ok(event) => event,
-            Err(error) => return self.schedule_retry(error),
-        };
-        match &event {
-            OwnershipEvent::Registered(session) => {
-                tracing::info!(%session, "the worker is registered");
-                (self.session, self.name_taken_since) = (self.ownership.session().cloned(), None);
-            }
-            OwnershipEvent::SessionLost(loss) => {
-                tracing::warn!(?loss, "the session and its partitions are lost");
-                self.lost = self.session.take();
-            }
-            _ => {}
-        }
-        self.ledger.apply(event, Instant::now());
-        Ok(())
-    }
-
-    fn schedule_retry(&mut self, error: Error) -> Result<(), Error> {
-        if error.reason() == Some(Reason::AlreadyExists) {
-            let limit = self.ttl * PREVIOUS_RUN_TTLS;
-            let since = self.name_taken_since.get_or_insert_with(|| {
-                tracing::warn!(%error, ?limit, "waiting for the session that holds the name to expire");
-                Instant::now()
-            });
-            if since.elapsed() > limit {
-                return Err(error);
-            }
-        } else if is_transient(&error) {
-            tracing::warn!(%error, "cannot take partitions; retrying");
-            self.name_taken_since = None;
-        } else {
-            return Err(error);
-        }
-        self.retry_at = Some(Instant::now() + RETRY_AFTER);
-        Ok(())
-    }
-
-    pub(super) fn ready(&mut self, partition: &PartitionId) {
-        self.ownership.ready(partition);
-    }
-
-    /// Starts to report the latest loads, unless a report is recent or in flight.
-    pub(super) fn report_loads(&mut self) {
-        let is_due = self.reporting.as_ref().is_none_or(AbortOnDropHandle::is_finished);
-        let Some(session) = self.session.as_ref().filter(|_| is_due) else { return };
-        let (client, session, loads) = (self.client.clone(), session.id(), self.ledger.loads());
-        self.reporting = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            for loads in loads.chunks(LOADS_PER_REPORT_MAX) {
-                if let Err(error) = client.report_loads(session, loads.to_vec()).await {
-                    tracing::warn!(%error, "cannot report loads");
+    /// Talks to the cluster until something has happened. Errors are permanent. Cancel safe.
+    pub(super) async fn advance(&mut self) -> Result<(), Error> {
+        // Grants wait until the lease covers the program's deadline.
+        let takes_events = self.lease_deadline().is_none_or(|until| until >= self.idle_until);
+        match self.holder.advance(takes_events).await {
+            Err(error) if is_transient(&error) => {
+                if self.log.is_due() {
+                    tracing::warn!(%error, "cannot take partitions; retrying");
                 }
+                Ok(())
             }
-            sleep(REPORT_EVERY).await;
-        })));
+            advanced => advanced,
+        }
     }
 
-    /// Frees all partitions immediately.
-    pub(super) async fn leave(self) {
-        let left = timeout(self.ttl, self.ownership.leave()).await;
+    /// Handles `released`. One for another epoch is a duplicate or was overtaken by an event.
+    pub(super) fn released(&mut self, id: &PartitionId, epoch: Epoch) -> Result<(), String> {
+        if !self.holder.lifecycle.stopped(id, epoch, Instant::now()) {
+            return Err(format!("{id} is still yours: `released` must follow `leaving` or `lost`"));
+        }
+        self.forget_if_ended(id);
+        Ok(())
+    }
+
+    /// Handles `failed`, which is about a warm-up if it has no epoch.
+    pub(super) fn failed(&mut self, id: &PartitionId, epoch: Option<Epoch>, error: &str) {
+        match epoch {
+            Some(epoch) => self.holder.lifecycle.failed(id, epoch, error, Instant::now()),
+            None => self.holder.lifecycle.preload_failed(id, error, Instant::now()),
+        }
+        self.forget_if_ended(id);
+    }
+
+    fn forget_if_ended(&mut self, id: &PartitionId) {
+        if self.latest.get(id).is_some_and(|it| self.holder.lifecycle.held(id, it.0).is_none()) {
+            self.latest.remove(id);
+        }
+    }
+
+    pub(super) fn set_load(&mut self, id: &PartitionId, load: f64) {
+        if let Some((epoch, latest)) = self.latest.get_mut(id)
+            && let Some(partition) = self.holder.lifecycle.held(id, *epoch)
+        {
+            *latest = Some(load);
+            self.loads.set(partition, load);
+        }
+    }
+
+    /// Frees all partitions immediately. A crash counts against them.
+    pub(super) async fn leave(self, has_crashed: bool) {
+        let left = match has_crashed {
+            true => timeout(self.ttl, self.holder.crashed()).await,
+            false => timeout(self.ttl, self.holder.leave()).await,
+        };
         let error =
             left.map_or(Some("timed out".to_owned()), |it| it.err().map(|it| it.to_string()));
         if let Some(error) = error {
             tracing::warn!(error, "cannot leave; the partitions move when the session expires");
         }
-    }
-
-    /// Frees the partitions only when the session expires.
-    pub(super) fn abandon(self) {
-        self.ownership.session().into_iter().for_each(Session::abandon);
-    }
-}
-
-/// Closes a lost session, which would hold the name and the partitions for a TTL after an outage.
-async fn close(session: Session) {
-    while session.close().await.is_err_and(|error| is_transient(&error)) {
-        sleep(RETRY_AFTER).await;
     }
 }
 

@@ -134,11 +134,7 @@ impl Fleet<'_> {
 }
 
 fn start(cluster: &Cluster, index: usize) -> Sidecar {
-    let http = cluster
-        .members()
-        .iter()
-        .map(|it| it["metrics"].as_str().unwrap().split('/').nth(2).unwrap());
-    let script = format!("exec node '{EXAMPLE}' 0 {}", http.collect::<Vec<_>>().join(" "));
+    let script = format!("exec node '{EXAMPLE}' 0");
     Sidecar::start(cluster, &format!("counters --shards 4 --map --name {index}"), &script)
 }
 

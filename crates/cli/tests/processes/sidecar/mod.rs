@@ -3,7 +3,11 @@
 //! Timeouts that a test does not expect to expire are long, because the machine may be overloaded.
 
 mod counter;
+mod crashes;
 mod rig;
+mod store;
+
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
@@ -65,6 +69,26 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     b.sidecar.exits(0, "");
     a.reply("load", json!({"partition": a.receives("gained")["partition"], "load": 0.5}));
     until_blocking("the load", || partition(&cluster)["observed_load_ppm"] == 500_000);
+}
+
+#[test]
+fn a_ping_has_the_deadline_and_is_ready_once_the_program_serves() {
+    let cluster = Cluster::start();
+    let started = json!({"type": "started", "address": NOWHERE, "reports": true});
+    let a = Scripted::start_with(&cluster, "s --shards 1 --ttl 90s --pong-timeout 10s", started);
+    let mut failed = a.receives("gained");
+    failed["error"] = "planted".into();
+    a.reply("failed", failed.clone());
+    let retried = a.receives("gained");
+    assert_eq!(retried["epoch"], failed["epoch"]);
+
+    let ping = a.ping();
+    assert_eq!(ping["ready"], false);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let deadline = u128::from(ping["deadline_ms"].as_u64().unwrap());
+    assert!((now..now + 72_000).contains(&deadline), "not within 80% of the TTL: {ping}");
+    a.reply("serving", retried);
+    until_blocking("readiness", || a.ping()["ready"] == true);
 }
 
 #[test]

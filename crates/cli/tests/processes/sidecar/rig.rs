@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
+    path::PathBuf,
     sync::{
         Arc, Mutex,
         mpsc::{Receiver, channel},
@@ -34,12 +35,18 @@ impl Sidecar {
             "-c",
             &format!("echo $$ >pid; {script}"),
         ]);
+        command.env("QUORATE_RUN_DIR", cluster.dir().join("run"));
         command.current_dir(&dir).stderr(fs::File::create(dir.path().join("log")).unwrap());
         Self { running: Running::start(&mut command), dir }
     }
 
+    /// Returns a path in the program's working directory.
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
     pub(super) fn program(&self) -> u32 {
-        let read = || fs::read_to_string(self.dir.path().join("pid")).ok()?.trim().parse().ok();
+        let read = || fs::read_to_string(self.file("pid")).ok()?.trim().parse().ok();
         until_blocking("the program starts", read)
     }
 
@@ -48,7 +55,7 @@ impl Sidecar {
     }
 
     pub(super) fn log(&self) -> String {
-        fs::read_to_string(self.dir.path().join("log")).unwrap()
+        fs::read_to_string(self.file("log")).unwrap()
     }
 
     #[track_caller]
@@ -70,11 +77,16 @@ impl Drop for Sidecar {
 pub(super) struct Scripted {
     pub(super) sidecar: Sidecar,
     events: Receiver<Value>,
+    pings: Receiver<Value>,
     replies: Arc<Mutex<TcpStream>>,
 }
 
 impl Scripted {
     pub(super) fn start(cluster: &Cluster, args: &str) -> Self {
+        Self::start_with(cluster, args, json!({"type": "started", "address": NOWHERE}))
+    }
+
+    pub(super) fn start_with(cluster: &Cluster, args: &str, started: Value) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -83,18 +95,29 @@ impl Scripted {
         let (stream, _) = until_blocking("the program connects", || listener.accept().ok());
         let replies = Arc::new(Mutex::new(stream.try_clone().unwrap()));
         let ((sender, events), writer) = (channel(), replies.clone());
+        let (pinged, pings) = channel();
         thread::spawn(move || {
             let reply = |line: Value| drop(writeln!(writer.lock().unwrap(), "{line}"));
             for line in BufReader::new(stream).lines().map_while(Result::ok) {
                 let event: Value = serde_json::from_str(&line).unwrap();
                 match event["type"].as_str().unwrap() {
-                    "start" => reply(json!({"type": "started", "address": NOWHERE})),
-                    "ping" => reply(json!({"type": "pong"})),
+                    "start" => reply(started.clone()),
+                    "ping" => {
+                        reply(json!({"type": "pong"}));
+                        drop(pinged.send(event));
+                    }
                     _ => drop(sender.send(event)),
                 }
             }
         });
-        Self { sidecar, events, replies }
+        Self { sidecar, events, pings, replies }
+    }
+
+    /// Returns the next ping from now on.
+    #[track_caller]
+    pub(super) fn ping(&self) -> Value {
+        self.pings.try_iter().for_each(drop);
+        self.pings.recv_timeout(DEADLINE).unwrap()
     }
 
     #[track_caller]

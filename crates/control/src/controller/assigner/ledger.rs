@@ -203,7 +203,8 @@ impl Ledger {
             Some(partition) => {
                 let known = self.waiting.remove(&id).and_then(|wish| wish.avoid);
                 let asked = before.filter(|it| it.state == PartitionState::Releasing);
-                let avoid = owner(asked).or(known);
+                // A worker that has released it in order to stop may well get it back.
+                let avoid = owner(asked).filter(|it| self.active.contains_key(it)).or(known);
                 self.waiting.insert(id, Wish { target: partition.target.clone(), avoid });
             }
         }

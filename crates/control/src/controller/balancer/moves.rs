@@ -114,7 +114,7 @@ pub(super) fn plan(
     }
     let reasons = [
         (planned.is_waiting, HoldReason::AwaitingWorkers),
-        (!excluded.is_empty(), HoldReason::WorkerBackoff),
+        (!excluded.is_empty() || planned.has_closed_workers, HoldReason::WorkerBackoff),
         (is_uneven, HoldReason::Cooldown),
     ];
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));

@@ -1,8 +1,12 @@
-//! Generated fleets in simulated time: deploys, crashes, poison partitions, zone loss, load drift and leader changes, under
+//! Generated fleets in simulated time: deploys, crashes, poison partitions, failing loads, zone loss, load drift and leader changes, under
 //! random combinations of the ownership policies. `QUORATE_SEEDS=FROM..TO` selects the seeds.
 
+mod agent;
+mod crashes;
+mod kills;
 mod oracle;
 mod policies;
+mod reports;
 mod world;
 
 use std::{collections::BTreeMap, panic};
@@ -11,11 +15,14 @@ use quorate_core::{
     Command, Name, Partition, PartitionId, PartitionState,
     definition::{OwnershipOptions, Spread},
     fixtures::name,
-    internal::policy::{MEMORY_MS, NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+    internal::{
+        is_evicted,
+        policy::{MEMORY_MS, NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+    },
     plan::Basis,
 };
 
-use self::world::{Agent, World, agent};
+use self::{agent::agent, world::World};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
@@ -49,6 +56,8 @@ impl Story {
         for number in 0..random.of(&[3, 4, 6, 12]) {
             let mut agent = agent(ZONES[number % 3]);
             agent.warms_ms = random.of(&[None, Some(0), Some(2_000), Some(60_000)]);
+            agent.loads_ms = random.of(&[None, Some(0), Some(1_000)]);
+            agent.reports_death = random.below(3) == 0;
             if number >= 3 && random.below(5) == 0 {
                 agent.labels.insert(network_label(&name("n0")), NETWORK_VALUE.to_owned());
             }
@@ -76,7 +85,7 @@ impl Story {
     fn disturb(&mut self) {
         let Self { world, random, workers, partitions, pins } = self;
         let (worker, id) = (random.of(workers), random.of(partitions));
-        match random.below(13) {
+        match random.below(17) {
             0 => self.deploy(),
             1 => world.kill(&worker, Some(random.of(&[0, 5_000, 60_000]))),
             2 => world.stop(&worker, Some(random.of(&[1_000, 60_000]))),
@@ -108,6 +117,10 @@ impl Story {
                 pins.remove(&id);
             }
             11 => drop(world.policy(PolicyCommand::Resume(vec![id])).unwrap()),
+            12 => world.announce_stop(&worker, Some(random.of(&[1_000, 60_000]))),
+            13 => drop(world.unloadable.insert(id)),
+            14 => world.agent(worker.as_str()).cannot_load ^= true,
+            15 => world.agent(worker.as_str()).cannot_save ^= true,
             _ => world.poison.clear(),
         }
         let pause_ms = self.random.of(&[500, 3_000, 15_000, 45_000]);
@@ -120,9 +133,7 @@ impl Story {
         for worker in &mut self.workers {
             self.world.stop(worker, keeps_names.then_some(1_000));
             if !keeps_names {
-                let Agent { labels, warms_ms, .. } = self.world.agents[worker].clone();
-                let mut successor = Agent::default();
-                (successor.labels, successor.warms_ms) = (labels, warms_ms);
+                let successor = self.world.agents[worker].clone();
                 *worker = name(&format!("{worker}x"));
                 self.world.add(worker.as_str(), successor);
             }
@@ -130,14 +141,17 @@ impl Story {
         }
     }
 
-    /// Ends all faults, and waits for the longest backoff and the cooldowns after it.
+    /// Ends all faults, and waits for the longest hold and the cooldowns after it.
     fn heal(&mut self) {
         let world = &mut self.world;
         world.poison.clear();
-        world.agents.values_mut().for_each(|it| {
-            it.hangs &=
-                it.session.is_some_and(|id| quorate_core::internal::is_evicted(&world.state, id))
-        });
+        world.unloadable.clear();
+        for it in world.agents.values_mut() {
+            (it.cannot_load, it.cannot_save) = (false, false);
+            it.hangs &= it.session().is_some_and(|id| is_evicted(&world.state, id));
+        }
+        // Announced stops end first: an uncordon would also end their drains.
+        world.run(30_000);
         for worker in std::mem::take(&mut world.oracle.cordoned) {
             world.policy(PolicyCommand::Uncordon(worker)).unwrap();
         }
@@ -181,27 +195,32 @@ impl Story {
     }
 }
 
-#[test]
-fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
+/// Tells a story for each seed in `QUORATE_SEEDS`, or else for the `usual` ones.
+fn for_each_seed(usual: impl Iterator<Item = u64>, tell: fn(u64)) {
     let seeds: Vec<u64> = match std::env::var("QUORATE_SEEDS") {
         Ok(range) => {
             let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
             (from.parse().unwrap()..to.parse().unwrap()).collect()
         }
-        // 395 moves a partition that is on probation. In 668, many claims wait for room.
-        Err(_) => (0..18).chain([395, 668]).collect(),
+        Err(_) => usual.collect(),
     };
     assert!(!seeds.is_empty(), "QUORATE_SEEDS selects no seed: 5..6 is seed 5");
     let fails = |seed: &u64| {
-        let told = panic::catch_unwind(|| {
-            let mut story = Story::new(*seed);
-            (0..16).for_each(|_| story.disturb());
-            story.heal();
-            story.check_rest();
-        });
-        told.inspect_err(|_| eprintln!("seed {seed} failed")).is_err()
+        panic::catch_unwind(|| tell(*seed))
+            .inspect_err(|_| eprintln!("seed {seed} failed"))
+            .is_err()
     };
     let failed: Vec<u64> = seeds.iter().copied().filter(fails).collect();
     println!("fleets: seeds={} failed={}", seeds.len(), failed.len());
     assert_eq!(failed, [0; 0]);
+}
+
+#[test]
+fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
+    for_each_seed(0..20, |seed| {
+        let mut story = Story::new(seed);
+        (0..16).for_each(|_| story.disturb());
+        story.heal();
+        story.check_rest();
+    });
 }

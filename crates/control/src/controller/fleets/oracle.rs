@@ -1,21 +1,54 @@
-//! Checks every event against guarantees 19 to 22, and every wait against its stated bound.
+//! Checks every event against guarantees 19 to 22, every status against its worker, and every wait against its bound.
 //!
-//! It derives the bounds from the events and the options alone, and reads no policy record for them.
+//! No healthy partition in a live fleet is unowned for longer than with the policies off, which is the leader's slack
+//! and the network's restart grace. A fleet is live unless it has lost more than half of the most workers that were alive
+//! at one time, or all its workers have just started. A partition is healthy unless it was poison or
+//! unloadable, and has not been served since.
+//!
+//! All this derives from the events, the options and the workers. No policy record is read for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Epoch, Event, Guard, Name, Partition, PartitionId, PartitionState, Reason,
-    RecordValue as _, Stamp, State, Transaction, Worker, WorkerState, apply,
+    Command, Epoch, Event, Guard, Name, OwnerState, Partition, PartitionId, PartitionState, Reason,
+    RecordValue as _, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
     definition::{OwnershipOptions, Spread},
-    internal::{is_evicted, policy::serves},
+    internal::{
+        is_evicted,
+        policy::{PolicyCommand, serves},
+        status,
+    },
 };
 use quorate_plan::internal::describe_holds;
 
-use super::world::TICK_MS;
+use super::{
+    agent::{Agent, LOAD_ERROR},
+    world::{TICK_MS, TTL_MS},
+};
 
 /// The time that the leader may take to act.
 const SLACK_MS: u64 = 1_000 + TICK_MS;
+/// The longest wait of a poison partition, and of any after a mass loss.
+const HOLD_MS: u64 = 300_000;
+/// The longest pause before a failed load is retried.
+const RETRY_MS: u64 = 8_000;
+/// How long a worker counts as just started.
+const RETURN_MS: u64 = 3_000;
+
+type Agents = BTreeMap<Name, Agent>;
+
+/// A partition that is not at rest.
+#[derive(Debug, Clone, Copy, Default)]
+struct Wait {
+    /// Since when it is in its state.
+    since_ms: u64,
+    /// When it last had no possible owner, or only such as had just started.
+    blocked_ms: u64,
+    /// When it last was unhealthy, or its fleet had lost most workers.
+    excused_ms: u64,
+    /// When a hold last explained why it is unowned.
+    explained_ms: u64,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
@@ -27,18 +60,29 @@ pub(super) struct Oracle {
     /// The number of grants to another worker than the last owner.
     pub(super) changes_of_owner: usize,
     last: BTreeMap<PartitionId, (Epoch, Name)>,
-    /// How many owners in a row each partition has lost by expiry.
-    expiries: BTreeMap<PartitionId, u32>,
-    /// When sessions of workers expired.
-    expired_ms: Vec<u64>,
-    /// The partitions that are not at rest: since when they are in their state, and when they last had no possible owner.
-    waiting: BTreeMap<PartitionId, (u64, u64)>,
+    /// The partitions that were poison, and were not served since.
+    pub(super) killers: BTreeSet<PartitionId>,
+    /// The partitions that were unloadable, and were not served since.
+    unloadable: BTreeSet<PartitionId>,
+    /// The sessions in which a load or preload of a partition has failed.
+    pub(super) failed: BTreeSet<(PartitionId, SessionId)>,
+    /// The unowned partitions that were given back, and by whom.
+    given_back: BTreeMap<PartitionId, Name>,
+    /// The sessions that have announced a stop.
+    stopping: BTreeSet<SessionId>,
+    /// By network: the number of its workers just before each recent exit.
+    sizes: BTreeMap<Name, Vec<(u64, usize)>>,
+    waiting: BTreeMap<PartitionId, Wait>,
+    /// The revision and the number of loads at the last check of the statuses.
+    checked: (Revision, usize),
+    loads: usize,
 }
 
 impl Oracle {
     pub(super) fn read(&mut self, state: &State, command: &Command, event: &Event) {
-        self.expired_ms
-            .extend(matches!(command, Command::ExpireSession { .. }).then_some(event.time_ms));
+        if let Command::Policy(PolicyCommand::Stop { session, .. }) = command {
+            self.stopping.insert(*session);
+        }
         for change in &event.changes {
             let [before, after] =
                 [&change.previous, &change.current].map(|it| Partition::of(&it.as_ref()?.value));
@@ -49,11 +93,12 @@ impl Oracle {
                     let is_by_owner = match command {
                         Command::ReleasePartition { epoch, .. } => Some(*epoch) == after.epoch,
                         Command::LeaveWorker { session, .. } => *session == Some(owner.session),
+                        Command::Policy(PolicyCommand::Report(session, _)) => {
+                            *session == owner.session && self.given_back.contains_key(&id)
+                        }
                         _ => !state.is_alive(owner.session),
                     };
                     assert!(is_by_owner, "20: {command:?} took {id} from {owner:?}");
-                    let expiries = self.expiries.entry(id.clone()).or_default();
-                    *expiries += u32::from(matches!(command, Command::ExpireSession { .. }));
                 }
                 (was, is) => {
                     assert_eq!(was, is.as_ref(), "20, 21: {id} changed hands without a release")
@@ -64,7 +109,7 @@ impl Oracle {
             } else if before.is_none_or(|it| it.state != after.state)
                 || !self.waiting.contains_key(&id)
             {
-                self.waiting.insert(id, (event.time_ms, 0));
+                self.waiting.insert(id, Wait { since_ms: event.time_ms, ..Wait::default() });
             }
         }
     }
@@ -73,6 +118,9 @@ impl Oracle {
         let (worker, epoch) = (&partition.owner.as_ref().unwrap().worker, partition.epoch.unwrap());
         assert!(!self.cordoned.contains(worker), "{id} was granted to the cordoned {worker}");
         assert!(self.may_own(state, (id, partition), worker), "{id} may not be on {worker}");
+        let session = partition.owner.as_ref().unwrap().session;
+        assert!(!self.stopping.contains(&session), "{id} was granted to the stopping {worker}");
+        self.given_back.remove(id);
         self.grants += 1;
         let Some((earlier, last)) = self.last.insert(id.clone(), (epoch, worker.clone())) else {
             return;
@@ -109,20 +157,69 @@ impl Oracle {
             && (partition.apart.is_empty() || !state.all_in::<Partition>(&id.network).any(excludes))
     }
 
-    pub(super) fn check_bounds(&mut self, state: &State, now_ms: u64) {
+    pub(super) fn served(&mut self, id: &PartitionId) {
+        self.killers.remove(id);
+        self.unloadable.remove(id);
+        self.loads += 1;
+    }
+
+    pub(super) fn gave_back(
+        &mut self,
+        id: &PartitionId,
+        (worker, session): (&Name, SessionId),
+        is_unloadable: bool,
+    ) {
+        self.unloadable.extend(is_unloadable.then(|| id.clone()));
+        self.failed.insert((id.clone(), session));
+        self.given_back.insert(id.clone(), worker.clone());
+        self.loads += 1;
+    }
+
+    /// Records the size of each fleet. Call it before a worker exits.
+    pub(super) fn count_workers(&mut self, state: &State, agents: &Agents, now_ms: u64) {
+        for network in self.options.keys() {
+            let sizes = self.sizes.entry(network.clone()).or_default();
+            sizes.retain(|(at_ms, _)| is_recent(*at_ms, now_ms));
+            sizes.push((now_ms, running(state, agents, network).count()));
+        }
+    }
+
+    /// Checks that the registry says what the workers do.
+    pub(super) fn check_statuses(&mut self, state: &State, agents: &Agents) {
+        let now = (state.revision(), self.loads);
+        if std::mem::replace(&mut self.checked, now) == now {
+            return;
+        }
+        for (id, partition) in state.all::<Partition>() {
+            let status = status::of_partition(state, &id);
+            let found = status.map(|it| (it.state, it.worker.as_ref().unwrap()));
+            let Some(owner) = &partition.owner else {
+                let failed = self.given_back.get(&id).map(|it| (OwnerState::Failed, it));
+                assert_eq!(found, failed, "the status of the unowned {id}");
+                assert!(status.is_none_or(|it| it.error == LOAD_ERROR), "{id}: {status:?}");
+                continue;
+            };
+            let agent = agents.get(&owner.worker).filter(|it| it.session() == Some(owner.session));
+            let (found, worker) = found.unwrap_or((OwnerState::Serving, &owner.worker));
+            assert!(found != OwnerState::Failed && *worker == owner.worker, "{id}: {status:?}");
+            // A dead owner's last report stands until its session ends.
+            if let Some(agent) = agent {
+                let is_served = agent.run.as_ref().unwrap().held[&id].is_served;
+                assert_eq!(found == OwnerState::Serving, is_served, "{id}: {status:?}");
+            }
+        }
+    }
+
+    pub(super) fn check_bounds(&mut self, state: &State, agents: &Agents, now_ms: u64) {
         let mut described = None;
-        for (id, (since_ms, blocked_ms)) in self.waiting.clone() {
+        for (id, wait) in self.waiting.clone() {
             let (partition, options) =
                 (state.partition(&id).unwrap(), self.options.get(&id.network));
             let options = options.cloned().unwrap_or_default();
-            let is_late = |bound_ms: u64| {
-                now_ms > (since_ms + bound_ms).max(self.leads_from_ms).max(blocked_ms) + SLACK_MS
-            };
+            let since_ms = wait.since_ms.max(self.leads_from_ms);
             match &partition.owner {
-                _ if !is_late(0) => {}
                 Some(owner) if partition.state == PartitionState::Releasing => {
-                    let deadline_ms =
-                        options.release_deadline_ms.map(|ms| since_ms.max(self.leads_from_ms) + ms);
+                    let deadline_ms = options.release_deadline_ms.map(|ms| since_ms + ms);
                     let is_missed = deadline_ms.is_some_and(|ms| now_ms > ms + 2 * SLACK_MS);
                     assert!(
                         !is_missed || is_evicted(state, owner.session),
@@ -130,40 +227,91 @@ impl Oracle {
                     );
                 }
                 Some(_) => {
-                    assert!(!is_late(options.warm_up_ms.unwrap_or(0)), "{id} is past its warm-up")
-                }
-                None if !state
-                    .all::<Worker>()
-                    .any(|(name, _)| self.may_own(state, (&id, partition), &name)) =>
-                {
-                    self.waiting.insert(id, (since_ms, now_ms));
+                    let is_late = self.is_late(wait, options.warm_up_ms.unwrap_or(0), now_ms);
+                    assert!(!is_late, "{id} is past its warm-up");
                 }
                 None => {
-                    assert!(
-                        !is_late(self.bound_ms(&id, since_ms, &options)),
-                        "{id} is unowned for {} ms",
-                        now_ms - since_ms
-                    );
-                    let holds = described
-                        .get_or_insert_with(|| describe_holds(state, now_ms - TICK_MS, |_| true));
-                    let mut holds =
-                        holds.iter().filter(|it| it.partition == id && it.policy != "affinity");
-                    assert!(
-                        holds.any(|it| it.until_ms.is_some()),
-                        "nothing explains why {id} is unowned"
-                    );
+                    let grace_ms = options.restart_grace_ms.unwrap_or(0);
+                    let mut wait = self.check_unowned((state, agents), &id, grace_ms, now_ms);
+                    if !self.is_late(wait, 0, now_ms) {
+                        wait.explained_ms = now_ms;
+                    } else {
+                        let holds = described.get_or_insert_with(|| {
+                            describe_holds(state, now_ms - TICK_MS, |_| true)
+                        });
+                        let mut holds =
+                            holds.iter().filter(|it| it.partition == id && it.policy != "affinity");
+                        if holds.any(|it| it.until_ms.is_some()) {
+                            wait.explained_ms = now_ms;
+                        }
+                        // A hold may have ended after the assigner's pass.
+                        let is_explained = now_ms <= wait.explained_ms + TICK_MS;
+                        assert!(is_explained, "nothing explains why {id} is unowned");
+                    }
+                    self.waiting.insert(id, wait);
                 }
             }
         }
     }
 
-    /// Returns the longest wait that docs/concepts/ownership.md allows a partition.
-    fn bound_ms(&self, id: &PartitionId, since_ms: u64, options: &OwnershipOptions) -> u64 {
-        let doublings = self.expiries.get(id).and_then(|count| count.checked_sub(3));
-        let backoff_ms = doublings.map_or(0, |it| (30_000 << it.min(5)).min(600_000));
-        let together =
-            self.expired_ms.iter().filter(|at_ms| at_ms.abs_diff(since_ms) < 300_000).count();
-        let mass_loss_ms = if together > 5 { 300_000 } else { 0 };
-        options.restart_grace_ms.unwrap_or(0).max(backoff_ms).max(mass_loss_ms)
+    fn is_late(&self, wait: Wait, bound_ms: u64, now_ms: u64) -> bool {
+        now_ms > (wait.since_ms + bound_ms).max(self.leads_from_ms).max(wait.blocked_ms) + SLACK_MS
     }
+
+    fn check_unowned(
+        &self,
+        (state, agents): (&State, &Agents),
+        id: &PartitionId,
+        grace_ms: u64,
+        now_ms: u64,
+    ) -> Wait {
+        let (mut wait, partition) = (self.waiting[id], &**state.partition(id).unwrap());
+        let is_active = |name: &Name| state.worker(name).unwrap().state == WorkerState::Active;
+        let live: Vec<_> =
+            running(state, agents, &id.network).filter(|it| is_active(it.0)).collect();
+        let is_new = |it: &Agent| now_ms < it.run.as_ref().unwrap().started_ms + RETURN_MS;
+        let takers = || live.iter().filter(|(name, _)| self.may_own(state, (id, partition), name));
+        if live.iter().all(|(_, it)| is_new(it)) || takers().next().is_none() {
+            return Wait { blocked_ms: now_ms, ..wait };
+        }
+        let sizes = self.sizes.get(&id.network).into_iter().flatten();
+        let size = sizes.filter(|it| is_recent(it.0, now_ms)).map(|it| it.1).max().unwrap_or(0);
+        let can_load = |it: &Agent| {
+            !it.cannot_load && !self.failed.contains(&(id.clone(), it.session().unwrap()))
+        };
+        let bound_ms = if self.killers.contains(id) || size > 2 * live.len() {
+            Some(HOLD_MS)
+        } else {
+            let fails = self.unloadable.contains(id) || !takers().any(|(_, it)| can_load(it));
+            fails.then_some(RETRY_MS)
+        };
+        let waited_ms = now_ms - wait.since_ms;
+        if let Some(bound_ms) = bound_ms {
+            wait.excused_ms = now_ms;
+            let is_late = self.is_late(wait, bound_ms.max(grace_ms), now_ms);
+            assert!(!is_late, "{id} is unowned for {waited_ms} ms");
+        }
+        assert!(
+            !self.is_late(wait, grace_ms, now_ms) || now_ms <= wait.excused_ms + SLACK_MS,
+            "the healthy {id} is unowned for {waited_ms} ms, with {} of {size} workers: {:?}",
+            live.len(),
+            describe_holds(state, now_ms, |it| it == id)
+        );
+        wait
+    }
+}
+
+/// Returns the running workers that serve a network.
+fn running<'a>(
+    state: &'a State,
+    agents: &'a Agents,
+    network: &'a Name,
+) -> impl Iterator<Item = (&'a Name, &'a Agent)> {
+    let is_member = move |name: &Name| serves(state, state.worker(name).unwrap(), network);
+    agents.iter().filter(move |(name, it)| it.run.is_some() && is_member(name))
+}
+
+/// Returns whether an exit is still a loss. The leader notices it within a TTL, which an election restarts.
+fn is_recent(at_ms: u64, now_ms: u64) -> bool {
+    now_ms <= at_ms + HOLD_MS + 2 * TTL_MS
 }

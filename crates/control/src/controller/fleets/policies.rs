@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_core::{
     Command, Name, PartitionId, PartitionState, Reason, WorkerState,
     definition::{OwnershipOptions, Spread},
-    fixtures::{accept, chain, empty_state, name, partition},
+    fixtures::{name, partition},
     internal::{
         is_evicted,
         policy::{NETWORK_VALUE, PolicyCommand, network_label},
@@ -16,17 +16,22 @@ use quorate_plan::internal::{Holds, describe_holds};
 
 use super::{
     ZONES,
-    world::{Agent, TTL_MS, World, agent},
+    agent::{Agent, agent},
+    world::{TTL_MS, World},
 };
 use crate::activity::HoldReason;
 
 /// Workers `w0`, `w1`, ... in three zones, that share the network `n`.
-fn fleet(workers: usize, partitions: u32, choose: impl FnOnce(&mut OwnershipOptions)) -> World {
+pub(super) fn fleet(
+    workers: usize,
+    partitions: u32,
+    choose: impl FnOnce(&mut OwnershipOptions),
+) -> World {
     let (mut world, mut options) = (World::new(), OwnershipOptions::default());
     choose(&mut options);
     for number in 0..workers {
         let mut agent = agent(ZONES[number % 3]);
-        agent.warms_ms = Some(2_000);
+        (agent.warms_ms, agent.loads_ms) = (Some(2_000), Some(0));
         world.add(&format!("w{number}"), agent);
     }
     world.define("n", partitions, 1, options);
@@ -34,19 +39,19 @@ fn fleet(workers: usize, partitions: u32, choose: impl FnOnce(&mut OwnershipOpti
     world
 }
 
-fn names(world: &World) -> Vec<Name> {
+pub(super) fn names(world: &World) -> Vec<Name> {
     world.agents.keys().cloned().collect()
 }
 
-fn unowned(world: &World) -> Vec<PartitionId> {
+pub(super) fn unowned(world: &World) -> Vec<PartitionId> {
     world.owners().into_iter().filter(|(_, owner)| owner.is_none()).map(|(id, _)| id).collect()
 }
 
-fn holds(world: &World) -> Holds {
+pub(super) fn holds(world: &World) -> Holds {
     Holds::of(&world.state, world.now_ms)
 }
 
-fn move_to(world: &mut World, id: &PartitionId, worker: &str) {
+pub(super) fn move_to(world: &mut World, id: &PartitionId, worker: &str) {
     world.apply(Command::MovePartitions {
         moves: vec![(id.clone(), Some(name(worker)))],
         basis: Basis::default(),
@@ -246,99 +251,6 @@ fn every_network_spreads_over_a_fleet_that_grows() {
 }
 
 #[test]
-fn a_poison_partition_is_singled_out_and_granted_ever_more_rarely() {
-    for (workers, grace_ms) in [(5, None), (5, Some(30_000)), (3, None), (12, None)] {
-        let mut world = fleet(workers, 40, |it| it.restart_grace_ms = grace_ms);
-        let poison = partition("n/7");
-        world.poison.insert(poison.clone());
-        world.run(120_000);
-        assert!(world.deaths <= 4, "{} deaths of {workers} workers", world.deaths);
-        world.run(880_000);
-        assert!(world.deaths <= 9, "{} deaths of {workers} workers", world.deaths);
-        assert_eq!(
-            holds(&world).crash_loops.into_keys().collect::<Vec<_>>(),
-            std::slice::from_ref(&poison)
-        );
-        world.poison.clear();
-        world.run(TTL_MS + 1_000);
-        assert_eq!(unowned(&world), std::slice::from_ref(&poison));
-        world.policy(PolicyCommand::Resume(vec![poison])).unwrap();
-        world.run(500);
-        assert_eq!((unowned(&world), holds(&world)), (vec![], Holds::default()));
-    }
-}
-
-#[test]
-fn an_upgraded_cluster_names_a_poison_partition_and_holds_nothing_back() {
-    let mut state = empty_state();
-    accept(&mut state, &Command::ApplyNetwork(chain("n", 10)));
-    let mut world = World::of(state);
-    (0..5).for_each(|number| world.add(&format!("w{number}"), Agent::default()));
-    world.poison.insert(partition("n/7"));
-    world.run(100_000);
-    assert!(holds(&world).crash_loops.contains_key(&partition("n/7")));
-    assert!(world.deaths >= 9 && holds(&world).held.is_empty(), "{}", world.deaths);
-}
-
-#[test]
-fn a_new_cluster_that_gets_a_network_before_its_level_is_raised_is_not_an_upgraded_one() {
-    let mut state = empty_state();
-    accept(&mut state, &Command::ApplyNetwork(chain("n", 10)));
-    accept(&mut state, &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
-    assert!(quorate_core::internal::policy::is_enabled(&state, 2));
-}
-
-#[test]
-fn a_bad_build_a_mass_expiry_and_restarts_quarantine_nothing() {
-    let faults: [fn(&mut World, u64); 4] = [
-        |world, _| world.agents.values_mut().for_each(|it| it.lives_ms = Some(0)),
-        |world, _| world.agents.values_mut().for_each(|it| it.lives_ms = Some(5_000)),
-        |world, at| {
-            names(world).iter().filter(|_| at % 40 == 0).for_each(|it| world.kill(it, Some(0)))
-        },
-        |world, at| {
-            names(world).iter().filter(|_| at % 6 == 0).for_each(|it| world.stop(it, Some(1_000)))
-        },
-    ];
-    for (number, fault) in faults.into_iter().enumerate() {
-        let mut world = fleet(5, 40, |_| {});
-        // Keep-alives out of step.
-        for worker in names(&world) {
-            world.stop(&worker, Some(0));
-            world.run(2_500);
-        }
-        for at in 0..600 {
-            fault(&mut world, at);
-            world.run(500);
-            let Holds { held, crash_loops, .. } = holds(&world);
-            assert!(
-                held.is_empty() && crash_loops.is_empty(),
-                "fault {number} at {at}: {crash_loops:?}"
-            );
-        }
-        assert_eq!(holds(&world).crashing.is_empty(), number == 3, "fault {number}");
-    }
-}
-
-#[test]
-fn after_a_mass_loss_survivors_take_twice_their_share_for_five_minutes() {
-    for (workers, lost, cap) in [(12, 9, Some(20)), (12, 6, None), (8, 6, None)] {
-        let mut world = fleet(workers, 120, |_| {});
-        names(&world)[..lost].iter().for_each(|it| world.kill(it, None));
-        world.run(290_000);
-        assert_eq!(holds(&world).mass_losses.first().map(|it| it.cap), cap);
-        assert_eq!(unowned(&world).len(), cap.map_or(0, |_| 60), "{lost} of {workers}");
-        if cap.is_some() {
-            world.policy(PolicyCommand::Resume(unowned(&world)[..5].to_vec())).unwrap();
-            world.run(500);
-            assert_eq!(unowned(&world).len(), 55);
-        }
-        world.run(21_000);
-        assert_eq!(unowned(&world), []);
-    }
-}
-
-#[test]
 fn a_cordon_outlasts_restarts_and_can_be_set_while_the_worker_is_gone() {
     let mut world = fleet(4, 16, |_| {});
     let (worker, had) = (name("w0"), world.owned_by("w0"));
@@ -380,7 +292,7 @@ fn an_owner_that_misses_the_release_deadline_is_evicted_but_not_for_an_outage() 
     let mut world = fleet(2, 4, |it| it.release_deadline_ms = Some(15_000));
     let (id, hung) = (world.owned_by("w0").remove(0), world.agents.get_mut(&name("w0")).unwrap());
     hung.hangs = true;
-    let session = hung.session.unwrap();
+    let session = hung.session().unwrap();
     move_to(&mut world, &id, "w1");
     world.run(14_000);
     world.change_leader();

@@ -1,22 +1,18 @@
-//! A new cluster in simulated time: the leader's placement controllers, and workers with a TTL and a supervisor.
+//! A new cluster in simulated time: the leader's placement controllers, and the sessions of its workers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Command, Epoch, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId, PartitionState,
-    RegisterWorker, Rejection, Reply, Request, Resources, Revision, SessionId, Stamp, State, Term,
-    apply_request,
+    Command, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId, Rejection, Reply,
+    Request, Revision, SessionId, Stamp, State, Term, apply_request,
     definition::{NetworkOptions, OwnershipOptions},
     fixtures::{chain, empty_state, name},
-    internal::{
-        define_network, is_evicted,
-        policy::{PolicyCommand, WARM_UP_LABEL},
-    },
+    internal::{define_network, policy::PolicyCommand},
 };
 use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;
 
-use super::oracle::Oracle;
+use super::{agent::Agent, oracle::Oracle};
 use crate::{
     activity::HoldReason,
     controller::{
@@ -40,44 +36,28 @@ struct Leader {
     join_balancer: JoinBalancer,
 }
 
-/// A worker's process.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Agent {
-    pub(super) labels: BTreeMap<String, String>,
-    /// How long it takes to warm up. `None`: it is a released worker, which does not.
-    pub(super) warms_ms: Option<u64>,
-    /// Whether it ignores requests to release.
-    pub(super) hangs: bool,
-    /// How long after its start it dies.
-    pub(super) lives_ms: Option<u64>,
-    pub(super) session: Option<SessionId>,
-    /// When it starts next.
-    pub(super) starts_ms: Option<u64>,
-    started_ms: u64,
-    /// Since when it warms up for each partition.
-    warming: BTreeMap<PartitionId, u64>,
-}
-
 pub(super) struct World {
     pub(super) state: State,
     pub(super) now_ms: u64,
     pub(super) agents: BTreeMap<Name, Agent>,
     /// Partitions that kill their owners.
     pub(super) poison: BTreeSet<PartitionId>,
+    /// How long after the grant they do.
+    pub(super) poison_ms: u64,
+    /// How long a worker then stays down.
+    pub(super) restart_ms: u64,
+    /// Partitions whose loads and preloads fail on every worker.
+    pub(super) unloadable: BTreeSet<PartitionId>,
     pub(super) deaths: usize,
     pub(super) oracle: Oracle,
     /// What the balancer's last pass reported.
     pub(super) held: Option<HoldReason>,
     /// When the sessions of dead processes expire.
-    expiring: BTreeMap<SessionId, u64>,
+    pub(super) expiring: BTreeMap<SessionId, u64>,
     leader: Leader,
     leads_from_ms: u64,
     /// The partitions that are moving, as of a revision.
-    moving: (Revision, Vec<(PartitionId, Partition)>),
-}
-
-pub(super) fn agent(zone: &str) -> Agent {
-    Agent { labels: [("zone".to_owned(), zone.to_owned())].into(), ..Agent::default() }
+    pub(super) moving: (Revision, Vec<(PartitionId, Partition)>),
 }
 
 impl World {
@@ -92,6 +72,9 @@ impl World {
             now_ms: 1_700_000_000_000,
             agents: BTreeMap::new(),
             poison: BTreeSet::new(),
+            poison_ms: 0,
+            restart_ms: 1_000,
+            unloadable: BTreeSet::new(),
             deaths: 0,
             oracle: Oracle::default(),
             held: None,
@@ -133,41 +116,15 @@ impl World {
     pub(super) fn try_apply(&mut self, request: Request) -> Result<Reply, Rejection> {
         let applied =
             apply_request(&mut self.state, Stamp { time_ms: self.now_ms, term: Term(1) }, &request);
-        applied.event.inspect(|event| self.oracle.read(&self.state, &request.command, event));
+        if let Some(event) = &applied.event {
+            self.oracle.read(&self.state, &request.command, event);
+            self.deliver(event);
+        }
         applied.outcome.result
     }
 
     pub(super) fn policy(&mut self, command: PolicyCommand) -> Result<Reply, Rejection> {
         self.try_apply(Command::Policy(command).into())
-    }
-
-    pub(super) fn add(&mut self, worker: &str, agent: Agent) {
-        self.agents.insert(name(worker), Agent { starts_ms: Some(0), ..agent });
-        self.start_what_is_due();
-    }
-
-    /// Stops a worker gracefully, and starts it again after a time, if any.
-    pub(super) fn stop(&mut self, worker: &Name, down_ms: Option<u64>) {
-        if let Some(session) = self.end_process(worker, down_ms) {
-            self.apply(Command::LeaveWorker { name: worker.clone(), session: Some(session) });
-            self.apply(Command::CloseSession { id: session });
-        }
-    }
-
-    /// Kills a worker, and starts it again after a time, if any. Its session expires one TTL after its last keep-alive.
-    pub(super) fn kill(&mut self, worker: &Name, down_ms: Option<u64>) {
-        let since_renewal_ms = (self.now_ms - self.agents[worker].started_ms) % (TTL_MS / 3);
-        if let Some(session) = self.end_process(worker, down_ms) {
-            self.deaths += 1;
-            self.expiring.insert(session, self.now_ms - since_renewal_ms + TTL_MS);
-        }
-    }
-
-    fn end_process(&mut self, worker: &Name, down_ms: Option<u64>) -> Option<SessionId> {
-        let agent = self.agents.get_mut(worker)?;
-        (agent.starts_ms, agent.hangs) = (down_ms.map(|ms| self.now_ms + ms), false);
-        agent.warming.clear();
-        agent.session.take()
     }
 
     /// A new leader knows only the state, and gives every session a whole TTL.
@@ -201,12 +158,25 @@ impl World {
 
     /// Lets time pass. Returns the number of grants meanwhile.
     pub(super) fn run(&mut self, time_ms: u64) -> usize {
+        self.run_with(time_ms, |_| {})
+    }
+
+    /// Lets time pass. Returns the sum of the times for which healthy partitions were unserved, in milliseconds.
+    pub(super) fn measure(&mut self, time_ms: u64) -> u64 {
+        let mut unserved_ms = 0;
+        self.run_with(time_ms, |it| unserved_ms += it.unserved() * TICK_MS);
+        unserved_ms
+    }
+
+    /// Like `run`, and calls `each` after every tick.
+    pub(super) fn run_with(&mut self, time_ms: u64, mut each: impl FnMut(&mut Self)) -> usize {
         let before = self.oracle.grants;
         for _ in 0..time_ms / TICK_MS {
             self.now_ms += TICK_MS;
             if self.now_ms >= self.leads_from_ms {
                 self.tick();
             }
+            each(self);
         }
         assert_eq!(self.state.check(), Ok(()));
         self.oracle.grants - before
@@ -226,80 +196,10 @@ impl World {
         self.answer_moves();
         self.pass(&mut leader.assigner);
         self.leader = leader;
+        self.load();
         self.let_die();
-        self.oracle.check_bounds(&self.state, self.now_ms);
-    }
-
-    fn start_what_is_due(&mut self) {
-        let is_free = |name| self.state.worker(name).is_none_or(|it| it.session.is_none());
-        let due = self
-            .agents
-            .iter()
-            .filter(|(name, it)| it.starts_ms.is_some_and(|ms| ms <= self.now_ms) && is_free(name));
-        for name in due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            let open = Command::OpenSession { ttl_ms: TTL_MS, label: String::new() };
-            let Reply::OpenSession { id: session, .. } = self.apply(open) else {
-                panic!("no session")
-            };
-            let agent = self.agents.get_mut(&name).unwrap();
-            (agent.session, agent.starts_ms, agent.started_ms) = (Some(session), None, self.now_ms);
-            let mut labels = agent.labels.clone();
-            labels.extend(
-                agent.warms_ms.map(|_| (WARM_UP_LABEL.0.to_owned(), WARM_UP_LABEL.1.to_owned())),
-            );
-            let (address, capacity) = ("127.0.0.1:1".to_owned(), Resources::default());
-            self.apply(Command::RegisterWorker(RegisterWorker {
-                name,
-                session,
-                address,
-                capacity,
-                labels,
-            }));
-        }
-    }
-
-    /// Targets report ready, and owners release.
-    fn answer_moves(&mut self) {
-        if self.moving.0 != self.state.revision() {
-            let is_moving =
-                |it: &Partition| it.target.is_some() || it.state == PartitionState::Releasing;
-            let moving =
-                self.state.all::<Partition>().filter(|(_, it)| it.owner.is_some() && is_moving(it));
-            self.moving =
-                (self.state.revision(), moving.map(|(id, it)| (id, it.clone())).collect());
-        }
-        for (id, partition) in self.moving.1.clone() {
-            let (owner, epoch): (_, Epoch) = partition.owner.zip(partition.epoch).unwrap();
-            if partition.state == PartitionState::Releasing {
-                let agent = &self.agents[&owner.worker];
-                if agent.session == Some(owner.session) && !agent.hangs {
-                    self.apply(Command::ReleasePartition { id, epoch });
-                }
-            } else if let Some(agent) = partition.target.and_then(|it| self.agents.get_mut(&it))
-                && let Some((session, warms_ms)) = agent.session.zip(agent.warms_ms)
-                && self.now_ms - *agent.warming.entry(id.clone()).or_insert(self.now_ms) >= warms_ms
-            {
-                agent.warming.remove(&id);
-                self.policy(PolicyCommand::Ready(id, session)).unwrap();
-            }
-        }
-    }
-
-    fn let_die(&mut self) {
-        let poisoned = self
-            .poison
-            .iter()
-            .filter_map(|id| Some(self.state.partition(id)?.owner.as_ref()?.session));
-        let poisoned: BTreeSet<SessionId> = poisoned.collect();
-        let dies = |agent: &Agent| {
-            let is_old = agent.lives_ms.is_some_and(|ms| self.now_ms - agent.started_ms >= ms);
-            agent
-                .session
-                .is_some_and(|id| is_old || poisoned.contains(&id) || is_evicted(&self.state, id))
-        };
-        let dying: Vec<Name> =
-            self.agents.iter().filter(|(_, it)| dies(it)).map(|(name, _)| name.clone()).collect();
-        dying.iter().for_each(|name| self.kill(name, Some(1_000)));
+        self.oracle.check_statuses(&self.state, &self.agents);
+        self.oracle.check_bounds(&self.state, &self.agents, self.now_ms);
     }
 
     /// Runs a pass if one is due, and returns what holds the controller back.

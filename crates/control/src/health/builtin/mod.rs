@@ -15,6 +15,8 @@
 //! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
 //! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long |
 //! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
+//! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network |
+//! | `worker_cannot_load` | a worker [fails more loads than it completes](docs/concepts/ownership.md#loading-serving-failed) |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
@@ -47,6 +49,7 @@ mod pool;
 mod quota;
 mod replica;
 mod security;
+mod status;
 #[cfg(test)]
 mod tests;
 mod worker;
@@ -84,6 +87,8 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("partition_crash_loop", ownership::crash_loops)),
         Arc::new(OfState::new("worker_mass_loss", ownership::mass_losses)),
         Arc::new(OfState::new("partition_not_run", ownership::not_run)),
+        Arc::new(OfState::new("partition_failed", status::partitions)),
+        Arc::new(OfState::new("worker_cannot_load", status::workers)),
     ];
     all.extend(pipeline::checks());
     all

@@ -21,7 +21,7 @@ pub(super) fn crash_loops(context: &HealthContext, _: &mut Ages) -> Findings {
     let Holds { crash_loops, crashing, .. } = Holds::of(context.state(), context.now_ms());
     let partitions = crash_loops.into_iter().map(|(id, crashes)| {
         let message = format!(
-            "{crashes} owners in a row died with it; after a fix, `quorate partition resume {id}` grants it at once"
+            "{crashes} owners in a row died with it; it is tried on each worker that restarts, and `quorate partition resume {id}` ends that"
         );
         (id.to_string(), Finding { value: crashes.into(), ..Finding::new(Severity::Critical, message) })
     });
@@ -37,7 +37,7 @@ pub(super) fn crash_loops(context: &HealthContext, _: &mut Ages) -> Findings {
 pub(super) fn mass_losses(context: &HealthContext, _: &mut Ages) -> Findings {
     let finding = |MassLoss { network, lost, workers, cap, .. }| {
         let message = format!(
-            "{lost} of its {workers} workers expired together, so each survivor takes at most {cap} partitions for now; \
+            "{lost} of its {workers} workers were lost and not replaced, so each survivor takes at most {cap} partitions for now; \
              `quorate partition holds` shows what waits"
         );
         (

@@ -2,16 +2,16 @@
 
 use quorate_core::{
     Command, Key, KeyRange, Kind, Revision,
-    fixtures::{accept, every_kind},
+    fixtures::accept,
     internal::etcd::{
         Compare, EtcdCommand, Op, Operand, Relation, Selection, SortField, Txn, session_of_lease,
     },
 };
 
-use super::Golden;
+use super::{Golden, level_9};
 
 pub(super) fn add(golden: &mut Golden) {
-    let (mut state, keys) = (every_kind(), KeyRange::Single(Key::entry("etcd")));
+    let (mut state, keys) = (level_9::state(), KeyRange::Single(Key::entry("etcd")));
     let operands = [
         Operand::Version(1),
         Operand::Created(2),

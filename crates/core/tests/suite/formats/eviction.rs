@@ -2,14 +2,14 @@
 
 use quorate_core::{
     Command, Key,
-    fixtures::{accept, every_kind, register_worker},
+    fixtures::{accept, register_worker},
     internal::Eviction,
 };
 
-use super::Golden;
+use super::{Golden, level_9};
 
 pub(super) fn add(golden: &mut Golden) {
-    let mut state = every_kind();
+    let mut state = level_9::state();
     let owner = register_worker(&mut state, "evicted");
     let commands =
         [Eviction::Session(owner.session), Eviction::Worker(owner.worker)].map(Command::Evict);

@@ -3,17 +3,17 @@
 use quorate_core::{
     Command, Key, Kind, Term,
     definition::{OwnershipOptions, Spread},
-    fixtures::{accept, every_kind, name, partition},
+    fixtures::{accept, name, partition},
     internal::policy::PolicyCommand::{
         Advance, Cordon, Enforce, Pin, Ready, Resume, Uncordon, Unpin,
     },
 };
 
-use super::Golden;
+use super::{Golden, level_9};
 use crate::checkpoint::Pieces;
 
 pub(super) fn add(golden: &mut Golden) {
-    let (mut state, id) = (every_kind(), partition("n/0"));
+    let (mut state, id) = (level_9::state(), partition("n/0"));
     let session = state.worker(&name("a")).unwrap().session.unwrap();
     let ids = vec![id.clone()];
     let commands = [

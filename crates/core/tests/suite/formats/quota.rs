@@ -2,14 +2,14 @@
 
 use quorate_core::{
     Key, Kind, MemberId,
-    fixtures::{accept, every_kind},
+    fixtures::accept,
     internal::{Presence, QuotaId, exclude, report_presence, set_quota, store_quota},
 };
 
-use super::Golden;
+use super::{Golden, level_9};
 
 pub(super) fn add(golden: &mut Golden) {
-    let mut state = every_kind();
+    let mut state = level_9::state();
     let ids = [QuotaId::Store, QuotaId::Prefix("a/".into()), QuotaId::Memory(MemberId(9))];
     let commands = ids.map(|id| set_quota(id, Some(1 << 30)));
     golden.add("quota.commands", &commands);

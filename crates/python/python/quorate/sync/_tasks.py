@@ -32,6 +32,9 @@ class Task:
         self._thread.join(timeout)
         return not self._thread.is_alive()
 
+    def cancel_with(self, work: _native.Run | _native.StateCall) -> None:
+        """Does nothing: a thread cannot be cancelled."""
+
     def supervise(self, run: _native.Run) -> None:
         """Waits for its end. A thread cannot be cancelled: the job asks its context."""
         self.join()

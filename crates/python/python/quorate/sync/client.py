@@ -84,6 +84,11 @@ class Client:
         revision: int = self.native.put(key, value, session.native if session else None, ttl)
         return revision
 
+    def get_blob(self, key: str) -> bytes | None:
+        """Reads what `Shard.put_blob` has written; None when there is none."""
+        found: bytes | None = self.native.get_blob(key)
+        return found
+
     def expires_at(self, key: Text) -> float | None:
         """When an entry expires, in seconds since 1970 on the cluster's clock. None if it is absent or has no time to live."""
         at: float | None = self.native.expires_at(key)
@@ -255,7 +260,7 @@ class Client:
         self.native.pin(list(partitions), None, False)
 
     def resume(self, *partitions: str) -> None:
-        """Ends the restart grace, backoff or warm-up of partitions now."""
+        """Ends the restart grace, probation or warm-up of partitions now."""
         self.native.resume(list(partitions))
 
     def holds(self, network: str | None = None) -> list[Hold]:

@@ -26,6 +26,19 @@ class SingletonContext:
         """Whether this copy still leads. Check it before an external effect. Once false, always false."""
         return self._run.is_held
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the job must end. Asking gives it time to do so: see `stopping`."""
+        return self._run.is_stopping()
+
+    def stopping(self, timeout: float | None = None) -> bool:
+        """Waits up to `timeout` seconds until the job must end, and returns whether it must.
+
+        A stop does not cancel a job that has used this or `is_stopping`: it leads until it returns, for up to the TTL.
+        """
+        is_stopping: bool = self._run.is_stopping() or self._run.lost(timeout)
+        return is_stopping
+
     def sleep(self, seconds: float) -> bool:
         """Sleeps and returns True, or returns False as soon as the job must end. A job in a thread cannot be cancelled, so it
         loops on this."""

@@ -28,7 +28,11 @@ use quorate_node::core::Name;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 
-pub(super) use self::{caller::Guesses, locker::LOCK, service::SINGLETON};
+pub(super) use self::{
+    caller::Guesses,
+    locker::LOCK,
+    service::{SET, SHARDS, SINGLETON},
+};
 use super::{
     members::Members,
     story::{Asked, Claim, End, Story},

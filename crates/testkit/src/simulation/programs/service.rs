@@ -15,8 +15,9 @@ use crate::simulation::story::{Asked, Claim, End, entry};
 /// The name of the singleton.
 pub(crate) const SINGLETON: &str = "janitor";
 
-const SET: &str = "carts";
-const SHARDS: u32 = 4;
+/// The name and the size of the shard set.
+pub(crate) const SET: &str = "carts";
+pub(crate) const SHARDS: u32 = 4;
 const KEYS: u32 = 8;
 
 pub(super) async fn main(mut run: Run) {

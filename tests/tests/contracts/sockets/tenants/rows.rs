@@ -1,7 +1,7 @@
 //! The requests that aim at `payroll`, and who may make each. `payroll` finally sends its own in this order, so
 //! those that destroy something come last.
 
-use quorate_core::Kind;
+use quorate_core::{Kind, internal::KINDS};
 use serde_json::{Value, json};
 
 use self::Access::{Accounts, Filtered, Operators, Owner, Public};
@@ -49,7 +49,7 @@ macro_rules! rows {
 pub(super) use rows;
 
 pub(super) fn all(world: &World) -> Vec<Row> {
-    let kinds = Kind::ALL.into_iter().flat_map(of_kind);
+    let kinds = KINDS.into_iter().flat_map(of_kind);
     let parts = [of_cluster(), of_watches(), of_store(world), of_pools(world), of_plans()];
     let last = [of_networks(world), of_workers(world)];
     let rows = kinds.chain(parts.into_iter().chain(last).flatten());
@@ -231,6 +231,7 @@ fn of_networks(world: &World) -> Vec<Row> {
 
 fn of_workers(world: &World) -> Vec<Row> {
     let [own, foreign] = [&world.shop.session, &world.payroll.session];
+    let failed = json!({ "partition": "payroll/0", "type": "failed", "epoch": world.epoch });
     rows! {
         Accounts "worker/list" {}
         Owner "sender/authorize" { "network": "payroll" }
@@ -241,6 +242,12 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "worker/report" { "session": foreign, "loads": [{ "of": "wb", "load_ppm": 1 }] }
         Operators "worker/report" { "session": own, "loads": [{ "of": "payroll/0", "load_ppm": 1 }] }
         Operators "worker/report" { "session": own, "throughput": [{ "partition": "payroll/0", "throughput": {} }] }
+        Owner "holder/declare" { "session": foreign }
+        Owner "holder/report" { "session": foreign, "reports": [failed] }
+        Operators "holder/report" { "session": own, "reports": [failed] }
+        Operators "holder/stop" { "worker": "wb", "session": own }
+        Owner "holder/stop" { "worker": "wb", "session": foreign }
+        Operators "holder/crashed" { "session": foreign }
         Accounts "ownership/cordons" {}
         Owner "ownership/cordon" { "name": "wb" }
         Owner "worker/drain" { "name": "wb" }

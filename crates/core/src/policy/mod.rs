@@ -1,16 +1,20 @@
-//! What the ownership policies remember: former owners, crashes, pins and cordons.
+//! What the ownership policies remember: former owners, crashes, failures, pins and cordons.
 //!
 //! Apply records the facts, and the leader derives its holds from them. The records are of the internal kind
 //! [`Kind::Policy`], so they take no revision and appear in no watch.
 //!
-//! Invariants: a partition has at most one record, of bounded size, which is deleted with it. A name that never returns is
-//! forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
+//! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker and a
+//! session. A name that never returns is forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
+
+mod facts;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use self::facts::{Evidence, Failures};
+pub use self::facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, MISSED_MS, Standing};
 use crate::{
     apply::eviction::is_evicted,
     definition::OwnershipOptions,
@@ -18,16 +22,19 @@ use crate::{
     id::SessionId,
     key::{Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::WITH_POLICIES,
+    level::{WITH_POLICIES, WITH_REPORTS},
     name::Name,
     record::{Partition, PartitionState, Record, Versioned, Worker, WorkerState},
     state::State,
+    status::{self, OwnerState, Report},
 };
 
 /// How long a former owner is remembered.
 pub const MEMORY_MS: u64 = 3_600_000;
 /// An owner that dies within this time of a grant counts as killed by it.
 const SOON_MS: u64 = 60_000;
+/// From this number of crashes, a partition is more than a suspect.
+pub const PROBATION_CRASHES: u32 = 3;
 /// Maximum number of former owners of one partition.
 const FORMER_MAX: usize = 4;
 /// The label of a worker that reports when it has warmed up. All others count as always ready.
@@ -42,6 +49,10 @@ pub enum PolicyId {
     Cordon(Name),
     /// Marks a cluster that had networks before the policies existed.
     Upgraded,
+    /// The name of a worker, while it has a record.
+    Worker(Name),
+    /// A live session.
+    Session(SessionId),
 }
 
 /// A worker that stopped, was lost or was drained while it owned a partition.
@@ -59,7 +70,7 @@ impl Since for Vec<FormerOwner> {}
 extensible! {
     /// What the policies remember of one subject. Times are on the state's clock. A default record is not stored.
     pub struct PolicyRecord {
-        /// The only field of a subject that is not a partition.
+        /// The only field of a cordon, and of the mark of an upgrade.
         1 => is_marked: bool, since WITH_POLICIES;
         /// Oldest first, which is the order of their claims. Never includes the owner.
         2 => former: Vec<FormerOwner>, since WITH_POLICIES;
@@ -71,10 +82,20 @@ extensible! {
         5 => moving_ms: Option<u64>, since WITH_POLICIES;
         /// How many owners in a row were lost with it, all but the first soon after their grant.
         6 => crashes: u32, since WITH_POLICIES;
-        /// When the last of them expired.
+        /// When the last of them ended.
         7 => crashed_ms: u64, since WITH_POLICIES;
         /// When it was last granted, if that was after a crash.
         8 => granted_ms: Option<u64>, since WITH_POLICIES;
+        /// What else its crashes show.
+        9 => evidence: Evidence, since WITH_REPORTS;
+        /// The errors that workers have reported for it.
+        10 => failures: Failures, since WITH_REPORTS;
+        /// Of a worker: when it was alive.
+        11 => lifetime: Lifetime, since WITH_REPORTS;
+        /// Of a session: how well it loads partitions.
+        12 => loads: Loads, since WITH_REPORTS;
+        /// Of a session: whether its worker has announced that it stops.
+        13 => is_stopping: bool, since WITH_REPORTS;
     }
 }
 
@@ -97,6 +118,21 @@ pub enum PolicyCommand {
     Advance(Vec<PartitionId>),
     /// Evicts a partition's owner, if that is [`due`].
     Enforce(PartitionId),
+    /// The partitions that this session is granted from now on are loading until it reports them served.
+    Declare(SessionId),
+    /// What this session has to say about partitions.
+    Report(SessionId, Vec<(PartitionId, Report)>),
+    /// Drains a worker that is about to stop. Unlike after other drains, its partitions get their restart grace.
+    Stop {
+        /// The worker.
+        worker: Name,
+        /// Its session.
+        session: SessionId,
+        /// Whether it can wait for its successors to warm up.
+        warms_up: bool,
+    },
+    /// Ends a session whose holder is known to have died. That counts as a crash, like an expiry.
+    Crashed(SessionId),
 }
 
 /// A step that a partition's policies have made due.
@@ -124,19 +160,21 @@ impl PolicyRecord {
     pub(crate) fn granted(&mut self, worker: &Name, now_ms: u64) {
         let claim = self.former.iter().position(|it| it.worker == *worker);
         self.former.truncate(claim.unwrap_or(FORMER_MAX));
-        (self.may_wait, self.moving_ms) = (false, None);
+        (self.may_wait, self.moving_ms, self.failures.is_unsaved) = (false, None, false);
         self.granted_ms = (self.crashes > 0).then_some(now_ms);
     }
 
-    /// Records that the owner's session has expired.
-    pub(crate) fn crashed(&mut self, ttl_ms: u64, now_ms: u64) {
-        self.crashes = match self.granted_ms.map(|at_ms| now_ms.saturating_sub(at_ms)) {
-            // Its last keep-alive was long before the grant, so it was dead already.
-            Some(owned_ms) if owned_ms < ttl_ms / 2 => self.crashes,
-            Some(_) if !self.has_survived(ttl_ms, now_ms) => self.crashes.saturating_add(1),
-            _ => 1,
-        };
+    /// Records that the owner has died, up to `unnoticed_ms` ago. Returns whether that counts against the partition.
+    pub(crate) fn crashed(&mut self, (ttl_ms, unnoticed_ms): (u64, u64), now_ms: u64) -> bool {
+        let owned_ms = self.granted_ms.map(|at_ms| now_ms.saturating_sub(at_ms));
+        // If its last keep-alive was long before the grant, it was dead already.
+        let counts = owned_ms.is_none_or(|ms| ms >= unnoticed_ms / 2);
+        if counts {
+            let is_in_a_row = owned_ms.is_some() && !self.has_survived(ttl_ms, now_ms);
+            self.crashes = if is_in_a_row { self.crashes.saturating_add(1) } else { 1 };
+        }
         (self.crashed_ms, self.granted_ms) = (now_ms, None);
+        counts
     }
 
     /// Returns whether the owner has lived long enough after the grant to clear the partition of suspicion.
@@ -146,16 +184,22 @@ impl PolicyRecord {
 
     pub(crate) fn forget_crashes(&mut self) {
         (self.crashes, self.crashed_ms, self.granted_ms) = (0, 0, None);
+        self.evidence = Evidence::default();
     }
 
     /// Drops the facts that an operator's decision overrides.
     pub(crate) fn overrule(&mut self) {
-        (self.former, self.may_wait) = (Vec::new(), false);
+        (self.former, self.may_wait, self.failures) = (Vec::new(), false, Failures::default());
         self.forget_crashes();
     }
 
     /// Returns the record without the facts that no longer matter.
-    pub(crate) fn pruned(&self, state: &State, partition: &Partition, now_ms: u64) -> Self {
+    pub(crate) fn pruned(
+        &self,
+        state: &State,
+        (id, partition): (&PartitionId, &Partition),
+        now_ms: u64,
+    ) -> Self {
         let is_recent = |at_ms: u64| now_ms.saturating_sub(at_ms) < MEMORY_MS;
         let mut pruned = self.clone();
         pruned.former.retain(|it| is_recent(it.left_ms));
@@ -167,6 +211,10 @@ impl PolicyRecord {
         if partition.state != PartitionState::Releasing && !is_warming_up(state, partition) {
             pruned.moving_ms = None;
         }
+        if self.failures != Failures::default() {
+            let status = status::of_partition(state, id);
+            pruned.failures.prune(status.is_none_or(|it| it.state == OwnerState::Serving), now_ms);
+        }
         pruned
     }
 
@@ -174,6 +222,10 @@ impl PolicyRecord {
     pub(crate) fn set_back(&mut self, to_ms: u64) {
         let times = self.former.iter_mut().map(|it| &mut it.left_ms);
         let times = times.chain(&mut self.moving_ms).chain(&mut self.granted_ms);
+        let Lifetime { joined_ms, registered_ms, died_ms } = &mut self.lifetime;
+        let Loads { first_failed_ms, last_failed_ms, .. } = &mut self.loads;
+        let times = times.chain(died_ms).chain([joined_ms, registered_ms]);
+        let times = times.chain([first_failed_ms, last_failed_ms, &mut self.failures.last_ms]);
         times.chain([&mut self.crashed_ms]).for_each(|at_ms| *at_ms = to_ms.min(*at_ms));
     }
 }
@@ -192,7 +244,7 @@ pub fn is_warming_up(state: &State, partition: &Partition) -> bool {
 #[must_use]
 pub fn due(
     state: &State,
-    (partition, record): (&Partition, &PolicyRecord),
+    (id, partition, record): (&PartitionId, &Partition, &PolicyRecord),
     options: impl FnOnce() -> OwnershipOptions,
     now_ms: u64,
 ) -> Option<PolicyStep> {
@@ -212,7 +264,7 @@ pub fn due(
         }
     });
     step.or_else(|| {
-        (record.pruned(state, partition, now_ms) != *record).then_some(PolicyStep::Forget)
+        (record.pruned(state, (id, partition), now_ms) != *record).then_some(PolicyStep::Forget)
     })
 }
 
@@ -240,6 +292,38 @@ pub fn of_partitions_where<'a>(
         let record = PolicyRecord::of(record).filter(|it| test(it))?;
         let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
         Some((id, record))
+    })
+}
+
+/// Returns the records of all subjects.
+pub(crate) fn all(state: &State) -> impl Iterator<Item = (PolicyId, &PolicyRecord)> {
+    let records = state.policies.with_prefix(prefix(""));
+    records.filter_map(|(key, record)| key.id::<PolicyRecord>().zip(PolicyRecord::of(record)))
+}
+
+/// Returns when a worker was alive. All times are 0 for one that registered below feature level 10.
+#[must_use]
+pub fn lifetime(state: &State, worker: &Name) -> Lifetime {
+    let record = state.policy(&PolicyId::Worker(worker.clone()));
+    record.map(|it| it.lifetime.clone()).unwrap_or_default()
+}
+
+/// Returns whether a worker has announced that it stops.
+#[must_use]
+pub fn is_stopping(state: &State, worker: &Worker) -> bool {
+    let record = worker.session.and_then(|id| state.policy(&PolicyId::Session(id)));
+    worker.state == WorkerState::Draining && record.is_some_and(|it| it.is_stopping)
+}
+
+/// Returns the workers that fail to load more partitions than they serve.
+pub fn failing_workers(state: &State) -> impl Iterator<Item = (Name, &Loads)> {
+    let sessions = state.policies.with_prefix(prefix("session:")).filter_map(|(key, record)| {
+        let loads = &PolicyRecord::of(record).filter(|it| it.loads.is_failing())?.loads;
+        let PolicyId::Session(id) = key.id::<PolicyRecord>()? else { return None };
+        Some((state.bound_to(id)?, loads))
+    });
+    sessions.flat_map(|(keys, loads)| {
+        keys.iter().filter_map(Key::id::<Worker>).map(move |name| (name, loads))
     })
 }
 
@@ -289,6 +373,14 @@ impl State {
         self.policies.write(Key::of::<PolicyRecord>(id), record.map(versioned));
     }
 
+    /// Deletes the records of sessions, which a restore has ended.
+    pub(crate) fn forget_session_policies(&mut self) {
+        let ids = all(self).map(|(id, _)| id).filter(|id| matches!(id, PolicyId::Session(_)));
+        for id in ids.collect::<Vec<_>>() {
+            self.set_policy(&id, PolicyRecord::default());
+        }
+    }
+
     /// Adds a record from a checkpoint.
     pub(crate) fn restore_policy(
         &mut self,
@@ -308,6 +400,10 @@ impl RecordId for PolicyId {
         match str::from_utf8(bytes).ok()?.split_once(':')? {
             ("partition", id) => PartitionId::parse(id).map(Self::Partition),
             ("cordon", name) => Name::new(name).ok().map(Self::Cordon),
+            ("worker", name) => Name::new(name).ok().map(Self::Worker),
+            ("session", id) => {
+                SessionId::from_key(&bytes.slice_ref(id.as_bytes())).map(Self::Session)
+            }
             ("upgraded", "") => Some(Self::Upgraded),
             _ => None,
         }
@@ -318,6 +414,8 @@ impl RecordId for PolicyId {
             Self::Partition(id) => format!("partition:{id}").into(),
             Self::Cordon(name) => format!("cordon:{name}").into(),
             Self::Upgraded => "upgraded:".into(),
+            Self::Worker(name) => format!("worker:{name}").into(),
+            Self::Session(id) => [&b"session:"[..], &id.to_key()].concat().into(),
         }
     }
 }

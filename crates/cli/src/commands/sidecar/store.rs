@@ -1,0 +1,192 @@
+//! Runs the program's `get` and `transaction` lines, fenced by the epoch that they name.
+//!
+//! Invariant: every request gets one `result`, even if it is invalid or refused.
+
+use std::{
+    panic::resume_unwind,
+    sync::{Arc, LazyLock},
+};
+
+use prost::Message as _;
+use quorate_client::{Client, Error, OwnedPartition, internal::Lifecycle};
+use quorate_core::{Epoch, Name, PartitionId, Record, Transaction};
+use quorate_json::{
+    bytes_field::VALUE,
+    messages::{Method, Methods},
+};
+use quorate_proto::{
+    ConvertError, ErrorDetails, Reason, WriteOutcome,
+    convert::{PutKeys, transaction::transaction_response},
+    v1,
+};
+use serde::{Serializer as _, ser::SerializeMap as _};
+use serde_json::{Map, Value, json};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::JoinSet,
+};
+
+use super::protocol::{Event, Request, parse_epoch, partition_id};
+
+/// The most requests in flight: one for each shard of the largest set.
+const SLOTS: usize = 4_096;
+/// A longer line takes further slots, which bounds the memory of all requests.
+const BYTES_PER_SLOT: usize = 16 << 10;
+
+static TRANSACTION: LazyLock<Method> = LazyLock::new(|| {
+    Methods::default().get("store/transaction").expect("the API has this method").clone()
+});
+
+/// The type of a request.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Call {
+    Get,
+    Transaction,
+}
+
+/// The requests in flight. Dropping it abandons them.
+pub(super) struct Store {
+    client: Client,
+    network: Name,
+    slots: Arc<Semaphore>,
+    running: JoinSet<(Event, OwnedSemaphorePermit)>,
+}
+
+impl Store {
+    /// Takes a client that applies each write at most once, and so retries it.
+    pub(super) fn new(client: Client, network: Name) -> Self {
+        Self { client, network, slots: Arc::new(Semaphore::new(SLOTS)), running: JoinSet::new() }
+    }
+
+    /// Starts the request of a line with this many bytes. Returns its result if it is refused.
+    pub(super) fn start(
+        &mut self,
+        call: Call,
+        Request { id, mut fields }: Request,
+        bytes: usize,
+        lifecycle: Option<&Lifecycle>,
+    ) -> Option<Event> {
+        let admitted = self.partition(&mut fields, lifecycle);
+        let (partition, slots) = match admitted.and_then(|it| Ok((it, self.reserve(bytes)?))) {
+            Ok(admitted) => admitted,
+            Err(Failed(fields)) => return Some(Event::Result { id, fields }),
+        };
+        let client = self.client.clone();
+        self.running.spawn(async move {
+            let result = match call {
+                Call::Get => get(&client, &partition, fields).await,
+                Call::Transaction => transact(&client, &partition, fields).await,
+            };
+            (Event::Result { id, fields: result.unwrap_or_else(|it| it.0) }, slots)
+        });
+        None
+    }
+
+    /// Waits for a result, or forever if no request is in flight. Cancel safe.
+    pub(super) async fn next(&mut self) -> Event {
+        match self.running.join_next().await {
+            Some(joined) => joined.unwrap_or_else(|error| resume_unwind(error.into_panic())).0,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Removes the fields of an event from a request, and returns the partition that they name.
+    fn partition(
+        &self,
+        fields: &mut Map<String, Value>,
+        lifecycle: Option<&Lifecycle>,
+    ) -> Result<OwnedPartition, Failed> {
+        let [partition, epoch, ..] = ["partition", "epoch", "shard", "processes"]
+            .map(|it| fields.remove(it).unwrap_or_default());
+        let invalid = |message: String| Failed::refused(Reason::InvalidField, &message);
+        let id =
+            partition_id(&self.network, partition.as_str().unwrap_or_default()).map_err(invalid)?;
+        let epoch = parse_epoch(epoch.as_str().unwrap_or_default()).map_err(invalid)?;
+        // A deleted partition is held in the epoch that the program knows, but has a later one.
+        let held = lifecycle.and_then(|it| it.held(&id, epoch)).filter(|it| it.epoch() == epoch);
+        held.cloned().ok_or_else(|| Failed::stale(&id, epoch))
+    }
+
+    fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failed> {
+        let slots = u32::try_from(bytes.div_ceil(BYTES_PER_SLOT)).unwrap_or(u32::MAX);
+        self.slots.clone().try_acquire_many_owned(slots).map_err(|_| {
+            Failed::refused(Reason::Overloaded, "too many requests in flight; wait for results")
+        })
+    }
+}
+
+/// Reads an entry with a quorum, so other clients' writes are seen, too.
+async fn get(
+    client: &Client,
+    partition: &OwnedPartition,
+    fields: Map<String, Value>,
+) -> Result<Value, Failed> {
+    let key = fields.get("key").and_then(Value::as_str);
+    let key = key.ok_or_else(|| ConvertError::new("key", "must be text"))?;
+    let found = client.get(key).await?.value;
+    if !partition.may_act() {
+        return Err(Failed::stale(partition.id(), partition.epoch()));
+    }
+    let Some((Record::Entry(entry), modified)) = found.as_ref().map(|it| (&it.value, it.modified))
+    else {
+        return Ok(json!({ "value": null, "modified": null }));
+    };
+    let write = || -> serde_json::Result<Value> {
+        let mut map = serde_json::value::Serializer.serialize_map(None)?;
+        VALUE.serialize(&mut map, &entry.value)?;
+        map.serialize_entry("modified", &modified.get())?;
+        map.end()
+    };
+    Ok(write().expect("the keys are strings"))
+}
+
+async fn transact(
+    client: &Client,
+    partition: &OwnedPartition,
+    fields: Map<String, Value>,
+) -> Result<Value, Failed> {
+    let encoded = TRANSACTION.request(&Value::Object(fields))?;
+    let request = v1::TransactionRequest::decode(encoded.as_slice());
+    let request = request.map_err(|error| ConvertError::new("", error.to_string()))?;
+    let transaction = Transaction::try_from(request)?;
+    let keys = PutKeys::of(&transaction);
+    let fenced = client
+        .transaction_of(transaction)
+        .guard_partition(partition.id().clone(), partition.epoch());
+    let committed = fenced.commit().await?;
+    let response = transaction_response(committed.header, &keys, &committed.value);
+    let parts = TRANSACTION.answer(&response.encode_to_vec()).ok();
+    parts.and_then(|it| serde_json::from_str(&it.first()?.json).ok()).ok_or_else(|| {
+        Failed::new("cannot encode the response as JSON", None, WriteOutcome::Unknown)
+    })
+}
+
+/// The fields of a failed request's result.
+struct Failed(Value);
+
+impl Failed {
+    fn new(message: &str, reason: Option<Reason>, outcome: WriteOutcome) -> Self {
+        let reason = reason.map(Reason::as_str);
+        Self(json!({ "error": message, "reason": reason, "outcome": outcome.as_str() }))
+    }
+
+    fn refused(reason: Reason, message: &str) -> Self {
+        Self::new(message, Some(reason), WriteOutcome::NotApplied)
+    }
+
+    fn stale(id: &PartitionId, epoch: Epoch) -> Self {
+        Self::refused(Reason::StaleEpoch, &format!("{id} is not yours in epoch {epoch}"))
+    }
+}
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        Self::new(error.message(), error.reason(), error.outcome())
+    }
+}
+
+impl From<ConvertError> for Failed {
+    fn from(error: ConvertError) -> Self {
+        Self::refused(Reason::InvalidField, &ErrorDetails::from(error).message)
+    }
+}

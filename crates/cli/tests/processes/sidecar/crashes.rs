@@ -1,0 +1,38 @@
+//! Killed sidecars. Their TTL exceeds the deadline, so expiry cannot be what ends a wait.
+
+use std::fs;
+
+use quorate_testkit::internal::until_blocking;
+use rustix::process::Signal;
+
+use super::{STARTED, copy, rig::Sidecar};
+use crate::harness::{Cluster, runs, signal};
+
+#[test]
+fn a_killed_sidecar_takes_over_immediately_when_it_is_restarted() {
+    let cluster = Cluster::start();
+    let mut killed = copy(&cluster, "a", "--ttl 10m");
+    let first = killed.receives("gained");
+    killed.sidecar.signal(Signal::KILL);
+    killed.sidecar.running.ended();
+    let second = copy(&cluster, "a", "--ttl 10m").receives("gained");
+    assert_ne!(second["epoch"], first["epoch"]);
+    assert!(!runs(killed.sidecar.program()));
+}
+
+#[test]
+fn the_program_dies_with_its_sidecar_and_its_supervisor() {
+    let cluster = Cluster::start();
+    // It no longer reads, so it does not notice the end of its input.
+    let script =
+        format!("{STARTED}; grep -q gained; sleep 600 & echo $$ $! $PPID >tmp; mv tmp pids; wait");
+    let sidecar = Sidecar::start(&cluster, "s --shards 1 --ttl 10m", &script);
+    let pids = until_blocking("the grant", || fs::read_to_string(sidecar.file("pids")).ok());
+    let pids: Vec<u32> = pids.split_whitespace().map(|it| it.parse().unwrap()).collect();
+    let [program, child, supervisor] = pids[..] else { panic!("{pids:?}") };
+    // Suspended, the sidecar cannot react to its supervisor's death.
+    sidecar.signal(Signal::STOP);
+    signal(supervisor, Signal::KILL);
+    sidecar.signal(Signal::KILL);
+    until_blocking("the process group is killed", || !runs(program) && !runs(child));
+}

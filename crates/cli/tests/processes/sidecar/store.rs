@@ -1,0 +1,74 @@
+//! The program's `get` and `transaction` lines.
+
+use quorate_client::{Client, ClientConfig};
+use quorate_core::SessionId;
+use quorate_testkit::internal::DEADLINE;
+use serde_json::{Value, json};
+
+use super::{operate, owner_and_standby, rig::Scripted};
+use crate::harness::Cluster;
+
+/// Sends an event back as a request with these fields, and returns the result.
+#[track_caller]
+fn call(program: &Scripted, kind: &str, event: &Value, fields: &Value) -> Value {
+    let mut request = event.clone();
+    request.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    request["id"] = json!([kind, 1]);
+    program.reply(kind, request);
+    let result = program.receives("result");
+    assert_eq!(result["id"], json!([kind, 1]));
+    result
+}
+
+#[track_caller]
+fn assert_refused(result: &Value, reason: &str) {
+    assert_eq!([&result["reason"], &result["outcome"]], [reason, "NOT_APPLIED"], "{result}");
+}
+
+#[test]
+fn requests_succeed_only_in_the_current_epoch() {
+    let cluster = Cluster::start();
+    let (a, b) = owner_and_standby(&cluster, "");
+    let (key, put) = (json!({"key": "k"}), |it| json!([{"put": {"key": "k", "value": it}}]));
+    operate(&cluster, "partition move s/0 --to s.b");
+    let old = a.receives("leaving");
+    let absent = json!({"type": "result", "id": ["get", 1], "value": null, "modified": null});
+    assert_eq!(call(&a, "get", &old, &key), absent);
+    let saved = call(&a, "transaction", &old, &json!({"success": put("saved")}));
+    assert_eq!(saved["succeeded"], true, "{saved}");
+    a.reply("released", old.clone());
+
+    let (new, late) = (b.receives("gained"), json!({"success": put("late")}));
+    for program in [&a, &b] {
+        assert_refused(&call(program, "transaction", &old, &late), "STALE_EPOCH");
+        assert_refused(&call(program, "get", &old, &key), "STALE_EPOCH");
+    }
+    let misspelled = json!({"precondition": [], "success": put("late")});
+    assert_refused(&call(&b, "transaction", &new, &misspelled), "INVALID_FIELD");
+    let create = json!({
+        "preconditions": [{"target": "k", "absent": true}],
+        "success": put("late"),
+        "failure": [{"get": {"selector": "k"}}],
+    });
+    let created = call(&b, "transaction", &new, &create);
+    assert_eq!(created["succeeded"], false, "{created}");
+    assert_eq!(created["results"][0]["get"]["records"][0]["value"], "saved");
+    let found = call(&b, "get", &new, &key);
+    assert_eq!((&found["value"], &found["modified"]), (&json!("saved"), &saved["revision"]));
+}
+
+#[test]
+fn the_cluster_fences_a_transaction_that_the_sidecar_still_accepts() {
+    let cluster = Cluster::start();
+    let (a, b) = owner_and_standby(&cluster, "");
+    let workers = cluster.json(&["worker", "list"]);
+    let session = &workers.iter().find(|it| it["name"] == "s.a").unwrap()["session"];
+    let session = SessionId::parse(session.as_str().unwrap()).unwrap();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let config = ClientConfig::new(cluster.endpoints.split(',')).with_timeout(DEADLINE);
+        Client::new(config).unwrap().end_session(session).await.unwrap();
+    });
+    b.receives("gained");
+    let late = json!({"success": [{"put": {"key": "k", "value": "late"}}]});
+    assert_refused(&call(&a, "transaction", &a.receives("lost"), &late), "STALE_EPOCH");
+}

@@ -1,0 +1,146 @@
+//! The lifecycle under arbitrary orders of events, answers and timeouts.
+
+use std::sync::Arc;
+
+use proptest::{collection::vec, prelude::*};
+use quorate_core::{Partition, PartitionState, RestoreEpoch, Revision, SessionId};
+
+use super::*;
+use crate::session::{BootClock, Lease, SessionLoss};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+enum Input {
+    Grant,
+    Request,
+    CancelMove,
+    LoseSession,
+    Succeed,
+    Fail,
+    GiveBack,
+    Stop,
+    Wait(u64),
+}
+
+fn input() -> impl Strategy<Value = Input> {
+    prop_oneof![
+        6 => Just(Input::Grant),
+        4 => Just(Input::Request),
+        3 => Just(Input::CancelMove),
+        1 => Just(Input::LoseSession),
+        8 => Just(Input::Succeed),
+        8 => Just(Input::Fail),
+        1 => Just(Input::GiveBack),
+        1 => Just(Input::Stop),
+        8 => prop_oneof![Just(500), Just(2_000), Just(10_000)].prop_map(Input::Wait),
+    ]
+}
+
+fn partition(revision: u64) -> OwnedPartition {
+    let (restore, revision) = (RestoreEpoch(0), Revision(revision));
+    let record = Partition {
+        processes: Vec::new(),
+        demand: Default::default(),
+        load_ppm: 0,
+        owner: None,
+        epoch: None,
+        state: PartitionState::Assigned,
+        target: None,
+        requires: BTreeMap::new(),
+        apart: BTreeSet::new(),
+    };
+    let lease =
+        Lease::new(SessionId { restore, revision }, Duration::ZERO, None, Arc::new(BootClock));
+    let id = PartitionId::parse("n/0").unwrap();
+    OwnedPartition::new(id, Epoch { restore, revision }, Arc::new(record), Arc::new(lease))
+}
+
+/// One partition, and a host that has state from a successful load until it stops.
+struct Model {
+    lifecycle: Lifecycle,
+    now: Instant,
+    partition: OwnedPartition,
+    /// The directive that the host has yet to answer.
+    open: Option<Step>,
+    has_state: bool,
+}
+
+impl Model {
+    fn take(&mut self, input: Input) {
+        let (it, now) = (self.partition.clone(), self.now);
+        let (lifecycle, id, epoch) = (&mut self.lifecycle, it.id(), it.epoch());
+        match (input, lifecycle.holds_any()) {
+            (Input::Grant, false) => {
+                self.partition = partition(epoch.revision.get() + 1);
+                lifecycle.apply(OwnershipEvent::Assigned(self.partition.clone()), now);
+            }
+            (Input::Request, true) => lifecycle.apply(OwnershipEvent::ReleaseRequested(it), now),
+            (Input::CancelMove, true) => lifecycle.apply(OwnershipEvent::Changed(it), now),
+            (Input::LoseSession, _) => {
+                lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Closed), now)
+            }
+            (Input::GiveBack, _) if self.has_state => lifecycle.give_back(id, epoch, "no", now),
+            (Input::Stop, _) if lifecycle.begin_stop() => lifecycle.announced(true, None, now),
+            (Input::Wait(ms), _) => {
+                self.now += Duration::from_millis(ms);
+                lifecycle.tick(self.now);
+            }
+            (Input::Succeed | Input::Fail, _) => self.answer(matches!(input, Input::Succeed)),
+            _ => {}
+        }
+        self.check();
+    }
+
+    fn answer(&mut self, succeeds: bool) {
+        let (id, epoch, now) = (self.partition.id(), self.partition.epoch(), self.now);
+        match self.open.take() {
+            Some(Step::Load | Step::Interrupt) if succeeds => {
+                self.has_state = true;
+                self.lifecycle.loaded(id, epoch, now);
+            }
+            Some(Step::Load | Step::Interrupt | Step::Save { .. }) if !succeeds => {
+                self.lifecycle.failed(id, epoch, "planted", now);
+            }
+            Some(Step::Quiesce) => self.lifecycle.quiesced(id, epoch, now),
+            Some(_) => {
+                self.has_state = false;
+                assert!(self.lifecycle.stopped(id, epoch, now));
+            }
+            None => {}
+        }
+    }
+
+    fn check(&mut self) {
+        for directive in self.lifecycle.directives.drain(..) {
+            let Directive::Own(_, _, step) = directive else { continue };
+            match step {
+                Step::Load => assert!(self.open.is_none() && !self.has_state, "a second load"),
+                Step::Resume => assert!(self.open.is_none() && self.has_state, "it may be saved"),
+                Step::Quiesce | Step::Save { .. } => assert!(self.has_state, "nothing to save"),
+                _ => {}
+            }
+            self.open = Some(step).filter(|it| *it != Step::Resume);
+        }
+        for notice in self.lifecycle.notices.drain(..) {
+            if matches!(notice, Notice::Release(_) | Notice::GiveBack(..)) {
+                assert!(self.open.is_none() && !self.has_state, "released before it was stopped");
+            }
+        }
+        assert!(self.lifecycle.holds_any() || !self.has_state, "the host's state is forgotten");
+    }
+}
+
+proptest! {
+    #[test]
+    fn nothing_is_released_before_it_has_stopped_and_every_stop_ends(inputs in vec(input(), 0..80)) {
+        let (lifecycle, now) = (Lifecycle::new(true, TIMEOUT), Instant::now());
+        let mut model = Model { lifecycle, now, partition: partition(0), open: None, has_state: false };
+        inputs.into_iter().chain([Input::Stop]).for_each(|it| model.take(it));
+        // A host that never answers is told to stop by force.
+        (0..3).for_each(|_| model.take(Input::Wait(10_000)));
+        prop_assert!(matches!(model.open, None | Some(Step::Overdue(_))), "{:?}", model.open);
+        model.take(Input::Succeed);
+        prop_assert!(model.lifecycle.is_finished());
+    }
+}

@@ -1,0 +1,197 @@
+//! Ends the sessions of earlier runs on this machine, where a file lock proves them dead (guarantee 38).
+//!
+//! A holder locks a file of its own for as long as it may act, and writes its session there. Whoever gets that lock
+//! later knows that the holder has stopped.
+//!
+//! The file also names itself: the kernel's boot id, with its device and inode. So a copy, another machine and a reboot
+//! all prove nothing. A forked child inherits the lock, which stays held until the child has ended or called `exec`. A
+//! clone of a running virtual machine cannot be told from the original.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use quorate_core::{ClusterId, SessionId};
+use quorate_platform::{lock_identity, private, share_with_children, try_lock};
+use serde::{Deserialize, Serialize};
+
+use super::{Ownership, calls::end_crashed};
+use crate::client::Client;
+
+const EXTENSION: &str = "holder";
+const SCOPE_CHARS_MAX: usize = 200;
+/// Files of this age are examined whatever their scope, so that those of programs that never return do not pile up.
+const OLD: Duration = Duration::from_secs(24 * 3_600);
+
+/// The content of a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Claim {
+    file: String,
+    cluster: ClusterId,
+    session: SessionId,
+}
+
+/// The lock of one holder. Keep it until the holder can no longer act.
+#[derive(Debug)]
+pub struct RunLock {
+    path: PathBuf,
+    /// How the names of the files begin whose holders do the same work.
+    prefix: String,
+    file: File,
+}
+
+impl RunLock {
+    /// Locks a new file in `dir`, or else in this user's directory for such files. `scope` names the holder's work.
+    /// Returns `None` where that proves nothing, and after logging a failure.
+    #[must_use]
+    pub fn acquire(client: &Client, dir: Option<&Path>, scope: &str) -> Option<Arc<Self>> {
+        let dir = match dir {
+            Some(dir) => Ok(Some(dir.to_owned())),
+            // A simulated program has no files.
+            None if client.link().embedding.in_process.is_some() => Ok(None),
+            None => private::run_dir(),
+        };
+        let lock = dir.and_then(|dir| dir.map_or(Ok(None), |dir| Self::create(&dir, scope)));
+        let lock = lock.inspect_err(|error| {
+            tracing::warn!(scope, %error, "cannot lock a file, so a restart after a crash waits for the TTL; set QUORATE_RUN_DIR");
+        });
+        lock.ok().flatten().map(Arc::new)
+    }
+
+    fn create(dir: &Path, scope: &str) -> io::Result<Option<Self>> {
+        let plain =
+            |it: char| if it.is_ascii_alphanumeric() || "._-".contains(it) { it } else { '-' };
+        let prefix: String = scope.chars().take(SCOPE_CHARS_MAX).map(plain).chain(['@']).collect();
+        let path = dir.join(format!("{prefix}{:016x}.{EXTENSION}", rand::random::<u64>()));
+        let file = private::options().create_new(true).open(&path)?;
+        let lock = Self { path, prefix, file };
+        Ok((try_lock(&lock.file)? && lock_identity(&lock.file).is_some()).then_some(lock))
+    }
+
+    /// Lets the commands that this process starts hold the lock too, so that it is free only when all have ended.
+    #[must_use]
+    pub fn shared_with_children(self: Arc<Self>) -> Option<Arc<Self>> {
+        share_with_children(&self.file).ok().map(|()| self)
+    }
+
+    /// Writes the holder's session to the file. Call it before the session holds anything.
+    pub fn record(&self, client: &Client, session: SessionId) {
+        let known = lock_identity(&self.file).zip(client.watermark().cluster_id());
+        let Some((file, cluster)) = known else { return };
+        let claim = serde_json::to_vec(&Claim { file, cluster, session }).expect("it has no map");
+        // No fsync: the claim is void after a reboot.
+        if let Err(error) = self.file.set_len(0).and_then(|()| self.file.write_all_at(&claim, 0)) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot write the lock file, so a restart after a crash waits for the TTL");
+        }
+    }
+
+    /// Says that the holder's session has ended, so that the file is deleted with this value.
+    pub fn clear(&self) {
+        // A claim that stays is cleaned up by the next run.
+        drop(self.file.set_len(0));
+    }
+
+    /// Ends the sessions of dead holders of this scope. The client must have had a response. A session that cannot be
+    /// ended expires.
+    pub async fn end_dead_sessions(&self, client: &Client) {
+        let Some(cluster) = client.watermark().cluster_id() else { return };
+        for Orphan { path, claim, is_old, _lock } in self.orphans() {
+            let is_done = match claim {
+                Some(Claim { session, cluster: of, .. }) if of == cluster => {
+                    tracing::info!(%session, "an earlier run is dead; ending its session");
+                    let ended = end_crashed(client, session).await;
+                    ended.inspect_err(|error| tracing::warn!(%session, %error, "cannot end the session of a dead run")).is_ok()
+                }
+                other => other.is_none(),
+            };
+            if is_done || is_old {
+                drop(fs::remove_file(path));
+            }
+        }
+    }
+
+    /// Locks the files whose holders are dead, one at a time.
+    fn orphans(&self) -> impl Iterator<Item = Orphan> {
+        let entries = self.path.parent().and_then(|dir| fs::read_dir(dir).ok());
+        entries.into_iter().flatten().flatten().filter_map(|entry| {
+            let path =
+                Some(entry.path()).filter(|it| it.extension().is_some_and(|it| it == EXTENSION))?;
+            let metadata = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+            let is_old = metadata.modified().ok()?.elapsed().is_ok_and(|age| age > OLD);
+            // An empty file may be one that is about to be locked.
+            let is_peer =
+                metadata.len() > 0 && entry.file_name().to_str()?.starts_with(&self.prefix);
+            let file = (is_peer || is_old).then(|| File::open(&path).ok())??;
+            try_lock(&file).ok()?.then_some(())?;
+            let claim = serde_json::from_reader::<_, Claim>(io::BufReader::new(&file)).ok();
+            let claim = claim.filter(|it| lock_identity(&file).as_ref() == Some(&it.file));
+            Some(Orphan { path, claim, is_old, _lock: file })
+        })
+    }
+}
+
+/// Makes a worker record its sessions with the lock, and end those of dead runs before it registers.
+#[must_use]
+pub fn with_run_lock(mut ownership: Ownership, lock: Option<Arc<RunLock>>) -> Ownership {
+    ownership.registration.lock = lock;
+    ownership
+}
+
+/// The file of a holder that is dead, or a copy of a file.
+struct Orphan {
+    path: PathBuf,
+    /// `None` if the file proves nothing.
+    claim: Option<Claim>,
+    is_old: bool,
+    _lock: File,
+}
+
+impl Drop for RunLock {
+    fn drop(&mut self) {
+        if self.file.metadata().is_ok_and(|it| it.len() == 0) {
+            drop(fs::remove_file(&self.path));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::{RestoreEpoch, Revision};
+
+    /// Returns whether each file of a dead holder in `dir` proves something.
+    fn proofs(dir: &Path, scope: &str) -> Vec<bool> {
+        let lock = RunLock::create(dir, scope).unwrap().unwrap();
+        lock.orphans().map(|it| it.claim.is_some()).collect()
+    }
+
+    #[test]
+    fn only_the_same_file_after_its_last_holder_proves_a_death() {
+        let [dir, copied, linked] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let Some(lock) = RunLock::create(dir.path(), "carts").unwrap() else {
+            return assert!(quorate_platform::boot_time().is_none(), "Linux has identities");
+        };
+        let session = SessionId { restore: RestoreEpoch(0), revision: Revision(7) };
+        let file = lock_identity(&lock.file).unwrap();
+        serde_json::to_writer(&lock.file, &Claim { file, cluster: ClusterId(1), session }).unwrap();
+        let name = lock.path.file_name().unwrap();
+        fs::copy(&lock.path, copied.path().join(name)).unwrap();
+        fs::hard_link(&lock.path, linked.path().join(name)).unwrap();
+        assert_eq!(proofs(copied.path(), "carts"), [false]);
+        assert!(proofs(linked.path(), "carts").is_empty());
+
+        // A fork duplicates the descriptor in the same way.
+        let inherited = lock.file.try_clone().unwrap();
+        drop(lock);
+        assert!(proofs(dir.path(), "carts").is_empty());
+        drop(inherited);
+        assert_eq!(proofs(dir.path(), "carts"), [true]);
+        assert!(proofs(dir.path(), "cart").is_empty());
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "unused files are deleted");
+    }
+}

@@ -1,0 +1,295 @@
+//! The workers of a [`World`]: they start, load, report, hand off, stop and die.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Command, Epoch, Event, Name, Partition, PartitionId, PartitionState, RecordValue as _,
+    RegisterWorker, Reply, Resources, SessionId,
+    fixtures::name,
+    internal::{
+        is_evicted,
+        policy::{PolicyCommand, WARM_UP_LABEL},
+        status::Report,
+    },
+};
+
+use super::world::{TTL_MS, World};
+
+pub(super) const LOAD_ERROR: &str = "the load failed";
+pub(super) const SAVE_ERROR: &str = "the save failed";
+/// How long an announced stop waits for its handoffs.
+const STOP_MS: u64 = 30_000;
+
+/// A worker's program and supervisor. The default is a released worker, which reports nothing.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Agent {
+    pub(super) labels: BTreeMap<String, String>,
+    /// How long it takes to warm up. `None`: it does not.
+    pub(super) warms_ms: Option<u64>,
+    /// How long it takes to load. `None`: it reports neither loads nor errors.
+    pub(super) loads_ms: Option<u64>,
+    /// Whether all its loads and preloads fail.
+    pub(super) cannot_load: bool,
+    pub(super) cannot_save: bool,
+    /// Whether it ignores requests to release.
+    pub(super) hangs: bool,
+    /// How long after its start it dies.
+    pub(super) lives_ms: Option<u64>,
+    /// Whether its supervisor reports its death. Otherwise its session expires.
+    pub(super) reports_death: bool,
+    /// Whether it restarts under a new name.
+    pub(super) renames: bool,
+    /// When it starts next.
+    pub(super) starts_ms: Option<u64>,
+    pub(super) run: Option<Run>,
+}
+
+/// A running process.
+#[derive(Debug, Clone)]
+pub(super) struct Run {
+    pub(super) session: SessionId,
+    pub(super) started_ms: u64,
+    pub(super) held: BTreeMap<PartitionId, Holding>,
+    /// After it has announced a stop: when it exits at the latest, and how long it then stays down.
+    pub(super) stop: Option<(u64, Option<u64>)>,
+    /// Since when it warms up for each partition.
+    warming: BTreeMap<PartitionId, u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Holding {
+    pub(super) epoch: Epoch,
+    pub(super) is_served: bool,
+    granted_ms: u64,
+}
+
+pub(super) fn agent(zone: &str) -> Agent {
+    Agent { labels: [("zone".to_owned(), zone.to_owned())].into(), ..Agent::default() }
+}
+
+impl Agent {
+    pub(super) fn session(&self) -> Option<SessionId> {
+        self.run.as_ref().map(|it| it.session)
+    }
+}
+
+impl World {
+    pub(super) fn add(&mut self, worker: &str, agent: Agent) {
+        self.agents.insert(name(worker), Agent { starts_ms: Some(0), run: None, ..agent });
+        self.start_what_is_due();
+    }
+
+    pub(super) fn agent(&mut self, worker: &str) -> &mut Agent {
+        self.agents.get_mut(&name(worker)).unwrap()
+    }
+
+    /// Stops a worker gracefully without announcing it, and starts it again after a time, if any.
+    pub(super) fn stop(&mut self, worker: &Name, down_ms: Option<u64>) {
+        if let Some(Run { session, .. }) = self.end_process(worker, down_ms) {
+            self.apply(Command::LeaveWorker { name: worker.clone(), session: Some(session) });
+            self.apply(Command::CloseSession { id: session });
+        }
+    }
+
+    /// Like `stop`, but the worker announces it and first hands off its partitions.
+    pub(super) fn announce_stop(&mut self, worker: &Name, down_ms: Option<u64>) {
+        let agent = self.agents.get_mut(worker).unwrap();
+        let Some(run) = &mut agent.run else { return self.stop(worker, down_ms) };
+        run.stop = Some((self.now_ms + STOP_MS, down_ms));
+        let (session, warms_up) = (run.session, agent.warms_ms.is_some());
+        self.policy(PolicyCommand::Stop { worker: worker.clone(), session, warms_up }).unwrap();
+    }
+
+    /// Kills a worker, and starts it again after a time, if any. Unless its death is reported, its session expires one
+    /// TTL after its last keep-alive.
+    pub(super) fn kill(&mut self, worker: &Name, down_ms: Option<u64>) {
+        let is_reported = self.agents[worker].reports_death;
+        let Some(Run { session, started_ms, .. }) = self.end_process(worker, down_ms) else {
+            return;
+        };
+        self.deaths += 1;
+        if is_reported {
+            self.policy(PolicyCommand::Crashed(session)).unwrap();
+        } else {
+            let since_renewal_ms = (self.now_ms - started_ms) % (TTL_MS / 3);
+            self.expiring.insert(session, self.now_ms - since_renewal_ms + TTL_MS);
+        }
+    }
+
+    fn end_process(&mut self, worker: &Name, down_ms: Option<u64>) -> Option<Run> {
+        self.oracle.count_workers(&self.state, &self.agents, self.now_ms);
+        let mut agent = self.agents.remove(worker)?;
+        (agent.starts_ms, agent.hangs) = (down_ms.map(|ms| self.now_ms + ms), false);
+        let run = agent.run.take();
+        let base = worker.as_str().split('.').next().unwrap();
+        let renamed = agent.renames.then(|| name(&format!("{base}.{}", self.now_ms % 10_000_000)));
+        self.agents.insert(renamed.unwrap_or_else(|| worker.clone()), agent);
+        run
+    }
+
+    pub(super) fn start_what_is_due(&mut self) {
+        let is_free = |name| self.state.worker(name).is_none_or(|it| it.session.is_none());
+        let due = self
+            .agents
+            .iter()
+            .filter(|(name, it)| it.starts_ms.is_some_and(|ms| ms <= self.now_ms) && is_free(name));
+        for name in due.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let open = Command::OpenSession { ttl_ms: TTL_MS, label: String::new() };
+            let Reply::OpenSession { id: session, .. } = self.apply(open) else {
+                panic!("no session")
+            };
+            let agent = self.agents.get_mut(&name).unwrap();
+            let (held, warming) = (BTreeMap::new(), BTreeMap::new());
+            agent.run = Some(Run { session, started_ms: self.now_ms, held, stop: None, warming });
+            agent.starts_ms = None;
+            let mut labels = agent.labels.clone();
+            labels.extend(
+                agent.warms_ms.map(|_| (WARM_UP_LABEL.0.to_owned(), WARM_UP_LABEL.1.to_owned())),
+            );
+            if agent.loads_ms.is_some() {
+                self.policy(PolicyCommand::Declare(session)).unwrap();
+            }
+            let (address, capacity) = ("127.0.0.1:1".to_owned(), Resources::default());
+            let worker = RegisterWorker { name, session, address, capacity, labels };
+            self.apply(Command::RegisterWorker(worker));
+        }
+    }
+
+    /// Delivers an event's grants to the workers.
+    pub(super) fn deliver(&mut self, event: &Event) {
+        for change in &event.changes {
+            let after = change.current.as_ref().and_then(|it| Partition::of(&it.value));
+            if let Some((id, partition)) = change.key.as_partition().zip(after)
+                && let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch)
+                && let Some(agent) = self.agents.get_mut(&owner.worker)
+                && let Some(run) = agent.run.as_mut().filter(|it| it.session == owner.session)
+            {
+                let (is_served, granted_ms) = (false, self.now_ms);
+                run.held.entry(id).or_insert(Holding { epoch, is_served, granted_ms });
+            }
+        }
+    }
+
+    /// Targets warm up, and owners save and release.
+    pub(super) fn answer_moves(&mut self) {
+        if self.moving.0 != self.state.revision() {
+            let is_moving =
+                |it: &Partition| it.target.is_some() || it.state == PartitionState::Releasing;
+            let moving =
+                self.state.all::<Partition>().filter(|(_, it)| it.owner.is_some() && is_moving(it));
+            self.moving =
+                (self.state.revision(), moving.map(|(id, it)| (id, it.clone())).collect());
+        }
+        for (id, partition) in self.moving.1.clone() {
+            if partition.state == PartitionState::Releasing {
+                self.hand_off(&id, &partition.owner.unwrap().worker);
+            } else {
+                self.warm_up(id, &partition.target.unwrap());
+            }
+        }
+        let has_stopped = |(name, agent): (&Name, &Agent)| {
+            let run = agent.run.as_ref()?;
+            let (until_ms, down_ms) = run.stop?;
+            (run.held.is_empty() || until_ms <= self.now_ms).then(|| (name.clone(), down_ms))
+        };
+        for (worker, down_ms) in self.agents.iter().filter_map(has_stopped).collect::<Vec<_>>() {
+            self.stop(&worker, down_ms);
+        }
+    }
+
+    /// An owner that cannot save keeps the partition if its report cancels the move.
+    fn hand_off(&mut self, id: &PartitionId, worker: &Name) {
+        let Some(agent) = self.agents.get(worker).filter(|it| !it.hangs) else { return };
+        let Some(run) = &agent.run else { return };
+        let Some(&Holding { epoch, is_served, .. }) = run.held.get(id) else { return };
+        if agent.cannot_save && agent.loads_ms.is_some() && is_served {
+            let (session, report) = (run.session, Report::SaveFailed(epoch, SAVE_ERROR.into()));
+            self.send(session, id, report);
+            if self.state.partition(id).unwrap().state == PartitionState::Assigned {
+                return;
+            }
+        }
+        self.agents.get_mut(worker).unwrap().run.as_mut().unwrap().held.remove(id);
+        self.apply(Command::ReleasePartition { id: id.clone(), epoch });
+    }
+
+    fn warm_up(&mut self, id: PartitionId, target: &Name) {
+        let Some(agent) = self.agents.get_mut(target) else { return };
+        let Some((run, warms_ms)) = agent.run.as_mut().zip(agent.warms_ms) else { return };
+        if self.now_ms - *run.warming.entry(id.clone()).or_insert(self.now_ms) < warms_ms {
+            return;
+        }
+        run.warming.remove(&id);
+        let session = run.session;
+        if agent.loads_ms.is_some() && (agent.cannot_load || self.unloadable.contains(&id)) {
+            self.oracle.failed.insert((id.clone(), session));
+            self.send(session, &id, Report::PreloadFailed(LOAD_ERROR.into()));
+        } else {
+            self.policy(PolicyCommand::Ready(id, session)).unwrap();
+        }
+    }
+
+    /// Ends the loads that have taken their time. Each worker reports them in one batch.
+    pub(super) fn load(&mut self) {
+        let mut batches = Vec::new();
+        for (worker, agent) in &mut self.agents {
+            let Some(run) = &mut agent.run else { continue };
+            let mut reports = Vec::new();
+            run.held.retain(|id, it| {
+                if it.is_served || self.now_ms < it.granted_ms + agent.loads_ms.unwrap_or(0) {
+                    return true;
+                }
+                let is_unloadable = self.unloadable.contains(id);
+                it.is_served = agent.loads_ms.is_none() || !(agent.cannot_load || is_unloadable);
+                if it.is_served {
+                    self.oracle.served(id);
+                    reports.push((id.clone(), Report::Serving(it.epoch)));
+                } else {
+                    self.oracle.gave_back(id, (worker, run.session), is_unloadable);
+                    reports.push((id.clone(), Report::Failed(it.epoch, LOAD_ERROR.into())));
+                }
+                it.is_served
+            });
+            if agent.loads_ms.is_some() && !reports.is_empty() {
+                batches.push(PolicyCommand::Report(run.session, reports));
+            }
+        }
+        for batch in batches {
+            self.policy(batch).unwrap();
+        }
+    }
+
+    /// Sends one report, and returns whether it was news.
+    pub(super) fn send(&mut self, session: SessionId, id: &PartitionId, report: Report) -> bool {
+        let reply = self.policy(PolicyCommand::Report(session, vec![(id.clone(), report)]));
+        reply.unwrap() != Reply::Changed { changed: 0 }
+    }
+
+    pub(super) fn let_die(&mut self) {
+        self.oracle.killers.extend(self.poison.iter().cloned());
+        let mut dying = Vec::new();
+        for (worker, agent) in &self.agents {
+            let Some(run) = &agent.run else { continue };
+            let is_due = |it: &Holding| self.now_ms - it.granted_ms >= self.poison_ms;
+            let killer = self.poison.iter().find(|id| run.held.get(*id).is_some_and(is_due));
+            let is_old = agent.lives_ms.is_some_and(|ms| self.now_ms - run.started_ms >= ms);
+            if is_old || killer.is_some() || is_evicted(&self.state, run.session) {
+                dying.push(worker.clone());
+            }
+        }
+        for worker in dying {
+            self.kill(&worker, Some(self.restart_ms));
+        }
+    }
+
+    /// Returns the number of partitions that are neither poison nor unloadable, and that no process serves.
+    pub(super) fn unserved(&self) -> u64 {
+        let runs = || self.agents.values().filter_map(|it| it.run.as_ref());
+        let is_served =
+            |id: &PartitionId| runs().any(|run| run.held.get(id).is_some_and(|it| it.is_served));
+        let is_healthy =
+            |id: &PartitionId| !self.poison.contains(id) && !self.unloadable.contains(id);
+        self.state.all::<Partition>().filter(|(id, _)| is_healthy(id) && !is_served(id)).count()
+            as u64
+    }
+}

@@ -1,0 +1,76 @@
+//! Health checks for what owners report: partitions that are not served or not saved, and workers that cannot load.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Kind, Name, OwnerState, PartitionId, PartitionStatus, RecordValue as _, Severity,
+    internal::policy::{failing_workers, of_partition},
+};
+
+use super::age::Ages;
+use crate::health::check::{Finding, Findings, HealthContext};
+
+/// A partition that this many owners in a row have given back is in trouble, even if it is served just now.
+const FAILURES_MAX: u32 = 3;
+/// A load that takes longer is reported.
+const LOADING_MS_MAX: u64 = 300_000;
+/// The most partitions that a message names.
+const NAMED_MAX: usize = 5;
+
+/// Finds the networks with partitions that fail, cannot be saved, or load for too long. A bad release fails them all, so
+/// there is one finding for each network.
+pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
+    let (state, mut troubles) = (context.state(), BTreeMap::<Name, Vec<_>>::new());
+    for (key, record) in state.records_of(Kind::PartitionStatus) {
+        let Some(status) = PartitionStatus::of(&record.value) else { continue };
+        let (is_served, error) = (status.state == OwnerState::Serving, &status.error);
+        let Some(id) = key.id::<PartitionStatus>().filter(|_| !is_served || !error.is_empty())
+        else {
+            continue;
+        };
+        let worker = status.worker.as_ref().map(Name::as_str).unwrap_or_default();
+        let trouble = if status.failures >= FAILURES_MAX {
+            (Severity::Critical, format!("keeps failing: {error}"))
+        } else if of_partition(state, &id).is_some_and(|it| it.failures.is_unsaved) {
+            (Severity::Warning, format!("stays on worker {worker}: {error}"))
+        } else if status.state == OwnerState::Loading
+            && ages.of(context, key, record) > LOADING_MS_MAX
+        {
+            (
+                Severity::Warning,
+                format!("has been loading on worker {worker} for over five minutes"),
+            )
+        } else {
+            continue;
+        };
+        troubles.entry(id.network.clone()).or_default().push((id, trouble));
+    }
+    troubles.into_iter().map(|(network, all)| (network.to_string(), finding(all))).collect()
+}
+
+/// Describes the worst of a network's troubles, of which there is at least one.
+fn finding(mut troubles: Vec<(PartitionId, (Severity, String))>) -> Finding {
+    troubles.sort_by_key(|(id, (severity, _))| (*severity != Severity::Critical, id.index));
+    let (id, (severity, text)) = &troubles[0];
+    let others: Vec<String> =
+        troubles[1..].iter().take(NAMED_MAX - 1).map(|it| it.0.to_string()).collect();
+    let others = match troubles.len().saturating_sub(NAMED_MAX) {
+        _ if others.is_empty() => String::new(),
+        0 => format!("; also {}", others.join(", ")),
+        more => format!("; also {} and {more} more", others.join(", ")),
+    };
+    Finding {
+        value: troubles.len() as u64,
+        ..Finding::new(*severity, format!("{id} {text}{others}"))
+    }
+}
+
+/// Finds the workers that fail more loads than they complete.
+pub(super) fn workers(context: &HealthContext, _: &mut Ages) -> Findings {
+    let findings = failing_workers(context.state()).map(|(name, loads)| {
+        let message = format!("it cannot load partitions, so others keep them: {}", loads.error);
+        let finding = Finding::new(Severity::Critical, message);
+        (name.to_string(), Finding { value: loads.failures.into(), ..finding })
+    });
+    findings.collect()
+}

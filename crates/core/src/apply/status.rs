@@ -1,0 +1,197 @@
+//! The reports of owners, and the status records that follow from them.
+//!
+//! Invariants: a repeated or outdated report changes nothing. A report ends only its sender's own ownership.
+
+use std::sync::Arc;
+
+use super::{
+    draft::Draft,
+    ownership::{self, cancel_move, partition, request_release},
+    policy::Ending,
+    session,
+};
+use crate::{
+    id::SessionId,
+    key::{Key, PartitionId},
+    kind::RecordValue as _,
+    name::Name,
+    policy::{PolicyId, PolicyRecord},
+    record::{Owner, Partition, PartitionState, Record, WorkerState},
+    rejection::Rejection,
+    reply::Reply,
+    status::{ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report},
+};
+
+/// Records that a session's partitions are loading until it reports them served.
+pub(super) fn declare(draft: &mut Draft<'_>, session: SessionId) -> Result<Reply, Rejection> {
+    session::require(draft, session)?;
+    let is_new = draft.remember(PolicyId::Session(session), |it| it.loads.is_reported = true);
+    Ok(Reply::Changed { changed: is_new.into() })
+}
+
+/// Applies a session's reports in order, and counts those that were news.
+pub(super) fn report(
+    draft: &mut Draft<'_>,
+    session: SessionId,
+    reports: &[(PartitionId, Report)],
+) -> Result<Reply, Rejection> {
+    if reports.len() > REPORTS_MAX {
+        return Err(Rejection::invalid("reports", format!("at most {REPORTS_MAX}")));
+    }
+    let is_valid =
+        |error: &str| error.len() <= ERROR_BYTES_MAX && !error.contains(char::is_control);
+    if let Some(at) = reports.iter().position(|(_, it)| !is_valid(it.error())) {
+        let rule = format!("at most {ERROR_BYTES_MAX} bytes, without control characters");
+        return Err(Rejection::invalid(format!("reports[{at}].error"), rule));
+    }
+    session::require(draft, session)?;
+    let changes = reports.iter().map(|(id, report)| apply(draft, session, id, report));
+    Ok(Reply::Changed { changed: changes.map(|it| u32::from(it == Some(true))).sum() })
+}
+
+/// Returns `None` if the report is outdated, and otherwise whether it has changed anything.
+fn apply(
+    draft: &mut Draft<'_>,
+    session: SessionId,
+    id: &PartitionId,
+    report: &Report,
+) -> Option<bool> {
+    let found = partition(draft, &Key::partition(id))?;
+    let owner = found.owner.as_ref().filter(|_| found.state != PartitionState::Deleted)?;
+    let owns = |epoch| (owner.session == session && found.epoch == Some(epoch)).then_some(());
+    Some(match report {
+        Report::Serving(epoch) => owns(*epoch).map(|()| serving(draft, id, owner))?,
+        Report::Failed(epoch, error) => owns(*epoch).map(|()| failed(draft, id, owner, error))?,
+        Report::SaveFailed(epoch, error) => {
+            owns(*epoch).map(|()| save_failed(draft, (id, &found), owner, error))?
+        }
+        Report::PreloadFailed(error) => {
+            let target = draft.state().worker(found.target.as_ref()?)?;
+            (target.session == Some(session) && found.state == PartitionState::Assigned)
+                .then(|| preload_failed(draft, (id, &found), (owner, session), error))?
+        }
+    })
+}
+
+fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
+    let (known, now_ms) = (status(draft, id), draft.state().time_ms());
+    if known.as_ref().is_some_and(|it| it.state == OwnerState::Serving) {
+        return false;
+    }
+    draft.remember(PolicyId::Session(owner.session), |it| it.loads.succeeded(now_ms));
+    let (state, worker) = (OwnerState::Serving, Some(owner.worker.clone()));
+    put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
+    forget_error(draft, id);
+    true
+}
+
+fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -> bool {
+    let was_loading = status(draft, id).is_some_and(|it| it.state == OwnerState::Loading);
+    if was_loading {
+        blame(draft, id, owner.session, error);
+    }
+    let (now_ms, key) = (draft.state().time_ms(), Key::partition(id));
+    draft.remember(PolicyId::Partition(id.clone()), |it| {
+        it.failures.add(owner.session, now_ms);
+        it.failures.count = it.failures.count.saturating_add(1);
+    });
+    let failures = draft.policy(id).failures.count;
+    ownership::relinquish(draft, &key, Ending::Released);
+    let (state, worker) = (OwnerState::Failed, Some(owner.worker.clone()));
+    put(draft, id, PartitionStatus { state, worker, error: error.to_owned(), failures });
+    true
+}
+
+/// Cancels the move, unless the owner must leave. A move that is planned again all the same is mandatory.
+fn save_failed(
+    draft: &mut Draft<'_>,
+    (id, partition): (&PartitionId, &Partition),
+    owner: &Owner,
+    error: &str,
+) -> bool {
+    if partition.state != PartitionState::Releasing {
+        return false;
+    }
+    let is_optional = is_active(draft, &owner.worker) && !draft.policy(id).failures.is_unsaved;
+    let now_ms = draft.state().time_ms();
+    draft.remember(PolicyId::Partition(id.clone()), |it| {
+        if !std::mem::replace(&mut it.failures.is_unsaved, true) {
+            it.failures.last_ms = now_ms;
+        }
+    });
+    let (known, worker) = (status(draft, id).unwrap_or_default(), Some(owner.worker.clone()));
+    let is_new = put(draft, id, PartitionStatus { worker, error: error.to_owned(), ..known });
+    is_optional && cancel_move(draft, &Key::partition(id), partition) || is_new
+}
+
+/// Cancels the move, unless the owner must leave or the target has failed before. Then it goes on without a warm-up.
+fn preload_failed(
+    draft: &mut Draft<'_>,
+    (id, partition): (&PartitionId, &Partition),
+    (owner, session): (&Owner, SessionId),
+    error: &str,
+) -> bool {
+    let (key, now_ms) = (Key::partition(id), draft.state().time_ms());
+    let has_failed = draft.policy(id).failures.sessions.contains(&session);
+    blame(draft, id, session, error);
+    draft.remember(PolicyId::Partition(id.clone()), |it| it.failures.add(session, now_ms));
+    match is_active(draft, &owner.worker) && !has_failed {
+        true => cancel_move(draft, &key, partition),
+        false => request_release(draft, &key, &owner.worker, partition.target.as_ref()),
+    }
+}
+
+/// Counts a failed load against a session, unless the partition has just failed elsewhere too.
+fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
+    if draft.policy(id).failures.count == 0 {
+        let now_ms = draft.state().time_ms();
+        draft.remember(PolicyId::Session(session), |it| it.loads.failed(error, now_ms));
+    }
+}
+
+/// Writes the status of a partition that has just been granted.
+pub(super) fn granted(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
+    let record = draft.state().policy(&PolicyId::Session(owner.session));
+    let (known, is_reported) = (status(draft, id), record.is_some_and(|it| it.loads.is_reported));
+    if is_reported || known.is_some() {
+        let state = if is_reported { OwnerState::Loading } else { OwnerState::Serving };
+        let worker = Some(owner.worker.clone());
+        put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
+        forget_error(draft, id);
+    }
+}
+
+/// Removes the status of a partition that has lost its owner, or its place in the network.
+pub(super) fn remove(draft: &mut Draft<'_>, id: &PartitionId) {
+    if status(draft, id).is_some() {
+        draft.delete(&Key::of::<PartitionStatus>(id));
+    }
+}
+
+/// Clears the error of a served partition once the policies have forgotten it.
+pub(super) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
+    let Some(status) = status(draft, id).filter(|it| it.state == OwnerState::Serving) else {
+        return;
+    };
+    let PolicyRecord { failures, .. } = draft.policy(id);
+    if failures.count == 0 && !failures.is_unsaved {
+        put(draft, id, PartitionStatus { error: String::new(), failures: 0, ..status });
+    }
+}
+
+fn is_active(draft: &Draft<'_>, worker: &Name) -> bool {
+    draft.state().worker(worker).is_some_and(|it| it.state == WorkerState::Active)
+}
+
+fn status(draft: &Draft<'_>, id: &PartitionId) -> Option<PartitionStatus> {
+    PartitionStatus::of(&draft.get(&Key::of::<PartitionStatus>(id))?.value).cloned()
+}
+
+/// Returns whether the status has changed.
+fn put(draft: &mut Draft<'_>, id: &PartitionId, new: PartitionStatus) -> bool {
+    let differs = status(draft, id).as_ref() != Some(&new);
+    if differs {
+        draft.put(&Key::of::<PartitionStatus>(id), Record::PartitionStatus(Arc::new(new)));
+    }
+    differs
+}

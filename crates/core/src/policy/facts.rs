@@ -1,0 +1,167 @@
+//! The parts of a policy record that come from the reports of holders, and from the ways in which they end.
+//!
+//! Times are on the state's clock.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    extensible::{Since, extensible},
+    id::SessionId,
+    level::WITH_REPORTS,
+};
+
+/// The most sessions that a partition remembers as having failed with it.
+pub const FAILED_SESSIONS_MAX: usize = 8;
+/// How long a partition avoids those sessions, and stays with an owner that could not save it.
+const AVOID_MS: u64 = 600_000;
+/// A partition that is served this long after its last failure has recovered.
+const RECOVERY_MS: u64 = 60_000;
+/// The bounds of the time for which a worker that cannot load is given no partitions to try.
+const RETRY_MS_MIN: u64 = 30_000;
+const RETRY_MS_MAX: u64 = 600_000;
+/// How long a lost worker counts as missing from its fleet.
+pub const MISSED_MS: u64 = 300_000;
+
+/// How a partition stood out among those of its last crashed owner.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It did not.
+    #[default]
+    Unremarkable,
+    /// It was one of a few with the most crashes.
+    Shared,
+    /// No other had as many crashes.
+    Sole,
+}
+
+impl Since for Standing {}
+impl Since for Vec<u64> {}
+impl Since for Vec<SessionId> {}
+
+extensible! {
+    /// The evidence that a partition kills its owners, beyond their number.
+    pub struct Evidence {
+        /// How it stood out in the last crash.
+        1 => standing: Standing, since WITH_REPORTS;
+        /// How many owners died that had nothing else, after it was singled out.
+        2 => deaths_alone: u32, since WITH_REPORTS;
+        /// The time from the grant until the owner was last known to be alive, for the last two crashes.
+        3 => lifetimes_ms: Vec<u64>, since WITH_REPORTS;
+    }
+}
+
+extensible! {
+    /// The recent errors of workers with one partition.
+    pub struct Failures {
+        /// The sessions that could not load or serve it, the latest last.
+        1 => sessions: Vec<SessionId>, since WITH_REPORTS;
+        /// How many owners in a row gave it back.
+        2 => count: u32, since WITH_REPORTS;
+        /// Whether its owner could not save it.
+        3 => is_unsaved: bool, since WITH_REPORTS;
+        /// When the last error was reported.
+        4 => last_ms: u64, since WITH_REPORTS;
+    }
+}
+
+extensible! {
+    /// How well a session loads partitions.
+    pub struct Loads {
+        /// Whether it reports when it serves a partition.
+        1 => is_reported: bool, since WITH_REPORTS;
+        /// The number of loads that succeeded.
+        2 => successes: u32, since WITH_REPORTS;
+        /// The number of loads that failed although the partition had no errors before.
+        3 => failures: u32, since WITH_REPORTS;
+        /// When the first of them failed.
+        4 => first_failed_ms: u64, since WITH_REPORTS;
+        /// When the last of them failed.
+        5 => last_failed_ms: u64, since WITH_REPORTS;
+        /// The last one's error.
+        6 => error: String, since WITH_REPORTS;
+    }
+}
+
+extensible! {
+    /// When a worker's name was alive.
+    pub struct Lifetime {
+        /// Since when it belongs to its fleet. A restart within [`MISSED_MS`] does not change that.
+        1 => joined_ms: u64, since WITH_REPORTS;
+        /// When its latest session registered it.
+        2 => registered_ms: u64, since WITH_REPORTS;
+        /// When it was last known to be alive, if it is down.
+        3 => died_ms: Option<u64>, since WITH_REPORTS;
+    }
+}
+
+impl Evidence {
+    /// Returns whether the last two owners both ended within this time of their grants.
+    #[must_use]
+    pub fn kills_within(&self, limit_ms: u64) -> bool {
+        matches!(self.lifetimes_ms[..], [one, other] if one.max(other) <= limit_ms)
+    }
+}
+
+impl Failures {
+    pub(crate) fn add(&mut self, session: SessionId, now_ms: u64) {
+        self.sessions.retain(|it| *it != session);
+        if self.sessions.len() == FAILED_SESSIONS_MAX {
+            self.sessions.remove(0);
+        }
+        self.sessions.push(session);
+        self.last_ms = now_ms;
+    }
+
+    /// Forgets the errors that are old enough. Those of a partition that is not served stay.
+    pub(super) fn prune(&mut self, is_served: bool, now_ms: u64) {
+        let age_ms = now_ms.saturating_sub(self.last_ms);
+        if is_served && age_ms >= RECOVERY_MS {
+            self.count = 0;
+        }
+        if self.count == 0 && age_ms >= AVOID_MS {
+            *self = Self::default();
+        }
+    }
+}
+
+impl Loads {
+    pub(crate) fn succeeded(&mut self, now_ms: u64) {
+        // A session that began below this feature level could not declare itself.
+        (self.is_reported, self.successes) = (true, self.successes.saturating_add(1));
+        if now_ms.saturating_sub(self.last_failed_ms) >= RETRY_MS_MIN {
+            let (is_reported, successes) = (self.is_reported, self.successes);
+            *self = Self { is_reported, successes, ..Self::default() };
+        }
+    }
+
+    pub(crate) fn failed(&mut self, error: &str, now_ms: u64) {
+        if self.failures == 0 {
+            self.first_failed_ms = now_ms;
+        }
+        self.failures = self.failures.saturating_add(1);
+        (self.last_failed_ms, self.error) = (now_ms, error.to_owned());
+    }
+
+    /// Returns whether the worker is to blame for its failures, rather than one partition.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.failures > self.successes.max(1)
+    }
+
+    /// Returns when a failing worker may try again. The pause grows with the time for which it has been failing.
+    #[must_use]
+    pub fn retry_at_ms(&self) -> Option<u64> {
+        let failing_ms = self.last_failed_ms.saturating_sub(self.first_failed_ms);
+        let pause_ms = failing_ms.clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+        self.is_failing().then(|| self.last_failed_ms.saturating_add(pause_ms))
+    }
+}
+
+impl Lifetime {
+    pub(crate) fn registered(&mut self, now_ms: u64) {
+        if self.died_ms.take().is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= MISSED_MS) {
+            self.joined_ms = now_ms;
+        }
+        self.registered_ms = now_ms;
+    }
+}

@@ -1,0 +1,117 @@
+//! Who can run a partition, and how many of them are missing.
+//!
+//! A fleet's size is the most workers that were alive at one time, so a replacement cancels a loss whatever its name.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Name, State, WorkerState,
+    internal::policy::{MISSED_MS, lifetime},
+};
+
+use super::{
+    from_state::{self, Implied},
+    holds::{Remembered, remembered},
+    view::{CountedAt, Labels, WorkerSpec},
+};
+
+/// The former owners that are down since recently.
+pub(super) struct Lost<'a> {
+    /// When each lost its last partition.
+    pub(super) since_ms: BTreeMap<&'a Name, u64>,
+    /// At least one partition of each.
+    pub(super) samples: Vec<Remembered<'a>>,
+}
+
+/// The workers, with the labels that decide whether they can run some partitions.
+pub(super) struct Roster<'a> {
+    state: &'a State,
+    implied: Implied,
+    pub(super) workers: Vec<WorkerSpec>,
+}
+
+/// The head count of one fleet.
+pub(super) struct Census<'a> {
+    pub(super) live: Vec<&'a Name>,
+    pub(super) gone: Vec<&'a Name>,
+    pub(super) size: usize,
+}
+
+impl<'a> Lost<'a> {
+    pub(super) fn of(state: &'a State, now_ms: u64) -> Self {
+        let mut since_ms = BTreeMap::<&Name, u64>::new();
+        let samples = remembered(state, |record| {
+            let known = since_ms.len();
+            for former in record.former.iter().filter(|it| now_ms < it.left_ms + MISSED_MS) {
+                let latest_ms = since_ms.entry(&former.worker).or_default();
+                *latest_ms = former.left_ms.max(*latest_ms);
+            }
+            since_ms.len() > known
+        });
+        since_ms
+            .retain(|name, _| state.worker(name).is_some_and(|it| it.state == WorkerState::Down));
+        Self { since_ms, samples }
+    }
+}
+
+impl<'a> Roster<'a> {
+    /// Reads the workers, and no partitions but these.
+    pub(super) fn of(state: &'a State, partitions: &[Remembered<'_>]) -> Self {
+        let partitions = partitions.iter().map(|(id, it, _)| (id.clone(), *it));
+        let implied = Implied::for_partitions(state, partitions);
+        Self { state, workers: from_state::workers(state, &implied), implied }
+    }
+
+    /// Returns the labels that one of those partitions requires.
+    pub(super) fn requires(&self, (id, partition, _): &Remembered<'_>) -> Labels {
+        let found = (id.clone(), *partition, self.state.revision());
+        let spec = from_state::partition_spec(self.state, CountedAt::Target, &self.implied, found);
+        spec.map(|it| it.requires).unwrap_or_default()
+    }
+
+    /// Returns the active workers that have these labels.
+    pub(super) fn active(&self, labels: &Labels) -> impl Iterator<Item = &Name> {
+        let active = self.workers.iter().filter(|it| it.state == WorkerState::Active);
+        active.filter(|it| it.has(labels)).map(|it| &it.name)
+    }
+
+    /// Counts the workers that have these labels.
+    pub(super) fn census(&self, labels: &Labels, lost: &Lost<'_>) -> Census<'_> {
+        let counts = |it: &&WorkerSpec| {
+            it.state == WorkerState::Active || lost.since_ms.contains_key(&it.name)
+        };
+        let workers = self.workers.iter().filter(counts).filter(|it| it.has(labels));
+        Census::of(self.state, workers.map(|it| &it.name).collect(), &lost.since_ms)
+    }
+}
+
+impl<'a> Census<'a> {
+    /// Counts workers that are live, or in `lost`.
+    pub(super) fn of(state: &State, workers: Vec<&'a Name>, lost: &BTreeMap<&Name, u64>) -> Self {
+        // At equal times, a death comes first: a worker that joins then replaces the dead one.
+        let mut steps = Vec::new();
+        for name in &workers {
+            let lifetime = lifetime(state, name);
+            steps.push((lifetime.joined_ms, 1_isize));
+            let died_ms = lost.get(name).map(|since_ms| lifetime.died_ms.unwrap_or(*since_ms));
+            steps.extend(died_ms.map(|at_ms| (at_ms.max(lifetime.joined_ms + 1), -1)));
+        }
+        steps.sort_unstable();
+        let (mut alive, mut size) = (0_usize, 0);
+        for (_, step) in steps {
+            alive = alive.saturating_add_signed(step);
+            size = size.max(alive);
+        }
+        let (gone, live) = workers.into_iter().partition(|it| lost.contains_key(it));
+        Self { live, gone, size }
+    }
+
+    /// Returns the number of workers that were lost and not replaced.
+    pub(super) fn missing(&self) -> usize {
+        self.size - self.live.len()
+    }
+
+    pub(super) fn has_lost_most(&self) -> bool {
+        self.missing() > self.live.len()
+    }
+}
