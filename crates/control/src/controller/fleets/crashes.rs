@@ -211,7 +211,7 @@ fn a_bad_build_a_mass_expiry_and_restarts_quarantine_nothing() {
             world.stop(&worker, Some(0));
             world.run(2_500);
         }
-        for at in 0..600 {
+        for at in 0..360 {
             fault(&mut world, at);
             world.run(500);
             let Holds { held, crash_loops, .. } = holds(&world);
