@@ -5,7 +5,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 13] = [
+const EXTENSIBLE: [&str; 14] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
@@ -14,6 +14,7 @@ const EXTENSIBLE: [&str; 13] = [
     "quorate/v1/lineage.proto",
     "quorate/v1/list.proto",
     "quorate/v1/ownership.proto",
+    "quorate/v1/pool.proto",
     "quorate/v1/quota.proto",
     "quorate/v1/readmission.proto",
     "quorate/v1/roster.proto",
@@ -43,7 +44,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     // In a file whose other messages were released without it.
-    builder = builder.message_attribute(".quorate.v1.PartitionStatus", "#[non_exhaustive]");
+    for message in ["AllocationStatus", "PartitionStatus", "PoolUnits", "UnitNames"] {
+        builder = builder.message_attribute(format!(".quorate.v1.{message}"), "#[non_exhaustive]");
+    }
     for oneof in [".quorate.v1.ListPageRequest.list", ".quorate.v1.ListPageResponse.list"] {
         builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }

@@ -37,6 +37,11 @@ pub fn is_long() -> bool {
 #[doc = include_str!("../../docs/guides/embedding.md")]
 pub struct Embedding;
 
+/// The example of docs/guides/pools.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guides/pools.md")]
+pub struct Pools;
+
 /// The example of docs/guides/shards.md.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/shards.md")]

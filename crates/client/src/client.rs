@@ -132,7 +132,7 @@ impl Client {
         self.shared().link.watermark.revision()
     }
 
-    pub(crate) fn pool(&self) -> &EndpointPool {
+    pub(crate) fn channels(&self) -> &EndpointPool {
         &self.shared().link.pool
     }
 

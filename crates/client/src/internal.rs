@@ -14,6 +14,10 @@ pub use crate::{
         submit, submit_once,
     },
     endpoint_pool::delay,
+    leases::{
+        calls::report_use,
+        view::{GrantView, Observed},
+    },
     left_behind::state_warnings,
     loads::{Observations, partition_loads, worker_loads},
     log_limit::LogLimit,
@@ -24,6 +28,7 @@ pub use crate::{
         outbox::Loads,
         partition::{fenced_transaction, owner_read_revision},
         run_lock::{RunLock, with_run_lock},
+        take_deleted,
     },
 };
 use crate::{

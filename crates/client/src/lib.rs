@@ -35,6 +35,7 @@ mod exactly_once;
 pub mod expiry;
 #[doc(hidden)]
 pub mod internal;
+pub mod leases;
 mod left_behind;
 mod loads;
 pub mod locks;
@@ -77,6 +78,7 @@ pub use cluster::{Member, MemberContact, MemberState, MemberStatus, Members, Rem
 pub use config::{Backoff, ClientConfig, Endpoint, FirstEndpoint};
 pub use connections::{FoundConnection, ReportedConnections};
 pub use error::{Error, ErrorKind};
+pub use leases::{AcquireError, PoolGrant, PoolHandle, RevocationNotice};
 pub use locks::{Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss};
 pub use network::{AppliedNetwork, DeletedNetwork, FoundNetwork, FoundPartition};
 pub use ownership::{IncomingPartition, OwnedPartition, Ownership, OwnershipEvent};

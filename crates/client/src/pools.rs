@@ -30,8 +30,8 @@ use crate::{
 pub use crate::compat::{ReleaseOne, RequestOne};
 
 impl Client {
-    /// Creates or replaces a pool. Fails with reason `CAPACITY_EXCEEDED` if the current grants
-    /// exceed the new capacity.
+    /// Creates or replaces a pool. Fails with reason `CAPACITY_EXCEEDED` if it lowers the capacity below
+    /// what is granted. [`Client::pool`] has no such limit, and waits for grants.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {

@@ -230,7 +230,7 @@ impl Watch {
         };
         let index = connection.index;
         self.process(message)?;
-        self.client.pool().succeeded(index);
+        self.client.channels().succeeded(index);
         self.attempts = Attempts::new();
         Ok(())
     }
@@ -246,7 +246,7 @@ impl Watch {
     }
 
     async fn connect(&mut self) -> Result<(), Error> {
-        let pool = self.client.pool();
+        let pool = self.client.channels();
         let index =
             self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
                 self.attempts.tried = TriedEndpoints::default();
@@ -319,7 +319,7 @@ impl Watch {
     /// Schedules a reconnect after an error, or returns the error if it is permanent or
     /// `give_up_after` has passed.
     fn failed(&mut self, error: Error) -> Result<(), Error> {
-        let pool = self.client.pool();
+        let pool = self.client.channels();
         // The stream's authentication token is no longer valid, but a new one may be available.
         let may_go_on = error.is_retryable()
             || self.connection.is_some() && error.code() == Code::Unauthenticated;

@@ -19,6 +19,7 @@ use crate::{
     expiry::ExpiryCommand,
     id::{Epoch, MemberId, Serial, SessionId, Term},
     key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
+    lease::PoolCommand,
     level::Level,
     name::Name,
     plan::Basis,
@@ -224,6 +225,8 @@ pub enum Command {
     Policy(PolicyCommand),
     /// A transaction with entries that expire, or their expiry.
     Expiry(ExpiryCommand),
+    /// A change of a pool, or a step of a lease.
+    Pool(PoolCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -18,6 +18,7 @@ use crate::{
     id::{ClusterId, MemberId, RestoreEpoch, SessionId},
     key::{ConnectionId, Key, LoadId, PartitionId},
     kind::Record,
+    lease::{Acquire, PoolChange, PoolCommand},
     level::Level,
     name::Name,
     policy::PolicyCommand,
@@ -161,6 +162,12 @@ pub fn every_kind() -> State {
     ] {
         accept(&mut state, &command);
     }
+    let units = [(name("gpu"), ["0", "1", "2", "3"].map(String::from).into())].into();
+    let change = Box::new(PoolChange { units, ..PoolChange::default() });
+    accept(&mut state, &Command::Pool(PoolCommand::Set(name("n"), change)));
+    let (amount, session) = (resources([("gpu", 1)]), owners[1].session);
+    let lease = Acquire { pool: name("n"), tenant: name("t"), amount, priority: 0, session };
+    accept(&mut state, &Command::Pool(PoolCommand::Acquire(lease)));
     let unsaved = state.partition(&partition("n/1")).and_then(|it| it.owner.clone().zip(it.epoch));
     let (owner, epoch) = unsaved.expect("the partition was granted");
     let moves = vec![(partition("n/1"), None)];

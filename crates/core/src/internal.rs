@@ -66,6 +66,14 @@ pub mod status {
     pub use crate::status::{ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition};
 }
 
+/// Leases and named units of pools.
+pub mod lease {
+    pub use crate::lease::{
+        ALLOWANCE_MS, Acquire, DEFAULT_TENANT, PoolCommand, USES_MAX, Units, Use, covers, is_lease,
+        status_of, tenant_of, union, unit_variables, units_of, waits_for_grant,
+    };
+}
+
 /// The gaps that large changes leave in the history.
 pub mod gaps {
     pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};

@@ -68,6 +68,7 @@ mod invisible;
 pub mod key;
 pub mod kind;
 pub mod label;
+mod lease;
 pub mod level;
 pub mod mutation;
 pub mod name;
@@ -128,6 +129,7 @@ pub use id::{
 pub use invariant::Violation;
 pub use key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
 pub use kind::{Kind, Record, RecordId, RecordValue, TypedRecord};
+pub use lease::{AllocationStatus, PoolChange, PoolUnits, RevocationCause, TenantChange};
 pub use level::Level;
 pub use name::Name;
 pub use notice::{Notice, NoticeKind};

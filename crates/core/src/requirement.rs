@@ -6,6 +6,7 @@
 
 use crate::{
     key::{AllocationId, Key, PartitionId},
+    lease::{status_of, union},
     name::Name,
     record::{PartitionState, Record},
     resources::Resources,
@@ -34,7 +35,7 @@ impl Requirement {
 
 impl State {
     /// Returns a partition's requirement. `None` if it has no demand, its network names no pool, or
-    /// it is deleted.
+    /// it is deleted. It includes what the owner still uses of a lease.
     #[must_use]
     pub fn requirement(&self, id: &PartitionId) -> Option<Requirement> {
         let Record::Network(network) = &self.get(&Key::network(&id.network))?.value else {
@@ -44,7 +45,10 @@ impl State {
         let partition = self.partition(id)?;
         let live = partition.state != PartitionState::Deleted && !partition.demand.is_empty();
         let (pool, tenant) = (pool.clone(), tenant.clone());
-        live.then(|| Requirement { pool, tenant, amount: partition.demand.clone() })
+        let statuses =
+            self.required_by(id).filter(|it| it.pool == pool).filter_map(|it| status_of(self, it));
+        let amount = statuses.fold(partition.demand.clone(), |all, it| union(&all, &it.leased));
+        live.then_some(Requirement { pool, tenant, amount })
     }
 
     /// Returns the allocations that were created for a partition's requirement. There is at most
@@ -54,9 +58,14 @@ impl State {
     }
 
     /// Returns whether a partition has exactly the allocation that it requires, granted or not, or
-    /// has none if it requires nothing.
+    /// has none if it requires nothing. A lease that is being revoked counts as met, since it cannot be replaced yet.
     #[must_use]
     pub fn requirement_is_met(&self, id: &PartitionId) -> bool {
+        let is_revoked =
+            |it: &AllocationId| status_of(self, it).is_some_and(|it| it.cause.is_some());
+        if self.required_by(id).any(is_revoked) {
+            return true;
+        }
         let wanted = self.requirement(id);
         let mut has = self.required_by(id);
         let right = match (has.next(), wanted) {

@@ -106,7 +106,7 @@ settings! {
     connections_enabled = 1, 0..=1;
     /// Whether the leader grants and revokes allocations of pools: 1 yes, 0 no.
     distribute_enabled = 1, 0..=1;
-    /// How often the leader reconciles pools that changed, in milliseconds.
+    /// The longest pause between two reconcile passes over pools, in milliseconds. After a pass that took less than 50 ms, it is shorter in proportion.
     distribute_interval_ms = 50, 10..=3_600_000;
     /// Timeout for one run of a health check, in milliseconds.
     health_check_ms_max = 5_000, 10..=600_000;

@@ -12,6 +12,7 @@ use crate::{
     event::{Change, Event},
     id::SessionId,
     key::{AllocationId, Key, Kind},
+    lease::{AllocationStatus, Units},
     name::Name,
     pool::{Allocation, AllocationState, Holder, Pool},
     record::{KeptReply, Member, NetworkSpec, Partition, ProcessEdge, Record, Worker},
@@ -157,6 +158,16 @@ pub(crate) fn pool(pool: &Pool) -> u64 {
 pub(crate) fn allocation(allocation: &Allocation) -> u64 {
     let names = len(allocation.tenant.as_str().as_bytes()) + 4 * Name::LEN_MAX as u64;
     ELEMENT_OVERHEAD + names + resources(&allocation.amount)
+}
+
+pub(crate) fn allocation_status(status: &AllocationStatus) -> u64 {
+    resources(&status.leased) + units(&status.units)
+}
+
+pub(crate) fn units(units: &Units) -> u64 {
+    let names =
+        units.iter().flat_map(|(of, names)| names.iter().map(String::as_str).chain([of.as_str()]));
+    names.map(|it| ELEMENT_OVERHEAD + len(it.as_bytes())).sum()
 }
 
 /// Returns the size of the changes that end an allocation or its grant: its record and its load

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     key::{AllocationId, Key, PartitionId},
+    lease::AllocationStatus,
     name::Name,
     pool::{Allocation, Holder},
     record::{Network, Partition, Record},
@@ -141,6 +142,8 @@ pub(crate) struct Usage {
     /// The networks that name each pool, for pools that any network names.
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
     pub(crate) unsettled: Unsettled,
+    /// The granted units: pool, resource and name.
+    pub(crate) units: imbl::OrdSet<(Name, Name, String)>,
 }
 
 impl Usage {
@@ -151,6 +154,9 @@ impl Usage {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),
             Some(Record::Pool(_)) => self.count -= 1,
+            Some(Record::AllocationStatus(it)) => {
+                units(key, it).for_each(|it| _ = self.units.remove(&it))
+            }
             Some(Record::Network(network)) => self.remove_network(key, network),
             _ => {}
         }
@@ -158,6 +164,7 @@ impl Usage {
             Some(Record::Allocation(allocation)) => self.add_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.add_partition(partition),
             Some(Record::Pool(_)) => self.count += 1,
+            Some(Record::AllocationStatus(it)) => self.units.extend(units(key, it)),
             Some(Record::Network(network)) => self.add_network(key, network),
             _ => {}
         }
@@ -219,6 +226,12 @@ impl Usage {
             }
         }
     }
+}
+
+fn units(key: &Key, status: &AllocationStatus) -> impl Iterator<Item = (Name, Name, String)> {
+    let pool = key.id::<AllocationStatus>().map(|id| id.pool);
+    let units = status.units.iter().flat_map(|(of, names)| names.iter().map(move |it| (of, it)));
+    units.filter_map(move |(of, name)| Some((pool.clone()?, of.clone(), name.clone())))
 }
 
 impl State {

@@ -8,3 +8,4 @@ pub use crate::cluster::{
     place::grant_within,
     restraints::{Restrained, Restraints, rebalance_within, relative_loads},
 };
+pub use crate::pools::{PoolDecision, PoolQueue, Wait, describe_waits};

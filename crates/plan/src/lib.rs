@@ -28,6 +28,7 @@ pub mod internal;
 mod load_based;
 mod loads;
 mod multilevel;
+mod pools;
 mod registry;
 mod round_robin;
 mod scale;

@@ -20,6 +20,7 @@ use crate::{
     locks::{Held, HeldLock, Leader},
     network::{AppliedNetwork, Caller},
     policies::{Hold, partition_ids},
+    pools::{self, Pool},
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
     session::Session,
@@ -288,6 +289,14 @@ impl Client {
         self.face.run(py, async move {
             Ok(call.await?.value.into_iter().map(Hold::from).collect::<Vec<_>>())
         })
+    }
+
+    fn pool(&self, name: &str) -> PyResult<Pool> {
+        Pool::new(self.client.checked()?, name, self.face)
+    }
+
+    fn pools(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        self.face.run(py, pools::list(self.client.checked()?.clone()))
     }
 
     fn router(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {

@@ -1,7 +1,9 @@
 //! Maps Rust errors to the exceptions of `quorate/errors.py`.
 
 use pyo3::{intern, prelude::*, sync::PyOnceLock};
-use quorate_client::{Error, ErrorKind, LockError, WriteOutcome, flow_options::NotApplied};
+use quorate_client::{
+    AcquireError, Error, ErrorKind, LockError, WriteOutcome, flow_options::NotApplied,
+};
 use quorate_worker::{CallerError, RequestError, WorkerError};
 
 /// An error that is built without the GIL and converted into a Python exception later.
@@ -87,6 +89,16 @@ impl From<LockError> for CallError {
             LockError::Call(error) => error.into(),
             LockError::Timeout => Self::new("LockTimeout", error),
             other => Self::new("LockLost", other),
+        }
+    }
+}
+
+impl From<AcquireError> for CallError {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::Call(error) => error.into(),
+            AcquireError::Timeout(_) => Self::new("GrantTimeout", error),
+            other => Self::new("GrantLost", other),
         }
     }
 }

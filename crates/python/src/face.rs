@@ -93,7 +93,14 @@ pub(crate) fn wait<T: Send + 'static>(
             .detach(|| runtime.block_on(async { timeout(SIGNAL_CHECK_INTERVAL, &mut work).await }));
         match polled {
             Ok(result) => return Ok(result),
-            Err(_) => py.check_signals()?,
+            Err(_) => {
+                if let Err(signal) = py.check_signals() {
+                    // What the work holds is released by tasks.
+                    let _context = runtime.enter();
+                    drop(work);
+                    return Err(signal);
+                }
+            }
         }
     }
 }

@@ -20,6 +20,7 @@ mod locks;
 mod logs;
 mod network;
 mod policies;
+mod pools;
 mod record;
 mod runtime;
 mod session;
@@ -44,6 +45,7 @@ mod _native {
         logs::{next_log, set_log_levels},
         network::{AppliedNetwork, Caller},
         policies::Hold,
+        pools::{HeldGrant, Pool, read_amount},
         record::{Change, Record, Scan},
         session::Session,
         shards::{Router, Shard, Shards, WarmUp},

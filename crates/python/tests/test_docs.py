@@ -21,7 +21,7 @@ from quorate.testing import binary
 # Generous: waited for only when something is wrong.
 PATIENCE_S = 180
 PAGE = pathlib.Path(__file__).parents[3] / "docs/guides/python.md"
-MODULES = ["builtin_components", "client", "components", "network", "sessions", "sharding", "singletons"]
+MODULES = ["builtin_components", "client", "components", "grants", "network", "sessions", "sharding", "singletons"]
 MODULES += ["sync.client", "sync.sessions", "sync.sharding", "sync.singletons"]
 
 

@@ -24,7 +24,7 @@
 //!
 //! | feature | adds |
 //! | --- | --- |
-//! | none | [`Client::connect`]: shards, routers, singletons, locks and the store, on an existing cluster |
+//! | none | [`Client::connect`]: shards, routers, singletons, locks, pools and the store, on an existing cluster |
 //! | `coordinator` (default) | `Node`: a coordinator in this process |
 //! | `etcd` | `NodeBuilder::listen_etcd`: the node also serves etcd's v3 API |
 //! | `worker` | the module `worker`: runs the processes of dataflow networks |
@@ -67,6 +67,15 @@ pub use self::{
 pub use node::{Node, NodeBuilder, StartError, StartErrorKind};
 #[cfg(feature = "coordinator-core")]
 pub use quorate_node_core::config;
+
+pub mod pools {
+    //! Fair, fenced semaphores. Start with [`RawClient::pool`](crate::store::RawClient::pool).
+
+    pub use quorate_client::leases::{
+        Acquire, AcquireError, PoolGrant, PoolHandle, RevocationNotice, Waiting,
+    };
+    pub use quorate_core::{AllocationId, PoolChange, RevocationCause, TenantChange};
+}
 
 pub mod store {
     //! The types that the store's calls take and return. [`Client`](crate::Client) dereferences to

@@ -47,6 +47,7 @@ files! {
     "networks.js": SCRIPT,
     "overview.js": SCRIPT,
     "panel.js": SCRIPT,
+    "pools.js": SCRIPT,
     "records.js": SCRIPT,
     "store.js": SCRIPT,
     "table.js": SCRIPT,

@@ -5,6 +5,7 @@
 //! - The epoch of a grant is the revision at which it was made; it stays as long as the grant does.
 //! - What was acknowledged is so: who was told that an allocation exists finds it at that revision, and who was told
 //!   that it was given back does not find it again.
+//! - No two holders of leases believe at one time that they have the same unit, as for locks.
 //! - When everything is healed, there is a time at which nothing waits that would fit.
 //!
 //! Owns the sums, which are made anew. Must not know how the facts came about.
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Epoch, Revision};
 
-use super::{Check, Finding, Found, Work, healed_at, order, order::Place, seconds};
+use super::{Check, Finding, Found, Work, healed_at, lock, order, order::Place, seconds};
 use crate::history::{
     Line, What,
     fact::{self, AllocationFact, Amounts, Fact, FactEvent, PoolFact},
@@ -35,6 +36,7 @@ pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Fou
     for (revision, facts) in fact::revisions(facts.iter().copied()) {
         findings.extend(books.take(revision, &facts));
     }
+    findings.extend(lock::overlaps(&lock::holdings(lines)));
     findings.truncate(VIOLATIONS_MAX);
     findings.extend(books.incomplete());
     findings.extend(waits(lines));
@@ -243,6 +245,11 @@ fn work(lines: &[Line], books: &Books<'_>) -> Vec<Work> {
         Work { name: "ends of grants told", done: books.ends, needed: seconds / 2 },
         Work { name: "revisions with something waiting", done: books.contended, needed: seconds },
         Work { name: "tenants struck", done: books.struck, needed: seconds / 10 },
+        Work {
+            name: "leases held",
+            done: lock::holdings(lines).len() as u64,
+            needed: seconds / 10,
+        },
     ]
 }
 

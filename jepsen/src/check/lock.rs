@@ -73,7 +73,7 @@ fn work(lines: &[Line], effects: &[Effect], holdings: &[(LineIndex, &Holding)]) 
     ]
 }
 
-fn holdings(lines: &[Line]) -> Vec<(LineIndex, &Holding)> {
+pub(super) fn holdings(lines: &[Line]) -> Vec<(LineIndex, &Holding)> {
     let holdings = lines.iter().filter_map(|line| match &line.what {
         What::Holding(holding) => Some((line.index, holding)),
         _ => None,
@@ -138,7 +138,7 @@ fn older(story: &Story, lock: KeyId, epoch: Revision, at: Revision) -> Option<&s
 }
 
 /// Whoever holds a later epoch begins after every holder of an earlier one has stopped.
-fn overlaps(holdings: &[(LineIndex, &Holding)]) -> Vec<Finding> {
+pub(super) fn overlaps(holdings: &[(LineIndex, &Holding)]) -> Vec<Finding> {
     let mut by_lock: BTreeMap<KeyId, Vec<&(LineIndex, &Holding)>> = BTreeMap::new();
     for holding in holdings {
         by_lock.entry(holding.1.lock).or_default().push(holding);

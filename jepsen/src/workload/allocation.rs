@@ -22,6 +22,7 @@ use super::{
     Load, Patience, Settling,
     bench::{Bench, apart, live},
     facts::Facts,
+    leases,
     register::Registers,
 };
 use crate::history::{
@@ -72,6 +73,7 @@ impl Load for Allocations {
         self.registers.start(clients, stop);
         let seed = self.bench.habits.last().map_or(1, |habit| habit.seed);
         clients.spawn(resizes(self.bench.clone(), seed, stop.clone()));
+        leases::start(&self.bench, seed, clients, stop);
         for (number, habit) in self.bench.habits.iter().enumerate() {
             let name = TENANTS[number % TENANTS.len()];
             let (bench, habit, stop) = (self.bench.clone(), *habit, stop.clone());
@@ -219,6 +221,6 @@ fn tell(bench: &Bench, revision: u64, fact: Fact) {
     bench.recorder.add(What::Fact(FactEvent { revision: quorate_core::Revision(revision), fact }));
 }
 
-fn name(text: &str) -> Name {
+pub(super) fn name(text: &str) -> Name {
     Name::new(text).expect("letters and digits make a name")
 }

@@ -279,6 +279,6 @@ async fn commit(
     Ok((response.succeeded, stamp(response.header.as_ref())?))
 }
 
-fn now_ns() -> u64 {
+pub(super) fn now_ns() -> u64 {
     u64::try_from(boot_time().as_nanos()).unwrap_or(u64::MAX)
 }

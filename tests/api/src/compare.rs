@@ -34,9 +34,9 @@ pub(crate) fn violations(current: &str, releases: &[String]) -> BTreeSet<String>
     }
     let frozen: BTreeSet<_> =
         released.iter().filter_map(|line| literal(line)).map(resolve).collect();
-    for name in
-        current.iter().filter_map(|line| literal(line)).filter(|name| !frozen.contains(*name))
-    {
+    // A release leaves out the modules named `internal`, so their structs are never frozen.
+    let is_new = |name: &&str| !frozen.contains(*name) && !name.contains("::internal::");
+    for name in current.iter().filter_map(|line| literal(line)).filter(is_new) {
         found.insert(format!("new struct needs a private field or #[non_exhaustive]: {name}"));
     }
     found

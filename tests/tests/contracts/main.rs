@@ -16,6 +16,7 @@ mod definitions;
 mod errors;
 mod eviction;
 mod interface;
+mod leases;
 mod lists;
 mod membership;
 mod monitor;

@@ -16,6 +16,11 @@ fn partitions_are_owned_as_typed() -> Result<()> {
 }
 
 #[test]
+fn two_gpus_are_shared_as_typed() -> Result<()> {
+    story::follow("docs/start/gpus.md", "Share two GPUs")
+}
+
+#[test]
 fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
     if quorate_skip::missing_programs(&["grpcurl", "jq"]) {
         return Ok(());

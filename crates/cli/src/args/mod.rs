@@ -52,7 +52,7 @@ pub(crate) use self::{
     messages::{NetworkFailed, NetworkRequest, NetworkSend},
     network::{NetworkCommand, NetworkFile, NetworkGraph, NetworkPlan, PartitionCommand},
     node::{ConfigCommand, Dev, LogFormat, Serve},
-    pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolCreate},
+    pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolRun},
     quota::QuotaCommand,
     recover::{Overrides, Recover},
     security::{CertificateCommand, Secured, ServingCertificate},
@@ -369,7 +369,7 @@ mod tests {
             let usage = command.render_usage().to_string();
             let mut rest = usage.as_str();
             let (given, named): (Vec<_>, Vec<_>) =
-                command.get_arguments().partition(|argument| argument.is_positional());
+                command.get_arguments().partition(|it| it.is_positional() && !it.is_last_set());
             for argument in given.into_iter().chain(named).filter(|it| it.is_required_set()) {
                 let shown = match argument.get_long() {
                     Some(long) => format!("--{long}"),

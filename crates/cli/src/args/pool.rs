@@ -1,9 +1,11 @@
 //! Arguments of `pool` and `allocation`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, ffi::OsString, time::Duration};
 
 use clap::{ArgGroup, Args, Subcommand};
-use quorate_core::{AllocationId, Epoch, Name, PartitionId, Resources, SessionId, Tenant};
+use quorate_core::{
+    AllocationId, Epoch, Name, PartitionId, PoolChange, Resources, SessionId, TenantChange, amount,
+};
 
 use super::{Follow, values};
 
@@ -12,6 +14,10 @@ use super::{Follow, values};
 pub(crate) enum PoolCommand {
     /// Create a resource pool, or replace its capacity, tenants and policy
     Create(PoolCreate),
+    /// Change some settings of a pool, and leave the others as they are
+    Set(PoolSet),
+    /// Wait for resources of a pool, and run a command while they are granted
+    Run(PoolRun),
     /// List pools with their capacity and what is granted
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
@@ -34,22 +40,172 @@ pub(crate) struct PoolCreate {
     /// Name of the pool
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// Total resources: cpu in cores, memory in bytes or as 64GiB, others as whole numbers
-    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
-    pub(crate) capacity: Resources,
+    /// Total resources: cpu in cores, memory in bytes or as 64GiB, others as whole numbers or as
+    /// lists of units, such as `gpu=[0,1]`
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = capacity)]
+    capacity: PoolChange,
     /// Tenant that shares the pool; repeat the option for each tenant. Format (only NAME is
     /// required): 'NAME weight=2 guarantee=cpu=4 limit=cpu=8 priority=1'
     #[arg(long, value_name = "TENANT", value_parser = tenant)]
-    pub(crate) tenant: Vec<(Name, Tenant)>,
+    tenant: Vec<(Name, TenantChange)>,
     /// Grace period: how long a holder may keep a grant after the leader has revoked it
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = values::duration)]
-    pub(crate) grace: Duration,
-    /// Reserve released resources for an allocation that has waited this long [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
-    pub(crate) starving_after: Option<Duration>,
+    grace: Duration,
+    /// Reserve released resources for an allocation that has waited this long. With `never`, that
+    /// is done only for leases, such as those of `pool run`, after 30s [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
+    starving_after: Option<u64>,
     /// End a grant after this time without reported use [default: never]
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
-    pub(crate) idle_timeout: Option<Duration>,
+    #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
+    idle_timeout: Option<u64>,
+}
+
+/// Changes some settings of a pool.
+#[derive(Debug, Args)]
+#[command(after_help = SET_EXAMPLES, override_usage = "quorate pool set [OPTIONS] <NAME>")]
+#[command(group = ArgGroup::new("change").required(true).multiple(true))]
+pub(crate) struct PoolSet {
+    /// Name of the pool
+    #[arg(value_name = "NAME", value_parser = values::name)]
+    pub(crate) name: Name,
+    /// New capacity of these resources, or their units; 0 removes a resource
+    #[arg(long, group = "change", value_name = "RESOURCE=AMOUNT,...", value_parser = capacity)]
+    capacity: Option<PoolChange>,
+    /// Tenant to add or change, with the settings to change: 'NAME weight=2 guarantee=cpu=4
+    /// limit=cpu=8 priority=1'. guarantee=cpu=0 and limit=cpu=none remove those
+    #[arg(long, group = "change", value_name = "TENANT", value_parser = tenant)]
+    tenant: Vec<(Name, TenantChange)>,
+    /// Tenant to remove; it must have no allocations, and no network may name it
+    #[arg(long, group = "change", value_name = "NAME", value_parser = values::name)]
+    remove_tenant: Vec<Name>,
+    /// Grace period: how long a holder may keep a grant after the leader has revoked it
+    #[arg(long, group = "change", value_name = "DURATION", value_parser = values::duration)]
+    grace: Option<Duration>,
+    /// Reserve released resources for an allocation that has waited this long. With `never`, that
+    /// is done only for leases, after 30s
+    #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
+    starving_after: Option<u64>,
+    /// End a grant after this time without reported use, or `never`
+    #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
+    idle_timeout: Option<u64>,
+}
+
+/// Runs a command with a grant.
+#[derive(Debug, Args)]
+#[command(
+    after_help = RUN_EXAMPLES,
+    override_usage = "quorate pool run [OPTIONS] <POOL> --amount <RESOURCE=AMOUNT,...> -- <COMMAND>..."
+)]
+pub(crate) struct PoolRun {
+    /// Name of the pool
+    #[arg(value_name = "POOL", value_parser = values::name)]
+    pub(crate) pool: Name,
+    /// Amount: cpu in cores, memory in bytes or as 4GiB, others as whole numbers
+    #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
+    pub(crate) amount: Resources,
+    /// Tenant that the grant is charged to; a pool without tenants needs none
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
+    pub(crate) tenant: Option<Name>,
+    /// Priority among the requests of the same tenant; higher numbers go first
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    pub(crate) priority: u32,
+    /// Lease duration: how long the grant stays held if this process or its machine dies
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
+    pub(crate) ttl: Duration,
+    /// Maximum time to wait for the grant; with 0, it is granted only if it fits now. Within a
+    /// guarantee, even such a request starts a preemption [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = values::wait)]
+    pub(crate) wait: Option<Duration>,
+    /// Command to run, with its arguments
+    #[arg(value_name = "COMMAND", last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+}
+
+impl PoolCreate {
+    /// Returns the pool's settings.
+    pub(crate) fn settings(&self) -> PoolChange {
+        let mut change = self.capacity.clone();
+        change.tenants.extend(self.tenant.iter().cloned());
+        (change.grace_ms, change.starving_after_ms) =
+            (Some(millis(self.grace)), self.starving_after.or(Some(0)));
+        change.idle_timeout_ms = self.idle_timeout;
+        change
+    }
+}
+
+impl PoolSet {
+    /// Returns the settings to change.
+    pub(crate) fn change(&self) -> PoolChange {
+        let mut change = self.capacity.clone().unwrap_or_default();
+        for (name, new) in &self.tenant {
+            let all = change.tenants.entry(name.clone()).or_default();
+            (all.weight, all.priority) = (new.weight.or(all.weight), new.priority.or(all.priority));
+            all.guarantee.extend(new.guarantee.clone());
+            all.limit.extend(new.limit.clone());
+        }
+        change.removed_tenants.extend(self.remove_tenant.iter().cloned());
+        (change.grace_ms, change.starving_after_ms) = (self.grace.map(millis), self.starving_after);
+        change.idle_timeout_ms = self.idle_timeout;
+        change
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn millis_or_never(text: &str) -> Result<u64, String> {
+    if text == "never" {
+        Ok(0)
+    } else {
+        values::duration(text).map(millis).map_err(|it| format!("{it}, or never"))
+    }
+}
+
+/// Splits `RESOURCE=VALUE,...` at the commas outside brackets. The resources get their full names, such as `cpu_millis`.
+fn assignments(text: &str) -> Result<BTreeMap<Name, (&str, &str)>, String> {
+    let (mut all, mut is_in_list) = (BTreeMap::new(), false);
+    let parts = text.split(|it| {
+        is_in_list = it == '[' || is_in_list && it != ']';
+        it == ',' && !is_in_list
+    });
+    for part in parts.map(str::trim).filter(|part| !part.is_empty()) {
+        let (name, value) = part
+            .split_once('=')
+            .ok_or("expected RESOURCE=AMOUNT, such as cpu=4, cpu=0.5 or memory=8GiB")?;
+        let (resource, _) = read((name.trim(), "0"))?;
+        if all.insert(resource, (name.trim(), value.trim())).is_some() {
+            return Err(format!("{name} is given twice"));
+        }
+    }
+    Ok(all)
+}
+
+fn read((name, value): (&str, &str)) -> Result<(Name, u64), String> {
+    amount::read(name, value).map_err(|error| format!("{name}: {error}"))
+}
+
+/// Parses amounts and lists of units: `memory=64GiB,gpu=[0,1]`.
+fn capacity(text: &str) -> Result<PoolChange, String> {
+    let mut change = PoolChange::default();
+    for (resource, (name, value)) in assignments(text)? {
+        let Some(list) = value.strip_prefix('[') else {
+            change.capacity.insert(resource, read((name, value))?.1);
+            continue;
+        };
+        let list =
+            list.strip_suffix(']').ok_or(format!("{name}: expected a list such as [0,1]"))?;
+        if resource.as_str() != name {
+            return Err(format!(
+                "{name} is a quantity: list the units under another name, such as core=[0,1]"
+            ));
+        }
+        change.units.insert(
+            resource,
+            list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(String::from).collect(),
+        );
+    }
+    Ok(change)
 }
 
 /// What to do with allocations.
@@ -109,25 +265,32 @@ pub(crate) struct AllocationRequest {
 }
 
 /// Parses a tenant: its name, followed by optional `key=value` settings.
-fn tenant(text: &str) -> Result<(Name, Tenant), String> {
+fn tenant(text: &str) -> Result<(Name, TenantChange), String> {
     const RULE: &str = "expected 'NAME weight=N guarantee=RESOURCES limit=RESOURCES priority=N', \
                         of which only NAME is required";
     let mut words = text.split_whitespace();
     let name = values::name(words.next().ok_or(RULE)?)?;
-    let mut tenant = Tenant::default();
+    let mut tenant = TenantChange::default();
     for word in words {
         let (field, value) = word.split_once('=').ok_or(RULE)?;
         match field {
             "weight" => {
                 let weight = value.parse().ok().filter(|weight| *weight > 0);
-                tenant.weight = weight.ok_or("the weight must be a whole number of at least 1")?;
+                tenant.weight =
+                    Some(weight.ok_or("the weight must be a whole number of at least 1")?);
             }
-            "guarantee" => tenant.guarantee = values::resources(value)?,
+            "guarantee" => {
+                tenant.guarantee =
+                    assignments(value)?.into_values().map(read).collect::<Result<_, _>>()?
+            }
             "limit" => {
-                let limit = values::resources(value)?;
-                tenant.limit = limit.iter().map(|(name, most)| (name.clone(), most)).collect();
+                for (resource, it) in assignments(value)? {
+                    tenant
+                        .limit
+                        .insert(resource, if it.1 == "none" { None } else { Some(read(it)?.1) });
+                }
             }
-            "priority" => tenant.priority = value.parse().map_err(|_| RULE)?,
+            "priority" => tenant.priority = Some(value.parse().map_err(|_| RULE)?),
             _ => return Err(RULE.to_owned()),
         }
     }
@@ -153,14 +316,47 @@ Tenants share the pool by weight. A tenant gets its guarantee first, even if the
 revoke grants of others, and never more than its limit. Tenants with a higher priority are
 served first.
 
-An existing pool cannot shrink below what is granted, nor lose a tenant that has allocations or
-that a network names.
+A pool without tenants is a counting semaphore. To change an existing pool, use `pool set`: this
+command resets what it does not name.
 
 Examples:
+  quorate pool create connections --capacity slot=20
   quorate pool create batch --capacity cpu=16,memory=64GiB \\
       --tenant reports --tenant 'ads weight=2'
-  quorate pool create gpus --capacity gpu=8 --idle-timeout 10m \\
-      --tenant 'train guarantee=gpu=4' --tenant 'try limit=gpu=2'";
+  quorate pool create gpus --capacity 'gpu=[0,1,2,3]' --idle-timeout 10m \\
+      --tenant 'train guarantee=gpu=2' --tenant 'try limit=gpu=1'";
+
+const SET_EXAMPLES: &str = "\
+A busy pool can shrink: nothing is revoked for that, and nothing is granted above the new capacity
+or limit. A unit that is no longer listed is not granted again.
+
+Examples:
+  quorate pool set gpus --capacity 'gpu=[0,1,3]'
+  quorate pool set batch --tenant 'ads weight=3' --tenant mail --remove-tenant reports
+  quorate pool set batch --grace 2m --starving-after never";
+
+const RUN_EXAMPLES: &str = "\
+Waits for the grant and says why, runs the command in its own process group, and releases the
+grant when the command ends. A request that can never be granted fails immediately.
+
+If the grant is revoked, the command gets SIGTERM, and SIGKILL at the end of the pool's grace
+period. If the cluster is unreachable or this process dies, the command is stopped as under
+the command `lock`. Nobody else is granted its resources while it runs. In a pool with an idle timeout,
+a command is idle while it consumes no CPU time.
+
+Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
+command cannot be started; 3 if the pool or tenant is unknown; 6 if the grant was revoked or lost
+while the command ran, whatever the command's own code, and even if the revocation was cancelled.
+
+Environment variables of the command:
+  QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
+  QUORATE_GRANT_EPOCH    fencing token: higher than that of every earlier holder of its resources
+  QUORATE_GRANT_ID       id of the allocation
+  QUORATE_GRANT_SESSION  session that holds the grant
+
+Examples:
+  quorate pool run gpus --tenant train --amount gpu=2 -- ./train.sh
+  quorate pool run connections --amount slot=1 --wait 5m -- ./report.sh";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -181,7 +377,7 @@ Examples:
 const REQUEST_EXAMPLES: &str = "\
 The allocation waits until the whole amount can be granted. The command returns before that:
 `quorate allocation list --watch` shows when it is granted. The allocation ends with its session
-or partition.
+or partition. To wait for a grant and use it, see `pool run`.
 
 Examples:
   quorate allocation request batch --tenant reports --amount cpu=2,memory=4GiB --session 0.17
@@ -189,7 +385,8 @@ Examples:
 
 const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
-here: change the network instead.
+here: change the network instead. A granted lease, such as that of `pool run`, is revoked: it ends
+when its holder has stopped.
 
 Examples:
   quorate allocation release batch/17
@@ -202,15 +399,25 @@ mod tests {
     #[test]
     fn a_tenant_is_a_name_and_what_is_said_of_it() {
         let (name, plain) = tenant("reports").unwrap();
-        assert_eq!((name.as_str(), plain), ("reports", Tenant::default()));
+        assert_eq!((name.as_str(), plain), ("reports", TenantChange::default()));
         let (_, all) = tenant("a weight=2 guarantee=cpu=1,gpu=3 limit=cpu=0.5 priority=7").unwrap();
-        assert_eq!((all.weight, all.priority), (2, 7));
-        assert_eq!(all.guarantee.get(&Name::new("gpu").unwrap()), 3);
-        assert_eq!(all.limit[&Name::new(Resources::CPU_MILLIS).unwrap()], 500);
+        assert_eq!((all.weight, all.priority), (Some(2), Some(7)));
+        assert_eq!(all.guarantee[&Name::new("gpu").unwrap()], 3);
+        assert_eq!(all.limit[&Name::new(Resources::CPU_MILLIS).unwrap()], Some(500));
         for wrong in
             ["", "a/b", "a weight=0", "a weight", "a share=1", "a limit=cpu", "a priority=x"]
         {
             assert!(tenant(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_capacity_has_amounts_and_lists_of_units() {
+        let read = capacity("cpu=0.5, gpu=[0, 1,GPU-8f/2],slot=0").unwrap();
+        assert_eq!(read.capacity.values().collect::<Vec<_>>(), [&500, &0]);
+        assert_eq!(read.units[&Name::new("gpu").unwrap()], ["0", "1", "GPU-8f/2"]);
+        for wrong in ["gpu=[0,1", "gpu=0,1]", "gpu=[0],gpu=1", "cpu=[0]", "[0,1]", "gpu=[0]x"] {
+            assert!(capacity(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -84,7 +84,8 @@ With "reports":true in started, it replies to each gained with serving or failed
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.
 
-Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed.
+Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed, or lost state that it
+could not save.
 
 Examples:
   quorate sidecar carts --shards 64 --map -- node carts.mjs

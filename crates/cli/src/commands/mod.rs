@@ -19,6 +19,7 @@ mod health;
 mod history;
 mod import;
 mod kv;
+mod leased;
 mod lock;
 mod member;
 mod messages;
@@ -80,6 +81,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
     let done = match command {
         // These exit with the code of the command that they run.
         Command::Lock(args) => return lock::run(context, args).await,
+        Command::Pool(command) => return pool::run(context, command).await,
         Command::Sidecar(args) => return sidecar::run(context, args).await,
         // Exits with 1 if an alert is critical.
         Command::Health => return health::run(context).await,
@@ -98,7 +100,6 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Partition(command) => network::run_partition(context, command).await,
         Command::Connection(command) => connection::run(context, command).await,
         Command::Worker(command) => worker::run(context, command).await,
-        Command::Pool(command) => pool::run(context, command).await,
         Command::Allocation(command) => pool::run_allocation(context, command).await,
         Command::Balance(args) => balance::run(context, args).await,
         Command::Settings(command) => settings::run(context, command).await,

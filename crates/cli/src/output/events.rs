@@ -108,6 +108,13 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             let colon = if status.error.is_empty() { "" } else { ": " };
             format!("{}{worker}{colon}{}", status.state, status.error)
         }
+        TypedRecord::AllocationStatus(_, status) => {
+            let lease = status.cause.map_or("lease".to_owned(), |it| format!("lease ({it})"));
+            let parts =
+                [status.is_lease().then_some(lease), Some(super::pools::units(&status.units))];
+            parts.into_iter().flatten().collect::<Vec<_>>().join(" ").trim_end().to_owned()
+        }
+        TypedRecord::PoolUnits(_, pool) => super::pools::units(&pool.units),
         TypedRecord::Member(_, member) => member.state.to_string(),
         TypedRecord::Pool(_, pool) => {
             let (resources, tenants) = (pool.capacity.len() as u64, pool.tenants.len() as u64);

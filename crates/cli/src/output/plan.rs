@@ -189,13 +189,15 @@ pub(crate) fn explanation_text(explained: &Explanation) -> String {
     }
     if !others.is_empty() {
         let mut table = Table::new(OTHERS);
-        others.iter().for_each(|other| table.push(other_cells(other)));
+        let is_wanting = worker.is_none() || load_ppm > fair_ppm;
+        others.iter().for_each(|other| table.push(other_cells(other, is_wanting)));
         write!(out, "\n{table}").expect("a String takes everything");
     }
     out
 }
 
-fn other_cells(other: &Alternative) -> Vec<String> {
+/// `is_wanting` says that the partition has no owner, or one above its fair share.
+fn other_cells(other: &Alternative, is_wanting: bool) -> Vec<String> {
     let worker = other.worker.to_string();
     match &other.verdict {
         Verdict::Blocked(blocked) => {
@@ -209,6 +211,9 @@ fn other_cells(other: &Alternative) -> Vec<String> {
                     percent(load_ppm.saturating_sub(*over_ppm))
                 ),
                 (0, 1..) => format!("would add {rate} between workers"),
+                (0, 0) if is_wanting => "it fits, but a hold, a failed load, a cooldown or the \
+                    tolerance of balancing takes precedence"
+                    .to_owned(),
                 (0, 0) => "no gain: cross-worker traffic would stay the same".to_owned(),
                 (0, _) => format!(
                     "would save {rate} between workers, but even loads, the cost of a move, \

@@ -1,8 +1,11 @@
 //! Rows that show pools and allocations.
 
-use quorate_client::FoundPool;
-use quorate_core::Allocation;
+use std::time::{Duration, SystemTime};
+
+use quorate_client::{FoundAllocation, FoundPool, leases::Waiting};
+use quorate_core::{Allocation, AllocationStatus, PoolUnits, internal::lease::Units};
 use quorate_json::values::{AllocationRow, PoolRow, PoolUse, TenantUse, amounts};
+use serde::Serialize;
 
 use super::{
     Column::{self, Left, Right, Text},
@@ -12,7 +15,7 @@ use super::{
 };
 
 /// Builds the row of a pool with its usage.
-pub(crate) fn pool_row(found: &FoundPool) -> PoolRow {
+fn pool_row(found: &FoundPool) -> PoolRow {
     let tenants = found.tenants.iter().map(|tenant| {
         let (granted, allocations) = (tenant.granted.clone(), tenant.allocations);
         (tenant.name.clone(), TenantUse { granted, allocations })
@@ -84,4 +87,125 @@ impl Row for AllocationRow {
             demand(&self.amount),
         ]
     }
+}
+
+/// Formats units: `gpu=[0,1]`.
+pub(super) fn units(units: &Units) -> String {
+    let lists = units.iter().map(|(resource, names)| format!("{resource}=[{}]", names.join(",")));
+    lists.collect::<Vec<_>>().join(",")
+}
+
+/// A pool with its policy and its named units.
+#[derive(Debug, Serialize)]
+pub(crate) struct UnitsPoolRow {
+    #[serde(flatten)]
+    row: PoolRow,
+    grace_ms: u64,
+    starving_after_ms: u64,
+    idle_timeout_ms: u64,
+    units: Units,
+}
+
+impl UnitsPoolRow {
+    pub(crate) fn new(found: &FoundPool, units: Option<PoolUnits>) -> Self {
+        let quorate_core::PoolPolicy { grace_ms, starving_after_ms, idle_timeout_ms } =
+            found.pool.value.policy;
+        Self {
+            row: pool_row(found),
+            grace_ms,
+            starving_after_ms,
+            idle_timeout_ms,
+            units: units.unwrap_or_default().units,
+        }
+    }
+}
+
+impl Row for UnitsPoolRow {
+    const COLUMNS: &'static [Column] = &with_remark::<7>(PoolRow::COLUMNS, "UNITS");
+    const SPARE: &'static [&'static str] = PoolRow::SPARE;
+    const ENDS_WITH_REMARK: bool = true;
+
+    fn cells(&self) -> Vec<String> {
+        [self.row.cells(), vec![units(&self.units)]].concat()
+    }
+}
+
+/// An allocation with its lease and units, or the reason why it waits.
+#[derive(Debug, Serialize)]
+pub(crate) struct ExplainedAllocationRow {
+    #[serde(flatten)]
+    row: AllocationRow,
+    #[serde(flatten)]
+    status: Option<StatusFields>,
+    #[serde(flatten)]
+    wait: Option<WaitFields>,
+}
+
+#[derive(Debug, Serialize)]
+struct StatusFields {
+    lease: bool,
+    units: Units,
+    cause: Option<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+struct WaitFields {
+    waiting_since_ms: u64,
+    position: Option<u64>,
+    reason: String,
+    message: String,
+}
+
+impl ExplainedAllocationRow {
+    pub(crate) fn new(
+        found: &FoundAllocation,
+        status: Option<AllocationStatus>,
+        wait: Option<Waiting>,
+    ) -> Self {
+        let allocation = &found.allocation.value;
+        let status = status.map(|it| StatusFields {
+            lease: it.is_lease(),
+            cause: it.cause.map(|it| it.as_str()),
+            units: it.units,
+        });
+        let wait = wait.filter(|_| allocation.grant().is_none()).map(|it| WaitFields {
+            waiting_since_ms: allocation.waiting_since_ms,
+            position: Some(it.position).filter(|it| *it > 0),
+            reason: it.reason,
+            message: it.message,
+        });
+        Self { row: AllocationRow::new(&found.id, allocation), status, wait }
+    }
+}
+
+impl Row for ExplainedAllocationRow {
+    const COLUMNS: &'static [Column] = &with_remark::<8>(AllocationRow::COLUMNS, "DETAILS");
+    const SPARE: &'static [&'static str] = AllocationRow::SPARE;
+    const ENDS_WITH_REMARK: bool = true;
+
+    fn cells(&self) -> Vec<String> {
+        let details = match (&self.wait, &self.status) {
+            (Some(wait), _) => {
+                let since = SystemTime::UNIX_EPOCH + Duration::from_millis(wait.waiting_since_ms);
+                let place = wait.position.map(|it| format!("#{it}, ")).unwrap_or_default();
+                format!(
+                    "{place}{} s: {}",
+                    since.elapsed().unwrap_or_default().as_secs(),
+                    wait.message
+                )
+            }
+            (None, Some(it)) => {
+                format!("{} {}", units(&it.units), it.cause.unwrap_or_default()).trim().to_owned()
+            }
+            (None, None) => String::new(),
+        };
+        [self.row.cells(), vec![details]].concat()
+    }
+}
+
+/// Appends a column of text.
+const fn with_remark<const N: usize>(columns: &[Column], title: &'static str) -> [Column; N] {
+    let mut all = [Text(title); N];
+    all.split_at_mut(N - 1).0.copy_from_slice(columns);
+    all
 }

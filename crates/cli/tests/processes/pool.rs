@@ -54,7 +54,15 @@ fn pools_are_created_shared_and_deleted() {
     assert!(table.text(0).starts_with("ID"), "{}", table.text(0));
     assert!(table.text(0).contains("cpu_millis=2500"));
 
-    create("cpu=1").fails(1, &["CAPACITY_EXCEEDED"]);
+    assert_eq!((&rows[1]["position"], &rows[1]["reason"]), (&json!(1), &json!("pool_full")));
+    let table = cluster.run(&["allocation", "list", "--wide"]);
+    assert!(table.text(0).contains("it needs 2500 cpu_millis, and 2000 of 4000 are free"));
+    create("cpu=1").text(0);
+    cluster
+        .run(&["pool", "set", "batch", "--capacity", "cpu=3", "--tenant", "ads limit=cpu=none"])
+        .text(0);
+    let ads = &cluster.json(&["pool", "list"])[0]["tenants"][0];
+    assert_eq!((&ads["weight"], &ads["limit"]), (&json!(2), &json!({})));
     cluster.run(&["pool", "delete", "batch"]).fails(1, &["2 allocations"]);
     cluster.run(&["allocation", "release", &first, "--epoch", "0.1"]).fails(1, &["STALE_EPOCH"]);
     cluster.run(&["allocation", "release", &first]).text(0);
@@ -115,4 +123,95 @@ fn a_network_that_names_a_pool_requires_what_its_partitions_need() {
     assert!(cluster.json(&["allocation", "list"]).is_empty());
     cluster.run(&["pool", "delete", "batch"]).text(0);
     worker.stop();
+}
+
+/// Creates the pool `gpus` with two units, both guaranteed to `owner`.
+fn create_gpus(cluster: &Cluster, grace: &str) {
+    let tenants = ["--tenant", "borrower", "--tenant", "owner guarantee=gpu=2"];
+    cluster
+        .run(
+            &[
+                &["pool", "create", "gpus", "--capacity", "gpu=[a,b]", "--grace", grace][..],
+                &tenants,
+            ]
+            .concat(),
+        )
+        .text(0);
+}
+
+fn pool_run<'a>(tenant: &'a str, amount: &'a str, script: &'a str) -> Vec<&'a str> {
+    vec!["pool", "run", "gpus", "--tenant", tenant, "--amount", amount, "--", "sh", "-c", script]
+}
+
+#[test]
+fn a_revoked_command_is_asked_to_stop_and_killed_before_the_next_one_starts() {
+    let cluster = Cluster::start();
+    create_gpus(&cluster, "3s");
+    cluster.run(&pool_run("owner", "gpu=3", "true")).fails(1, &["has only 2 gpu"]);
+    cluster.run(&pool_run("owner", "gpu=1", "exit 9")).text(9);
+    let script = "trap 'echo asked' TERM; echo $$ $QUORATE_UNITS_GPU; while :; do sleep 0.1; done 2>/dev/null";
+    let mut first = Running::start(
+        command()
+            .env("QUORATE_ENDPOINTS", &cluster.endpoints)
+            .args(pool_run("borrower", "gpu=1", script)),
+    );
+    let line = first.line().unwrap();
+    let (pid, units) = line.split_once(' ').unwrap();
+    assert_eq!(units, "a");
+    let mut impatient = pool_run("borrower", "gpu=2", "true");
+    impatient.splice(3..3, ["--wait", "0"]);
+    cluster.run(&impatient).fails(1, &["it needs 2 gpu, and 1 of 2 are free"]);
+    let script = format!("! kill -0 {pid} 2>/dev/null && echo $QUORATE_UNITS_GPU");
+    assert_eq!(cluster.run(&pool_run("owner", "gpu=2", &script)).text(0), "a,b\n");
+    assert_eq!((first.line().as_deref(), first.ended().code()), (Some("asked"), Some(6)));
+}
+
+/// Runs `script` in one partition for each process of the network `n`, each with a GPU. Its `$0` is a log, whose path is returned.
+fn run_network(cluster: &Cluster, processes: &[&str], script: &str) -> (Running, String) {
+    create_gpus(cluster, "10m");
+    let [log, components, network] =
+        ["log", "components.toml", "n.toml"].map(|it| cluster.dir().join(it).display().to_string());
+    let source = format!("[train]\nsource = {{ command = ['sh', '-c', {script:?}, {log:?}] }}\n");
+    std::fs::write(&components, source).unwrap();
+    let mut text = format!("[policy]\npartitions = {}\n", processes.len());
+    text += "pool = 'gpus'\ntenant = 'borrower'\nwait_for_grant = true\n";
+    for id in processes {
+        text +=
+            &format!("[[processes]]\nid = '{id}'\ncomponent = 'train'\nneeds = {{ gpu = 1 }}\n");
+    }
+    std::fs::write(&network, text).unwrap();
+    cluster.run(&["network", "apply", &network]).text(0);
+    let arguments =
+        ["worker", "run", "--name", "w", "--listen", "127.0.0.1:0", "--components", &components];
+    (Running::start(command().env("QUORATE_ENDPOINTS", &cluster.endpoints).args(arguments)), log)
+}
+
+fn logged(log: &str, text: &str) {
+    until_blocking(text, || std::fs::read_to_string(log).is_ok_and(|it| it == text));
+}
+
+#[test]
+fn a_worker_gives_its_command_the_grace_period_and_then_frees_the_grant() {
+    let cluster = Cluster::start();
+    // Saving takes longer than an ordinary stop allows.
+    let script = "trap 'sleep 3; echo 1; echo saved >>$0; exit' TERM; echo $QUORATE_UNITS_GPU >>$0; \
+        while :; do sleep 0.1; done";
+    let (_worker, log) = run_network(&cluster, &["train"], script);
+    logged(&log, "a\n");
+    let mut claim = pool_run("owner", "gpu=2", "cat $0");
+    claim.push(&log);
+    assert_eq!(cluster.run(&claim).text(0), "a\nsaved\n");
+    logged(&log, "a\nsaved\na\n");
+}
+
+#[test]
+fn the_partitions_of_a_deleted_network_stop_together() {
+    let cluster = Cluster::start();
+    // Each command ends only when both have been asked to.
+    let script = "trap 'echo term >>$0; until [ $(grep -c term $0) = 2 ]; do sleep 0.05; done; \
+        echo end >>$0; exit' TERM; echo start >>$0; while :; do sleep 0.1; done";
+    let (_worker, log) = run_network(&cluster, &["a", "b"], script);
+    logged(&log, "start\nstart\n");
+    cluster.run(&["network", "delete", "n"]).text(0);
+    logged(&log, "start\nstart\nterm\nterm\nend\nend\n");
 }

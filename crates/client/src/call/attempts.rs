@@ -75,7 +75,7 @@ enum Next {
 
 impl<'a, O: Operation> Attempts<'a, O> {
     pub(super) fn new(call: &'a Call<O>) -> Result<Self, Error> {
-        let pool = call.client.pool();
+        let pool = call.client.channels();
         let only = match &call.options.via {
             None => None,
             Some(endpoint) => Some(pool.find(endpoint).ok_or_else(|| {
@@ -115,7 +115,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
                 Ok(index) => index,
                 Err(error) => return Err(self.in_doubt(error.or_more_informative(earlier))),
             };
-            let (pool, sent_at) = (self.call.client.pool(), Instant::now());
+            let (pool, sent_at) = (self.call.client.channels(), Instant::now());
             let error = match self.attempt(index).await {
                 Ok(response) => {
                     pool.succeeded(index);
@@ -141,7 +141,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Updates the endpoint's health and the attempt timeout after a failure.
     fn failed_at(&mut self, index: EndpointIndex, sent_at: Instant, error: &Error) {
-        let (pool, took) = (self.call.client.pool(), sent_at.elapsed());
+        let (pool, took) = (self.call.client.channels(), sent_at.elapsed());
         // The endpoint is alive: it reported a failure after waiting for another coordinator, such
         // as a dead leader.
         if !self.retried_same_endpoint && took >= self.stagger() && error.reason().is_some() {
@@ -176,7 +176,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
             return Ok(index);
         }
         let (index, client) = (self.pick(), &self.call.client);
-        if !self.uses_full_timeout() || client.pool().responded_recently(index) {
+        if !self.uses_full_timeout() || client.channels().responded_recently(index) {
             return Ok(index);
         }
         let read = self.read_as(client.watermark().revision());
@@ -189,7 +189,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
     }
 
     fn pick(&mut self) -> EndpointIndex {
-        let pool = self.call.client.pool();
+        let pool = self.call.client.channels();
         if let Some(index) = pool.pick(&mut self.tried) {
             return index;
         }
@@ -237,7 +237,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
     /// Backs off before the next attempt. There is no delay while untried endpoints remain, unless
     /// the coordinator requests one. Returns false if no time is left for another attempt.
     async fn pause(&mut self, error: &Error) -> bool {
-        let untried = self.only.is_none() && self.tried.len() < self.call.client.pool().len();
+        let untried = self.only.is_none() && self.tried.len() < self.call.client.channels().len();
         let mut wait = Duration::ZERO;
         if !untried {
             wait = delay(self.call.client.config().backoff, self.rounds);
@@ -269,14 +269,14 @@ impl<'a, O: Operation> Attempts<'a, O> {
         let (request, timeout) =
             (tonic::Request::new(self.call.operation.request(carried)), end - now);
         let mark = SentMark::default();
-        let (channel, pipeline) = client.pool().connection(index);
+        let (channel, pipeline) = client.channels().connection(index);
         let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, timeout);
         let sent = pin!(O::send(channel, client.config().message_bytes_max, request));
         let result = self.await_response(index, now, end, sent).await;
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let answer = match result {
-            None => return Err(client.pool().timed_out(effect, self.started.elapsed())),
+            None => return Err(client.channels().timed_out(effect, self.started.elapsed())),
             Some(Err(status)) => return Err(Error::from_status(&status, effect)),
             Some(Ok(answer)) => answer.into_inner(),
         };

@@ -38,7 +38,7 @@ pub(super) async fn find(
     stagger: Duration,
     deadline: Instant,
 ) -> Result<EndpointIndex, Error> {
-    let (pool, started) = (client.pool(), Instant::now());
+    let (pool, started) = (client.channels(), Instant::now());
     let probe = |index, pause| probe(client, index, pause, read, deadline);
     let mut probes = FuturesUnordered::from_iter([probe(first, Duration::ZERO)]);
     let mut tried = TriedEndpoints::default();
@@ -82,7 +82,7 @@ pub(super) async fn wait_until_unresponsive(
     stagger: Duration,
     deadline: Instant,
 ) {
-    let pool = client.pool();
+    let pool = client.channels();
     loop {
         // One waiting call probes on behalf of all calls to this endpoint.
         let probe_lock = pool.probe_lock(index).await;
@@ -116,9 +116,9 @@ async fn probe(
     let mut request =
         tonic::Request::new(Count::nothing().request(Carried { read, context: None }));
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-    let channel = MarkingChannel::new(client.pool().channel(index), SentMark::default());
+    let channel = MarkingChannel::new(client.channels().channel(index), SentMark::default());
     let answer = Count::send(channel, client.config().message_bytes_max, request).await;
     let error = answer.err().map(|status| Error::from_status(&status, Effect::None));
     let error = error.filter(Error::is_retryable);
-    (index, error.map_or(Ok(()), |error| Err(error.at(client.pool().endpoint(index)))))
+    (index, error.map_or(Ok(()), |error| Err(error.at(client.channels().endpoint(index)))))
 }

@@ -59,7 +59,7 @@ async fn attempt<O: Continued>(
         give_up_after: Some(timeout / 2),
         ..WatchOptions::default()
     };
-    let via = call.options.via.as_ref().and_then(|it| call.client.pool().find(it));
+    let via = call.options.via.as_ref().and_then(|it| call.client.channels().find(it));
     let mut watch = call.client.watch(options).only_on(via);
     loop {
         let (revision, is_complete) = match next(&mut watch, timeout).await? {

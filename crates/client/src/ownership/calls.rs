@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Makes a call. Returns false if the cluster is too old for it.
-pub(super) async fn if_supported<O: Operation>(client: &Client, call: O) -> Result<bool, Error> {
+pub(crate) async fn if_supported<O: Operation>(client: &Client, call: O) -> Result<bool, Error> {
     match Call::new(client, call).await {
         Ok(_) => Ok(true),
         Err(error) if error.code() == Code::Unimplemented => Ok(false),

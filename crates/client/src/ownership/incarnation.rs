@@ -85,6 +85,13 @@ impl Incarnation {
         }
     }
 
+    /// Takes the next event if it is buffered already, and is a deletion.
+    pub(super) fn take_deleted(&mut self) -> Option<OwnedPartition> {
+        let OwnershipEvent::Deleted(partition) = self.events.front()? else { return None };
+        let partition = partition.clone();
+        self.events.pop_front().map(|_| partition)
+    }
+
     /// Starts releasing a partition that the caller has stopped.
     pub(super) fn release(&mut self, partition: &OwnedPartition) {
         if self.holdings.stopped(partition) {

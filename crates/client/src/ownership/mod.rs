@@ -82,7 +82,7 @@
 //!
 //! This module must not know what processes are or how they run.
 
-mod calls;
+pub(crate) mod calls;
 mod event;
 pub(crate) mod holder;
 mod holdings;
@@ -182,6 +182,12 @@ pub struct Ownership {
     stage: Stage,
     /// How long to wait for the worker's own lost session to free its name.
     name_wait_timeout: Duration,
+}
+
+/// Takes the deletions that directly follow the last event, so that the caller can stop those partitions together.
+pub fn take_deleted(ownership: &mut Ownership) -> Vec<OwnedPartition> {
+    let Stage::Registered(registered) = &mut ownership.stage else { return Vec::new() };
+    std::iter::from_fn(|| registered.take_deleted()).collect()
 }
 
 /// The registration stage. Holds the calls in flight, so that [`Ownership::next`] is cancel safe.

@@ -194,6 +194,11 @@ impl Session {
         client.keeper().forget(lease.id());
     }
 
+    /// Ends the session for all its clones, as dropping the last one does.
+    pub(crate) fn close_in_background(&self) {
+        self.0.close_in_background();
+    }
+
     pub(crate) fn lease(&self) -> &Arc<Lease> {
         &self.0.lease
     }
@@ -216,6 +221,12 @@ impl From<&Session> for SessionId {
 
 impl Drop for SessionState {
     fn drop(&mut self) {
+        self.close_in_background();
+    }
+}
+
+impl SessionState {
+    fn close_in_background(&self) {
         let known = self.lease.remaining();
         self.client.keeper().forget(self.lease.id());
         self.lease.end(SessionLoss::Closed);

@@ -59,6 +59,11 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
         Self::default()
     }
 
+    /// Returns the pause after a change-driven pass, given the configured one and the time that planning took.
+    fn rest(_state: &State, rest: Duration, _planned: Duration) -> Duration {
+        rest
+    }
+
     /// Catches up with changes to the state, even while paused. Must be cheap. Returns false if
     /// there is nothing to plan.
     fn follow(&mut self, _state: &State, _now: Now) -> bool {
@@ -157,7 +162,14 @@ pub(super) async fn run<C: Controller>(
     (coordinator, clock, stop): (Coordinator, Arc<dyn Clock>, CancellationToken),
 ) {
     let started = Instant::now();
-    let runner = Runner::<C> { coordinator, clock, started, term: None, controller: None };
+    let runner = Runner::<C> {
+        coordinator,
+        clock,
+        started,
+        term: None,
+        controller: None,
+        planned: Duration::ZERO,
+    };
     match C::PACE {
         Pace::Every(interval_ms) => {
             stop.run_until_cancelled(runner.reconcile_every(interval_ms)).await;
@@ -176,6 +188,8 @@ struct Runner<C> {
     term: Option<Term>,
     /// `None` before the first pass and while planning.
     controller: Option<C>,
+    /// How long the last pass took to plan.
+    planned: Duration,
 }
 
 impl<C: Controller> Runner<C> {
@@ -197,7 +211,17 @@ impl<C: Controller> Runner<C> {
             applied.mark_unchanged();
             let next = self.reconcile().await;
             let rest = Duration::from_millis(rest_ms(self.coordinator.view().state.settings()));
-            sleep(if next == Next::Retry { rest.max(BACKOFF) } else { rest }).await;
+            let planned = std::mem::take(&mut self.planned);
+            let rest = match next {
+                Next::Retry => rest.max(BACKOFF),
+                _ if self.term.is_none() => rest,
+                _ => C::rest(&self.coordinator.view().state, rest, planned),
+            };
+            // A timer cannot wait for less.
+            match rest < Duration::from_millis(1) {
+                true => tokio::task::yield_now().await,
+                false => sleep(rest).await,
+            }
             if let Next::Wait(due) = next {
                 let changed = timeout(due.unwrap_or(Duration::MAX), applied.changed()).await;
                 if matches!(changed, Ok(Err(_))) {
@@ -243,6 +267,7 @@ impl<C: Controller> Runner<C> {
         let planned = self.coordinator.planner().run(plan).await;
         let Ok((mut controller, planned, took)) = planned else { return Next::Retry };
         self.coordinator.activity().note(C::NAME, |counts| counts.planned += took);
+        self.planned = took;
         let (held, acts) = planned.map_or_else(|held| (Some(held), Vec::new()), |it| (None, it));
         let next = match acts.is_empty() {
             true => Next::Wait(controller.due(&view.state, now)),
@@ -295,7 +320,13 @@ impl<C: Controller> Runner<C> {
             }
         };
         if changed > 0 {
-            log::info!(controller, reason, changed, "a controller acted");
+            match request.command {
+                // A semaphore grants thousands of times per second.
+                Command::GrantAllocations { .. } => {
+                    log::debug!(controller, reason, changed, "a controller acted")
+                }
+                _ => log::info!(controller, reason, changed, "a controller acted"),
+            }
             let done = self.count(tally, changed, outcome.revision);
             self.coordinator.activity().note(C::NAME, |counts| {
                 done.into_iter().for_each(|(action, count)| {

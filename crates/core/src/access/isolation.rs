@@ -9,6 +9,7 @@ use crate::{
     command::{ApplyNetwork, Command},
     id::SessionId,
     key::{AllocationId, Key, KeyRange, Kind, LoadId},
+    lease::PoolCommand,
     name::Name,
     pool::Holder,
     record::{Network, Record, Session},
@@ -79,6 +80,9 @@ pub(super) fn authorize_targets(
 ) -> Result<(), Rejection> {
     match command {
         Command::RequestAllocation(it) => may_use_tenant(state, account, &it.pool, &it.tenant),
+        Command::Pool(PoolCommand::Acquire(it)) => {
+            may_use_tenant(state, account, &it.pool, &it.tenant)
+        }
         Command::ReleaseAllocation { id, epoch: _ } => may_release(state, account, id),
         Command::ApplyNetwork(network) => may_charge(state, account, network),
         Command::ReshapeNetwork(it) => may_charge(state, account, &it.network),

@@ -14,6 +14,7 @@ use crate::{
     filter::Filter,
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
+    lease::PoolCommand,
     policy::PolicyCommand,
     pool::Holder,
     quota::QuotaId,
@@ -158,6 +159,7 @@ impl Command {
             Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
             Self::Etcd(command) => (command.needs(), vec![]),
             Self::Policy(command) => command.needs(),
+            Self::Pool(command) => command.needs(),
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
@@ -210,6 +212,22 @@ impl PolicyCommand {
                 (vec![Need::of(Right::Write, Key::worker(worker))], vec![*session])
             }
             Self::Advance(_) | Self::Enforce(_) => {
+                (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
+            }
+        }
+    }
+}
+
+impl PoolCommand {
+    fn needs(&self) -> Needs {
+        match self {
+            Self::Create(name, _) | Self::Set(name, _) => {
+                (vec![Need::of(Right::Admin, Key::pool(name))], vec![])
+            }
+            Self::Acquire(it) => Holder::Session(it.session).needs(Key::pool(&it.pool)),
+            // It affects only the grants of that session.
+            Self::Report(session, _) => (vec![], vec![*session]),
+            Self::Restore(_) | Self::Enforce(_) => {
                 (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
             }
         }

@@ -18,19 +18,23 @@
 //! because its holder still wants it. An idle one is deleted, since it would immediately be granted
 //! again.
 //!
-//! Invariants: a pool's grants stay within its capacity and a tenant's within its limit, regardless
-//! of who proposes them; each grant has a new epoch, the revision of the grant; a grant ends at the
+//! A lease ([`super::lease`]) is revoked where another allocation would be deleted, and no deadline ends it.
+//!
+//! Invariants: no grant takes a pool above its capacity or a tenant above its limit, regardless
+//! of who proposes it; each grant has a new epoch, the revision of the grant; a grant ends at the
 //! same revision as its session or its partition's ownership.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{draft::Draft, ownership, pool::unknown, session};
+use super::{draft::Draft, lease, ownership, pool::unknown, session, units::Picked};
 use crate::{
     command::{EndReason, GrantEnd, RequestAllocation, Revocation},
     id::{Epoch, SessionId},
     key::{AllocationId, Key, LoadId, PartitionId},
+    lease::{AllocationStatus, RevocationCause, covers, tenant_of, units_of},
+    level::WITH_LEASES,
     name::Name,
-    pool::{Allocation, AllocationGrant, AllocationState, Holder, validate_amount},
+    pool::{Allocation, AllocationGrant, AllocationState, Holder, Preemption, validate_amount},
     record::{Load, Partition, PartitionState, Record},
     rejection::{Reason, Rejection},
     reply::Reply,
@@ -44,7 +48,7 @@ pub(super) fn request(
     draft: &mut Draft<'_>,
     command: &RequestAllocation,
 ) -> Result<Reply, Rejection> {
-    let RequestAllocation { pool, tenant, amount, priority, holder, epoch } = command;
+    let RequestAllocation { pool, tenant, amount, .. } = command;
     validate_amount(amount)?;
     let known = draft.state().pool(pool).ok_or_else(|| unknown(pool))?;
     if !known.tenants.contains_key(tenant) {
@@ -54,6 +58,14 @@ pub(super) fn request(
             ..Rejection::new(Reason::NotFound, message)
         });
     }
+    Ok(Reply::RequestAllocation { id: enqueue(draft, command)? })
+}
+
+/// Creates the allocation of a request whose pool, tenant and amount are valid.
+pub(super) fn enqueue(
+    draft: &mut Draft<'_>,
+    RequestAllocation { pool, tenant, amount, priority, holder, epoch }: &RequestAllocation,
+) -> Result<AllocationId, Rejection> {
     check_holder(draft, holder, *epoch)?;
     let count = draft.state().pool_use(pool).map_or(0, |in_use| in_use.allocations) + 1;
     let max = draft.settings().allocations_max;
@@ -71,7 +83,7 @@ pub(super) fn request(
         required: false,
     };
     put(draft, &Key::allocation(&id), allocation);
-    Ok(Reply::RequestAllocation { id })
+    Ok(id)
 }
 
 fn check_holder(draft: &Draft<'_>, holder: &Holder, epoch: Option<Epoch>) -> Result<(), Rejection> {
@@ -99,7 +111,7 @@ fn live(draft: &Draft<'_>, id: &PartitionId) -> Result<(), Rejection> {
 /// Grants waiting allocations in order. Skips those that do not fit or are no longer waiting.
 pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
     let (state, epoch, at_ms) = (draft.state(), draft.epoch(), draft.state().time_ms());
-    let mut pools: BTreeMap<&Name, PoolUse> = BTreeMap::new();
+    let Uses { mut pools, mut units } = Uses::default();
     let mut capacities: BTreeMap<SessionId, SessionCapacity> = BTreeMap::new();
     let mut changed = 0;
     for id in ids {
@@ -107,7 +119,7 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         let Some(allocation) = allocation(draft, &key) else { continue };
         let Some(session) = grantee_session(draft, &allocation) else { continue };
         let in_use = pools
-            .entry(&id.pool)
+            .entry(id.pool.clone())
             .or_insert_with(|| state.pool_use(&id.pool).cloned().unwrap_or_default());
         if allocation.state != AllocationState::Waiting || !fits(draft, id, &allocation, in_use) {
             continue;
@@ -125,16 +137,21 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
             Allocation { state: AllocationState::Granted(grant), ..(*allocation).clone() };
         in_use.grant(&granted);
         put(draft, &key, granted);
+        units.assign(draft, id, &allocation.amount);
         changed += 1;
     }
     Reply::Changed { changed }
 }
 
 /// The running usage of pools while a command changes grants.
-pub(super) type Uses = BTreeMap<Name, PoolUse>;
+#[derive(Default)]
+pub(super) struct Uses {
+    pools: BTreeMap<Name, PoolUse>,
+    units: Picked,
+}
 
 /// Changes the amount of a grant if the pool's capacity and the tenant's limit allow it. Returns
-/// whether it did.
+/// whether it did. A lease keeps its units, since its commands were told them when they started.
 pub(super) fn resize(
     draft: &mut Draft<'_>,
     uses: &mut Uses,
@@ -144,17 +161,26 @@ pub(super) fn resize(
     let key = Key::allocation(id);
     let Some(before) = allocation(draft, &key) else { return false };
     let AllocationState::Granted(grant) = before.state else { return false };
+    let mut named = units_of(draft.state(), &id.pool).into_iter().flat_map(|it| it.keys());
+    if lease::status(draft, id).is_lease()
+        && named.any(|it| amount.get(it) != before.amount.get(it))
+    {
+        return false;
+    }
     let in_use = uses
+        .pools
         .entry(id.pool.clone())
         .or_insert_with(|| draft.state().pool_use(&id.pool).cloned().unwrap_or_default());
     let grant = AllocationGrant { epoch: draft.epoch(), ..grant };
     let state = AllocationState::Granted(grant);
     let after = Allocation { amount: amount.clone(), state, ..(*before).clone() };
     in_use.take_back(&before);
-    let has_capacity = fits(draft, id, &after, in_use);
+    let shrinks = draft.state().level() >= WITH_LEASES && covers(&before.amount, amount);
+    let has_capacity = shrinks || fits(draft, id, &after, in_use);
     in_use.grant(if has_capacity { &after } else { &before });
     if has_capacity {
         put(draft, &key, after);
+        uses.units.assign(draft, id, amount);
     }
     has_capacity
 }
@@ -175,7 +201,7 @@ fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<Session
 /// Returns whether granting `asked` stays within the pool's capacity and the tenant's limit.
 fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolUse) -> bool {
     let Some(pool) = draft.state().pool(&id.pool) else { return false };
-    let Some(tenant) = pool.tenants.get(&asked.tenant) else { return false };
+    let Some(tenant) = tenant_of(pool, &asked.tenant) else { return false };
     let capacity = |resource: &Name| Some(pool.capacity.get(resource));
     let limit = |resource: &Name| tenant.limit.get(resource).copied();
     let of_tenant = in_use.tenants.get(&asked.tenant);
@@ -209,7 +235,7 @@ impl SessionCapacity {
     }
 }
 
-/// Releases a granted allocation, or withdraws a waiting one.
+/// Releases a granted allocation, or withdraws a waiting one. A granted lease is revoked instead.
 pub(super) fn release(
     draft: &mut Draft<'_>,
     id: &AllocationId,
@@ -239,7 +265,9 @@ pub(super) fn release(
         let message = format!("network {network} requires allocation {id} for {partition}");
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
-    remove(draft, id);
+    if !lease::revoke(draft, id, RevocationCause::Released) {
+        remove(draft, id);
+    }
     Ok(Reply::Done)
 }
 
@@ -249,16 +277,29 @@ pub(super) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply
     for Revocation { id, epoch, why } in revocations {
         let key = Key::allocation(id);
         let Some(allocation) = allocation(draft, &key) else { continue };
-        let AllocationState::Granted(grant) = allocation.state else { continue };
-        let Some(pool) = draft.state().pool(&id.pool).filter(|_| grant.epoch == *epoch) else {
-            continue;
-        };
-        let until_ms = draft.state().time_ms().saturating_add(pool.policy.grace_ms);
-        let state = AllocationState::Revoking { grant, until_ms, why: why.clone() };
-        put(draft, &key, Allocation { state, ..(*allocation).clone() });
-        changed += 1;
+        if matches!(allocation.state, AllocationState::Granted(grant) if grant.epoch == *epoch) {
+            begin_revocation(draft, id, &allocation, why.clone());
+            if lease::status(draft, id).is_lease() {
+                lease::update(draft, id, |it| it.cause = Some(RevocationCause::Preempted));
+            }
+            changed += 1;
+        }
     }
     Reply::Changed { changed }
+}
+
+/// Starts the grace period of a grant, unless it has begun.
+pub(super) fn begin_revocation(
+    draft: &mut Draft<'_>,
+    id: &AllocationId,
+    found: &Allocation,
+    why: Preemption,
+) {
+    let AllocationState::Granted(grant) = found.state else { return };
+    let grace_ms = draft.state().pool(&id.pool).map_or(0, |it| it.policy.grace_ms);
+    let until_ms = draft.state().time_ms().saturating_add(grace_ms);
+    let state = AllocationState::Revoking { grant, until_ms, why };
+    put(draft, &Key::allocation(id), Allocation { state, ..found.clone() });
 }
 
 /// Ends grants that are idle or whose grace period has expired.
@@ -270,9 +311,14 @@ pub(super) fn end(draft: &mut Draft<'_>, ends: &[GrantEnd]) -> Reply {
         let Some(grant) = allocation.grant().filter(|grant| grant.epoch == *epoch) else {
             continue;
         };
+        let is_lease = lease::status(draft, id).is_lease();
         match why {
-            EndReason::GraceOver if is_over(draft, &allocation) => requeue(draft, &key),
-            EndReason::Idle if is_idle(draft, id, &allocation, grant) => remove(draft, id),
+            EndReason::GraceOver if !is_lease && is_over(draft, &allocation) => requeue(draft, id),
+            EndReason::Idle if is_idle(draft, id, &allocation, grant) => {
+                if !lease::revoke(draft, id, RevocationCause::Idle) {
+                    remove(draft, id);
+                }
+            }
             _ => continue,
         }
         changed += 1;
@@ -300,51 +346,59 @@ fn is_idle(
 
 /// Handles the end of the session that an allocation or its grant is bound to.
 pub(super) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
-    let Some(allocation) = allocation(draft, key) else { return };
+    let Some((allocation, id)) = allocation(draft, key).zip(key.as_allocation()) else { return };
     match allocation.holder {
-        Holder::Session(_) => key.as_allocation().into_iter().for_each(|id| remove(draft, &id)),
-        Holder::Partition(_) => requeue(draft, key),
+        Holder::Session(_) => remove(draft, &id),
+        Holder::Partition(_) => requeue(draft, &id),
     }
 }
 
-/// Ends a partition's grants when its ownership ends. The allocations return to waiting.
+/// Ends a partition's grants when its ownership ends.
 pub(super) fn ownership_ended(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
-        requeue(draft, &Key::allocation(id));
+        requeue(draft, id);
     }
 }
 
-/// Deletes the allocations of a deleted partition.
+/// Deletes the allocations of a deleted partition. A lease stays while its owner may be using it.
 pub(super) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
     for id in draft.state().allocations_of(partition) {
-        remove(draft, id);
+        if !lease::status(draft, id).is_lease() {
+            remove(draft, id);
+        }
     }
 }
 
-/// Ends a grant and returns the allocation to waiting, with its waiting time reset.
-fn requeue(draft: &mut Draft<'_>, key: &Key) {
-    let Some(allocation) = allocation(draft, key) else { return };
-    if allocation.state == AllocationState::Waiting {
+/// Ends a grant and returns the allocation to waiting, with its waiting time reset. That of a deleted partition is deleted.
+pub(super) fn requeue(draft: &mut Draft<'_>, id: &AllocationId) {
+    let key = Key::allocation(id);
+    let Some(allocation) = allocation(draft, &key).filter(|it| it.grant().is_some()) else {
         return;
+    };
+    if matches!(&allocation.holder, Holder::Partition(holder) if live(draft, holder).is_err()) {
+        return remove(draft, id);
     }
     let waiting_since_ms = draft.state().time_ms();
     let state = AllocationState::Waiting;
-    put(draft, key, Allocation { waiting_since_ms, state, ..(*allocation).clone() });
-    if let Some(id) = key.as_allocation() {
-        draft.delete(&Key::load(&LoadId::Allocation(id)));
-    }
+    put(draft, &key, Allocation { waiting_since_ms, state, ..(*allocation).clone() });
+    forget_grant(draft, id);
 }
 
 pub(super) fn remove(draft: &mut Draft<'_>, id: &AllocationId) {
     draft.delete(&Key::allocation(id));
+    forget_grant(draft, id);
+}
+
+fn forget_grant(draft: &mut Draft<'_>, id: &AllocationId) {
     draft.delete(&Key::load(&LoadId::Allocation(id.clone())));
+    draft.delete(&Key::of::<AllocationStatus>(id));
 }
 
 pub(super) fn put(draft: &mut Draft<'_>, key: &Key, allocation: Allocation) {
     draft.put(key, Record::Allocation(Arc::new(allocation)));
 }
 
-fn allocation(draft: &Draft<'_>, key: &Key) -> Option<Arc<Allocation>> {
+pub(super) fn allocation(draft: &Draft<'_>, key: &Key) -> Option<Arc<Allocation>> {
     match &draft.get(key)?.value {
         Record::Allocation(allocation) => Some(allocation.clone()),
         _ => None,

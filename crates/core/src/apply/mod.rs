@@ -23,6 +23,7 @@ pub(crate) mod etcd;
 pub(crate) mod eviction;
 mod exactly_once;
 mod expiry;
+mod lease;
 mod member;
 mod network;
 mod ownership;
@@ -35,6 +36,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod units;
 pub(crate) mod validate;
 mod worker;
 
@@ -48,6 +50,7 @@ use crate::{
     id::Term,
     key::Key,
     kind::Kind,
+    lease::PoolCommand,
     level::WITH_LARGE_DELETES,
     policy::PolicyCommand,
     rejection::Rejection,
@@ -253,6 +256,7 @@ fn evaluate(
         }
         Command::ManageConnections { steps } => connection::manage(&mut draft, steps),
         Command::RetryConnection { id } => connection::retry(&mut draft, id)?,
+        Command::Pool(command) => lease::run(&mut draft, command)?,
         Command::PutPool { name, pool } => pool::put(&mut draft, name, pool)?,
         Command::DeletePool { name } => pool::delete(&mut draft, name)?,
         Command::RequestAllocation(command) => allocation::request(&mut draft, command)?,
@@ -316,6 +320,7 @@ fn is_bounded(command: &Command) -> bool {
                     | PolicyCommand::Stop { .. }
                     | PolicyCommand::Crashed(_)
             )
+            | Command::Pool(PoolCommand::Report(..) | PoolCommand::Enforce(_))
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }
@@ -329,7 +334,7 @@ fn is_bounded(command: &Command) -> bool {
 fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
     let settings = state.settings();
     let is_uncounted = |change: &&Change| match change.key.kind {
-        Kind::Throughput | Kind::Described | Kind::PartitionStatus => true,
+        Kind::Throughput | Kind::Described | Kind::PartitionStatus | Kind::AllocationStatus => true,
         Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,

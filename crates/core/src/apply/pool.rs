@@ -1,23 +1,135 @@
-//! Creating, replacing and deleting pools.
+//! Creating, changing and deleting pools.
 //!
-//! Invariants: replacing a pool never leaves its grants above its capacity, or a tenant's above its
-//! limit; a tenant cannot be removed while it has allocations or a network names it.
+//! Capacity and limits are targets: they may be lowered below what is granted, except by `PutPool`.
+//!
+//! Invariant: a tenant cannot be removed while it has allocations or a network names it.
 
 use std::sync::Arc;
 
-use super::draft::Draft;
+use super::{draft::Draft, units};
 use crate::{
     key::Key,
+    lease::{PoolChange, TenantChange, Units, tenant_of, units_of},
     name::Name,
-    pool::Pool,
+    pool::{Pool, PoolPolicy, Tenant},
     record::{PartitionPolicy, Record},
     rejection::{Reason, Rejection},
     reply::Reply,
     sums::{PoolUse, Sums},
 };
 
-/// Creates or replaces a pool. Idempotent.
+const NEW_POLICY: PoolPolicy =
+    PoolPolicy { grace_ms: 30_000, starving_after_ms: 30_000, idle_timeout_ms: 0 };
+
+/// Creates or replaces a pool, unless that lowers a bound below what is granted. Idempotent.
 pub(super) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    store(draft, name, pool, |in_use| check_covers_grants(state.pool(name), pool, in_use))?;
+    let is_other = |(resource, names): &(&Name, &Vec<String>)| {
+        pool.capacity.get(resource) != names.len() as u64
+    };
+    if let Some((resource, _)) = units_of(state, name).into_iter().flatten().find(is_other) {
+        let message = format!(
+            "the units of {resource} have names, so its capacity changes only with their list"
+        );
+        let rejection = Rejection::new(Reason::PreconditionFailed, message);
+        return Err(Rejection { field: "capacity".into(), ..rejection });
+    }
+    Ok(Reply::Done)
+}
+
+/// Creates or replaces a pool. An existing one keeps its starvation threshold, unless `change` has one.
+pub(super) fn create(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    let starving_after_ms =
+        draft.state().pool(name).map_or(NEW_POLICY, |it| it.policy).starving_after_ms;
+    let pool = Pool { policy: PoolPolicy { starving_after_ms, ..NEW_POLICY }, ..Pool::default() };
+    store_changed(draft, name, (pool, Units::new()), change)
+}
+
+pub(super) fn set(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    let pool = Pool::clone(draft.state().pool(name).ok_or_else(|| unknown(name))?);
+    if let Some(tenant) = change.removed_tenants.iter().find(|it| !pool.tenants.contains_key(*it)) {
+        return Err(Rejection::new(
+            Reason::NotFound,
+            format!("pool {name} has no tenant {tenant}"),
+        ));
+    }
+    let units = units_of(draft.state(), name).cloned().unwrap_or_default();
+    store_changed(draft, name, (pool, units), change)
+}
+
+fn store_changed(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    (mut pool, mut units): (Pool, Units),
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    if let Some(resource) = change.units.keys().find(|it| change.capacity.contains_key(*it)) {
+        return Err(Rejection::invalid(
+            "units",
+            format!("not {resource}, which has a capacity too"),
+        ));
+    }
+    if let Some(tenant) = change.removed_tenants.iter().find(|it| change.tenants.contains_key(*it))
+    {
+        return Err(Rejection::invalid(
+            "removed_tenants",
+            format!("not {tenant}, which is changed too"),
+        ));
+    }
+    for (resource, amount) in &change.capacity {
+        pool.capacity.set(resource.clone(), *amount);
+        units.remove(resource);
+    }
+    for (resource, names) in &change.units {
+        pool.capacity.set(resource.clone(), names.len() as u64);
+        units.insert(resource.clone(), names.clone());
+    }
+    pool.tenants.retain(|tenant, _| !change.removed_tenants.contains(tenant));
+    for (tenant, change) in &change.tenants {
+        change_tenant(pool.tenants.entry(tenant.clone()).or_default(), change);
+    }
+    let policy = &mut pool.policy;
+    policy.grace_ms = change.grace_ms.unwrap_or(policy.grace_ms);
+    policy.starving_after_ms = change.starving_after_ms.unwrap_or(policy.starving_after_ms);
+    policy.idle_timeout_ms = change.idle_timeout_ms.unwrap_or(policy.idle_timeout_ms);
+    store(draft, name, &pool, |in_use| {
+        in_use.tenants.keys().try_for_each(|it| staying(&pool, it, true, in_use).map(drop))
+    })?;
+    units::put(draft, name, units)?;
+    Ok(Reply::Done)
+}
+
+fn change_tenant(tenant: &mut Tenant, change: &TenantChange) {
+    tenant.weight = change.weight.unwrap_or(tenant.weight);
+    tenant.priority = change.priority.unwrap_or(tenant.priority);
+    change
+        .guarantee
+        .iter()
+        .for_each(|(resource, amount)| tenant.guarantee.set(resource.clone(), *amount));
+    for (resource, limit) in &change.limit {
+        match limit {
+            Some(limit) => tenant.limit.insert(resource.clone(), *limit),
+            None => tenant.limit.remove(resource),
+        };
+    }
+}
+
+/// Validates and writes a pool. `check` compares it with its allocations.
+fn store(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    pool: &Pool,
+    check: impl FnOnce(&PoolUse) -> Result<(), Rejection>,
+) -> Result<(), Rejection> {
     let settings = draft.settings();
     let (tenants, tenants_max) = (pool.tenants.len() as u64, settings.pool_tenants_max);
     if tenants > tenants_max {
@@ -26,7 +138,7 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Rep
     pool.validate()?;
     let known = draft.state().pool(name);
     if known.is_some_and(|known| **known == *pool) {
-        return Ok(Reply::Done);
+        return Ok(());
     }
     if known.is_none() {
         let (count, max) = (draft.state().pools() as u64 + 1, settings.pools_max);
@@ -34,27 +146,55 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Rep
             return Err(Rejection::limit("name", "pools_max", count, max));
         }
     }
-    if let Some(in_use) = draft.state().pool_use(name) {
-        check_covers_grants(pool, in_use)?;
-    }
+    draft.state().pool_use(name).map_or(Ok(()), check)?;
     check_referenced_tenants(draft, name, pool)?;
     draft.put(&Key::pool(name), Record::Pool(Arc::new(pool.clone())));
-    Ok(Reply::Done)
+    Ok(())
 }
 
-fn check_covers_grants(pool: &Pool, in_use: &PoolUse) -> Result<(), Rejection> {
-    within("capacity", &in_use.granted, |resource| Some(pool.capacity.get(resource)))?;
+/// Checks the bounds that `pool` lowers. The others may be exceeded already.
+fn check_covers_grants(
+    known: Option<&Arc<Pool>>,
+    pool: &Pool,
+    in_use: &PoolUse,
+) -> Result<(), Rejection> {
+    let lowered = |before: Option<u64>, after: Option<u64>| {
+        after.filter(|it| before.is_none_or(|was| *it < was))
+    };
+    within("capacity", &in_use.granted, |resource| {
+        lowered(known.map(|it| it.capacity.get(resource)), Some(pool.capacity.get(resource)))
+    })?;
     for (name, tenant_use) in &in_use.tenants {
-        let Some(tenant) = pool.tenants.get(name) else {
-            let count = tenant_use.allocations;
-            let message = format!("tenant {name} has {count} allocations and cannot be removed");
-            let rejection = Rejection::new(Reason::PreconditionFailed, message);
-            return Err(Rejection { field: "tenants".into(), ..rejection });
-        };
-        let field = format!("tenants[{name}].limit");
-        within(&field, &tenant_use.granted, |resource| tenant.limit.get(resource).copied())?;
+        let before = known.and_then(|it| it.tenants.get(name));
+        // A declared default tenant is removed like any other.
+        let after = staying(pool, name, before.is_none(), in_use)?;
+        within(&format!("tenants[{name}].limit"), &tenant_use.granted, |resource| {
+            lowered(
+                before.and_then(|it| it.limit.get(resource).copied()),
+                after.limit.get(resource).copied(),
+            )
+        })?;
     }
     Ok(())
+}
+
+/// Returns a tenant that has allocations, which the pool must therefore keep.
+fn staying(
+    pool: &Pool,
+    name: &Name,
+    may_be_undeclared: bool,
+    in_use: &PoolUse,
+) -> Result<Tenant, Rejection> {
+    tenant_of(pool, name)
+        .filter(|_| may_be_undeclared || pool.tenants.contains_key(name))
+        .ok_or_else(|| {
+            let count = in_use.tenants.get(name).map_or(0, |it| it.allocations);
+            let message = format!("tenant {name} has {count} allocations and cannot be removed");
+            Rejection {
+                field: "tenants".into(),
+                ..Rejection::new(Reason::PreconditionFailed, message)
+            }
+        })
 }
 
 /// Checks that the pool and the tenant named by a network's policy exist.
@@ -119,6 +259,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
     draft.delete(&Key::pool(name));
+    units::put(draft, name, Units::new())?;
     Ok(Reply::Done)
 }
 

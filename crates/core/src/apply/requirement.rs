@@ -13,9 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     allocation::{Uses, put, remove, resize},
     draft::Draft,
+    lease,
 };
 use crate::{
     key::{AllocationId, Key, PartitionId},
+    lease::RevocationCause,
     level::WITH_RESIZED_GRANTS,
     name::Name,
     pool::{Allocation, AllocationState, Holder, RESOURCES_MAX},
@@ -32,7 +34,7 @@ use crate::{
 pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Reply {
     let state = draft.state();
     let mut deltas: BTreeMap<Name, PoolDelta> = BTreeMap::new();
-    let mut uses = Uses::new();
+    let mut uses = Uses::default();
     let mut changed = 0;
     for id in partitions.iter().collect::<BTreeSet<_>>() {
         let wanted = state.requirement(id);
@@ -47,6 +49,11 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
         let kept = kept.or(resized);
         let gone = has.iter().enumerate().filter(|(at, _)| Some(*at) != kept);
         let gone: Vec<&AllocationId> = gone.map(|(_, allocation)| *allocation).collect();
+        // It is replaced when its worker has let go.
+        if gone.iter().any(|it| lease::revoke(draft, it, RevocationCause::Changed)) {
+            changed += 1;
+            continue;
+        }
         let mut changes = !gone.is_empty() || resized.is_some();
         for allocation in &gone {
             remove(draft, allocation);

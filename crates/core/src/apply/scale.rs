@@ -19,6 +19,7 @@ use super::{
 use crate::{
     command::{ScaleProcesses, ScaledProcess},
     key::{AllocationId, Key, PartitionId},
+    lease::{status_of, union},
     level::WITH_RESIZED_GRANTS,
     name::Name,
     network::demand,
@@ -84,9 +85,13 @@ fn regrant(draft: &mut Draft<'_>, needs: &[(PartitionId, Resources)]) -> Result<
     let grants = needs.flat_map(|(id, demand)| {
         state.required_by(id).filter(is_granted).map(move |grant| (id, grant, demand))
     });
-    let mut uses = Uses::new();
+    let mut uses = Uses::default();
     let mut resize = |(_, grant, demand): &(&PartitionId, &AllocationId, &Resources)| {
-        resize(draft, &mut uses, grant, demand)
+        // A lease shrinks only once its worker reports that the instances have stopped.
+        let leased = status_of(state, grant).map(|it| union(demand, &it.leased));
+        let is_kept =
+            leased.is_some() && leased.as_ref() == state.allocation(grant).map(|it| &it.amount);
+        is_kept || resize(draft, &mut uses, grant, leased.as_ref().unwrap_or(demand))
     };
     // Failed resizes are retried once, because shrinking some grants frees capacity for others.
     let left: Vec<_> = grants.filter(|it| !resize(it)).collect();

@@ -31,9 +31,10 @@ use crate::{
     expiry::Deadline,
     id::{MemberId, SessionId},
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
+    lease::{AllocationStatus, PoolUnits},
     level::{
-        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_POLICIES,
-        WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
+        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LEASES,
+        WITH_POLICIES, WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
     },
     name::Name,
     notice::{self, MakeNotice},
@@ -376,6 +377,7 @@ define_kinds! {
         size: |_| 0,
         notice: None,
     }
+
     /// Whether a partition is loading, served or failed.
     PartitionStatus(Arc<PartitionStatus>) = 18 {
         name: "partition_status",
@@ -387,6 +389,34 @@ define_kinds! {
         worker: None,
         session: None,
         size: |status| size::len(status.error.as_bytes()),
+        notice: None,
+    }
+
+    /// The lease and the units of an allocation.
+    AllocationStatus(Arc<AllocationStatus>) = 19 {
+        name: "allocation_status",
+        since: WITH_LEASES,
+        area: Area::Pools,
+        id: AllocationId,
+        value: AllocationStatus,
+        network: None,
+        worker: None,
+        session: None,
+        size: size::allocation_status,
+        notice: None,
+    }
+
+    /// The named units of a pool.
+    PoolUnits(Arc<PoolUnits>) = 20 {
+        name: "pool_units",
+        since: WITH_LEASES,
+        area: Area::Pools,
+        id: Name,
+        value: PoolUnits,
+        network: None,
+        worker: None,
+        session: None,
+        size: |pool| size::units(&pool.units),
         notice: None,
     }
 }

@@ -81,7 +81,8 @@ pub const LEVELS: &[(Level, &str)] = &[
     (
         Level(10),
         "a large change leaves the history of other keys intact; owners report whether they serve their partitions, and \
-         announce their stops and crashes; probation of partitions that kill their owners",
+         announce their stops and crashes; probation of partitions that kill their owners; leases and \
+         named units in pools, which can shrink while they are busy",
     ),
 ];
 
@@ -137,6 +138,8 @@ pub(crate) const WITH_LARGE_DELETES: Level = Level(9);
 pub(crate) const WITH_GAPS: Level = Level(10);
 /// From this level, holders report what they serve, and how they end.
 pub(crate) const WITH_REPORTS: Level = Level(10);
+/// From this level, pools have leases and named units, and may be granted more than their capacity after they shrank.
+pub(crate) const WITH_LEASES: Level = Level(10);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

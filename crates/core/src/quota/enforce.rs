@@ -22,6 +22,7 @@ use crate::{
     event::Change,
     expiry::{Deadline, ExpiryCommand, expires_at_ms, transaction_of},
     key::{Key, Kind},
+    lease::PoolCommand,
     level::WITH_BOUNDED_SPILLS,
     rejection::{Reason, Rejection},
     state::State,
@@ -198,6 +199,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
+        | Command::Pool(PoolCommand::Create(..) | PoolCommand::Set(..) | PoolCommand::Acquire(_))
         | Command::Etcd(_)
         | Command::Expiry(ExpiryCommand::Write(..))
         | Command::SetAccess(_) => true,
@@ -207,6 +209,9 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Expiry(ExpiryCommand::Expire)
         | Command::Evict(_)
         | Command::Policy(_)
+        | Command::Pool(
+            PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
+        )
         | Command::DrainWorker { .. }
         | Command::LeaveWorker { .. }
         | Command::ReportLoads { .. }

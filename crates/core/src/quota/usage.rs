@@ -140,6 +140,7 @@ impl Usage {
             }
             Record::Entry(_) => (Class::Data, BINDING_OVERHEAD + value),
             Record::Allocation(_) => (Class::Locks, BINDING_OVERHEAD + value),
+            Record::AllocationStatus(_) => (Class::Locks, value),
             Record::Session(_) => (Class::Control, SESSION_OVERHEAD + value),
             Record::Worker(_) | Record::Role(_) | Record::Account(_) => (Class::Control, structure),
             _ => (Class::Data, structure),

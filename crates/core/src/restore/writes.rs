@@ -12,7 +12,12 @@ pub fn last_write(state: &State) -> Revision {
             let previous = change.previous.as_deref().map(|it| &it.value);
             change.current.is_some() || previous.and_then(Record::session).is_none()
         }
-        Kind::Network | Kind::Pool | Kind::Role | Kind::Account | Kind::Setting => true,
+        Kind::Network
+        | Kind::Pool
+        | Kind::PoolUnits
+        | Kind::Role
+        | Kind::Account
+        | Kind::Setting => true,
         _ => false,
     };
     let (history, oldest) = (state.history(), state.history().oldest().get());

@@ -11,6 +11,7 @@ mod definition;
 mod etcd;
 mod eviction;
 mod expiry;
+mod leases;
 mod level_9;
 mod policy;
 mod pools;
@@ -451,6 +452,7 @@ fn stored_bytes_stay_the_same() {
     policy::add(&mut golden);
     expiry::add(&mut golden);
     reports::add(&mut golden);
+    leases::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

@@ -14,6 +14,7 @@ mod gaps;
 mod generate;
 mod held;
 mod large_deletes;
+mod leases;
 mod level;
 mod limits;
 mod notice;

@@ -22,6 +22,7 @@ mod shedding;
 mod state;
 mod storage;
 mod streams;
+mod tenants;
 mod writes;
 
 use prometheus::{Encoder as _, Registry, TextEncoder, core::Collector};

@@ -13,12 +13,14 @@ use quorate_replica::config::Metrics as Limits;
 use super::{
     family::{float, gauge_sample},
     state::OTHERS,
+    tenants::Tenants,
 };
 
 /// Per-pool totals for a scrape.
 #[derive(Debug, Default)]
 pub(super) struct Pools {
     pools: BTreeMap<String, PerPool>,
+    pub(super) tenants: Tenants,
     /// Number of pools without series of their own.
     pub(super) left_out: u64,
     /// Number of pool resources without series.
@@ -54,6 +56,9 @@ impl Pools {
             pools.left_out += u64::from(label == OTHERS);
             let shown = pools.pools.entry(label.to_owned()).or_default();
             pools.resources_left_out += shown.add(pool, in_use, limits.resources_max);
+            if label != OTHERS {
+                pools.tenants.add(state, (&name, pool), shown.amounts.keys());
+            }
         }
         pools
     }

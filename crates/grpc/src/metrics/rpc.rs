@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 88] = [
+const METHODS: [&str; 94] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -97,6 +97,12 @@ const METHODS: [&str; 88] = [
     "/quorate.v1.HolderService/Stop",
     "/quorate.v1.HolderService/Crashed",
     "/quorate.v1.ListService/Page",
+    "/quorate.v1.PoolService/Create",
+    "/quorate.v1.PoolService/Set",
+    "/quorate.v1.PoolService/Acquire",
+    "/quorate.v1.PoolService/Enqueue",
+    "/quorate.v1.PoolService/ReportUse",
+    "/quorate.v1.PoolService/ListWaits",
     "/quorate.v1.QuotaService/Set",
     "/quorate.v1.QuotaService/List",
     "/quorate.v1.RosterService/Shrink",

@@ -417,6 +417,21 @@ impl ActionCount {
                 "Allocations by pool and state.",
                 self.pools.allocations(),
             ),
+            gauges(
+                "quorate_tenant_usage",
+                "Resources that are granted to a tenant of a pool, in the unit of the resource.",
+                self.pools.tenants.usage(),
+            ),
+            gauges(
+                "quorate_tenant_waiting",
+                "Waiting allocations by pool and tenant.",
+                self.pools.tenants.waiting(),
+            ),
+            gauges(
+                "quorate_tenant_waiting_since_seconds",
+                "When a tenant's oldest waiting allocation began to wait, in seconds since the Unix epoch.",
+                self.pools.tenants.waiting_since(),
+            ),
             self.left_out(),
         ]
     }

@@ -5,13 +5,22 @@
 //!                                                 as one command (more when it would be too large)
 //! ```
 //!
+//! That a grant has begun or ceased to be used is written immediately, since an idle timeout may be shorter than the interval.
+//!
 //! Invariants: only the latest report for each thing that a session holds is buffered, so the
 //! buffer is bounded by the state. Reports lost with this coordinator are sent again. After a
 //! partition changes, its load is written again even if it is the same, and reports from before the
 //! change are dropped. Each coordinator writes the reports that it received.
 
-use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
+use futures::future::{Either, select};
 use parking_lot::Mutex;
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{
@@ -21,7 +30,7 @@ use quorate_core::{
 };
 use quorate_platform::task::inherit;
 use quorate_replica::{log, outcome::Unanswered, periodic::Periodic};
-use tokio::time::Instant;
+use tokio::{sync::Notify, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Maximum number of reports in one command.
@@ -37,7 +46,11 @@ const DIFFERENCE_MIN_PPM: u64 = 10_000;
 
 /// The reports that are not written yet. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LoadReports(Arc<Mutex<BTreeMap<Key, Report>>>);
+pub(crate) struct LoadReports {
+    buffer: Arc<Mutex<BTreeMap<Key, Report>>>,
+    /// The buffered reports on grants, and a signal that there are new ones.
+    grants: Arc<(Mutex<BTreeSet<Key>>, Notify)>,
+}
 
 /// A buffered report and the session that sent it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,20 +87,43 @@ impl LoadReports {
         seen: Revision,
         records: impl IntoIterator<Item = (Key, Record)>,
     ) {
-        let reported = records.into_iter().map(|(key, record)| (key, Report { by, record, seen }));
-        self.0.lock().extend(reported);
+        let mut buffer = self.buffer.lock();
+        for (key, record) in records {
+            if matches!(key.id::<Load>(), Some(LoadId::Allocation(_))) {
+                self.grants.0.lock().insert(key.clone());
+                self.grants.1.notify_one();
+            }
+            buffer.insert(key, Report { by, record, seen });
+        }
     }
 
     async fn run(self, coordinator: Coordinator) {
         let mut periodic = Periodic::new(|settings| settings.load_report_interval_ms);
         loop {
-            periodic.next(coordinator.store()).await;
-            self.write(&coordinator).await;
+            let mut next = pin!(periodic.next(coordinator.store()));
+            while let Either::Right(_) = select(&mut next, pin!(self.grants.1.notified())).await {
+                let changes = self.take_changes_of_use(&coordinator.view().state);
+                self.write(&coordinator, changes).await;
+            }
+            let all = std::mem::take(&mut *self.buffer.lock());
+            self.write(&coordinator, all).await;
         }
     }
 
-    async fn write(&self, coordinator: &Coordinator) {
-        let mut reported = std::mem::take(&mut *self.0.lock());
+    /// Takes the reports that start or stop the idle timer of a grant.
+    fn take_changes_of_use(&self, state: &State) -> BTreeMap<Key, Report> {
+        let is_used = |record: &Record| Load::of(record).is_some_and(|it| it.load_ppm > 0);
+        let keys = std::mem::take(&mut *self.grants.0.lock());
+        let mut buffer = self.buffer.lock();
+        let changes = keys.into_iter().filter_map(|key| {
+            let was_used = state.get(&key).is_some_and(|it| is_used(&it.value));
+            buffer.get(&key).filter(|it| is_used(&it.record) != was_used)?;
+            buffer.remove_entry(&key)
+        });
+        changes.collect()
+    }
+
+    async fn write(&self, coordinator: &Coordinator, mut reported: BTreeMap<Key, Report>) {
         let (changes_max, due) = {
             let state = &coordinator.view().state;
             reported.retain(|key, reported| due(state, key, reported));
@@ -114,7 +150,7 @@ impl LoadReports {
 
     /// Requeues reports for the next batch, unless newer ones have arrived.
     fn put_back(&self, reported: impl Iterator<Item = (Key, Report)>) {
-        let mut waiting = self.0.lock();
+        let mut waiting = self.buffer.lock();
         for (key, reported) in reported {
             waiting.entry(key).or_insert(reported);
         }

@@ -13,6 +13,7 @@ pub mod request_memory;
 pub mod request_size;
 
 mod access;
+mod acquire;
 pub mod admission;
 pub mod audit;
 pub mod call;
@@ -36,6 +37,7 @@ mod ownership;
 mod partitions;
 mod pipeline;
 mod placement;
+mod pools;
 mod quotas;
 pub mod read;
 mod resources;

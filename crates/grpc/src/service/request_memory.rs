@@ -132,9 +132,10 @@ impl RequestMemory {
     /// until the response is ready.
     pub(super) fn receive(&self, request: Request, caller: Identity) -> (Request, Held) {
         let path = request.uri().path();
-        let is_stream = ["/Pipeline", "KeepAlive", ".Watch/Watch", "/ServerReflectionInfo"]
-            .iter()
-            .any(|it| path.ends_with(it));
+        let is_stream =
+            ["/Pipeline", "KeepAlive", "/Acquire", ".Watch/Watch", "/ServerReflectionInfo"]
+                .iter()
+                .any(|it| path.ends_with(it));
         let pool = match is_stream {
             true => self.streams.clone(),
             false if is_of_networks(path) => self.networks.clone(),

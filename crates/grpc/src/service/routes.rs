@@ -18,6 +18,7 @@ use quorate_proto::{
         network_service_server::{self, NetworkServiceServer},
         ownership_service_server::{self, OwnershipServiceServer},
         partition_service_server::{self, PartitionServiceServer},
+        pool_service_server::{self, PoolServiceServer},
         quota_service_server::{self, QuotaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
         roster_service_server::{self, RosterServiceServer},
@@ -36,7 +37,7 @@ use super::{
     Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
     connections::Connections, direct::DirectStore, evictions::Evictions, health, holders::Holders,
     lists::Lists, load_reports::LoadReports, network::Networks, ownership::Policies,
-    partitions::Partitions, pipeline::Pipelines, quotas::Quotas, read::Reader,
+    partitions::Partitions, pipeline::Pipelines, pools::Leases, quotas::Quotas, read::Reader,
     request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
     senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
     write::Writer,
@@ -44,7 +45,7 @@ use super::{
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 21] = [
+const SERVICES: [&str; 22] = [
     "",
     store_service_server::SERVICE_NAME,
     expiry_service_server::SERVICE_NAME,
@@ -63,6 +64,7 @@ const SERVICES: [&str; 21] = [
     snapshot_service_server::SERVICE_NAME,
     worker_service_server::SERVICE_NAME,
     resource_service_server::SERVICE_NAME,
+    pool_service_server::SERVICE_NAME,
     access_service_server::SERVICE_NAME,
     quota_service_server::SERVICE_NAME,
     sender_service_server::SERVICE_NAME,
@@ -130,13 +132,10 @@ pub fn routes_with(
     let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
 
+    let leases = Leases::new(context, sessions.clone(), watches.clone());
     let layer = call_layer(context, audit.clone(), memory);
-    let shared = SharedServices {
-        sessions: sessions.clone(),
-        watches: watches.clone(),
-        audit,
-        layer: layer.clone(),
-    };
+    let shared = |sessions, watches, layer| SharedServices { sessions, watches, audit, layer };
+    let shared = shared(sessions.clone(), watches.clone(), layer.clone());
     let etcd = etcd.map_or_else(etcd_off, |router| router(shared));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let expiry = ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max);
@@ -154,6 +153,7 @@ pub fn routes_with(
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))
+        .add_service(PoolServiceServer::new(leases).max_decoding_message_size(bytes_max))
         .add_service(RosterServiceServer::new(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ClusterServiceServer::new(cluster).max_decoding_message_size(bytes_max))
         .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))

@@ -50,6 +50,13 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "error": Some(&status.error).filter(|it| !it.is_empty()),
             "failures": status.failures,
         }),
+        TypedRecord::AllocationStatus(_, status) => json!({
+            "allocation": text,
+            "leased": amounts(&status.leased),
+            "units": status.units,
+            "cause": status.cause.map(|it| it.as_str()),
+        }),
+        TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
         TypedRecord::Member(_, member) => json!({
             "id": text,
             "peer": member.peer,
@@ -78,7 +85,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         }
         TypedRecord::Pool(_, pool) => pool::value(&text, pool),
         TypedRecord::Allocation(id, allocation) => {
-            id.map_or(Value::Null, |id| json!(AllocationRow::new(&id, allocation)))
+            id.map_or(Value::Null, |id| pool::allocation_value(&id, allocation))
         }
         TypedRecord::Worker(_, worker) => worker::value(&text, worker),
     }

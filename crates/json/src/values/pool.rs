@@ -155,6 +155,13 @@ impl AllocationRow {
     }
 }
 
+/// Converts an allocation's record to JSON.
+pub(super) fn allocation_value(id: &AllocationId, allocation: &Allocation) -> Value {
+    let mut value = json!(AllocationRow::new(id, allocation));
+    value["waiting_since_ms"] = allocation.waiting_since_ms.into();
+    value
+}
+
 /// Converts a pool's record to JSON.
 pub(super) fn value(name: &str, pool: &Pool) -> Value {
     let tenant = |(name, tenant): (&Name, &Tenant)| {

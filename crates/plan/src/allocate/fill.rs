@@ -1,60 +1,18 @@
-//! Progressive filling: picks the next tenant to serve, and grants its requests.
+//! Progressive filling: grants requests in turns, and reserves capacity for those that starve.
 //!
 //! Invariant: available capacity only shrinks, so a request that does not fit when it is considered
-//! would not fit later either. Each request is considered once in the guarantee phase and once in
-//! the fair-share phase.
+//! would not fit later either.
 
-use std::{
-    cmp::Reverse,
-    collections::{BinaryHeap, VecDeque},
-};
+use std::{cmp::Reverse, collections::BTreeSet, mem::take};
 
 use quorate_core::Resources;
 
 use super::{
-    input::PoolView,
+    input::{PoolView, RequestId},
     ledger::{Decisions, Ledger, QueuedRequest, Queues},
     outcome::{GrantBasis, WaitReason},
-    share::Share,
+    turns::{FairShare, Turns},
 };
-
-/// Scheduling key of a tenant: higher priority first, then smaller weighted dominant share, then
-/// name.
-type Turn = Reverse<(Reverse<u32>, Share, usize)>;
-
-/// A priority queue of tenants, each with its own request queue.
-struct Turns<'a> {
-    heap: BinaryHeap<Turn>,
-    queues: Vec<VecDeque<QueuedRequest<'a>>>,
-}
-
-impl<'a> Turns<'a> {
-    fn new(ledger: &Ledger<'_>, queues: Queues<'a>) -> Self {
-        let queues: Vec<VecDeque<_>> = queues.into_iter().map(VecDeque::from).collect();
-        let heap = (0..queues.len())
-            .filter(|account| !queues[*account].is_empty())
-            .map(|account| turn(ledger, account));
-        Self { heap: heap.collect(), queues }
-    }
-
-    /// Pops the next tenant, given the grants so far, and returns the head of its queue.
-    fn next(&mut self) -> Option<QueuedRequest<'a>> {
-        let Reverse((_, _, account)) = self.heap.pop()?;
-        self.queues[account].pop_front()
-    }
-
-    /// Requeues a tenant with its updated share, if it has requests left.
-    fn requeue(&mut self, ledger: &Ledger<'_>, account: usize) {
-        if !self.queues[account].is_empty() {
-            self.heap.push(turn(ledger, account));
-        }
-    }
-}
-
-fn turn(ledger: &Ledger<'_>, account: usize) -> Turn {
-    let of = &ledger.accounts[account];
-    Reverse((Reverse(of.tenant.priority), ledger.weighted_share(account, &of.used), account))
-}
 
 /// Removes the requests that can never fit in the pool from the queues, and records them as
 /// waiting.
@@ -100,8 +58,8 @@ pub(super) fn serve_guarantees<'a>(
 ) -> (Vec<QueuedRequest<'a>>, Queues<'a>) {
     let mut blocked = Vec::new();
     let mut others: Queues<'a> = queues.iter().map(|_| Vec::new()).collect();
-    let mut turns = Turns::new(ledger, queues);
-    while let Some(queued) = turns.next() {
+    let mut turns = Turns::new(ledger, queues, None);
+    while let Some(queued) = turns.next(ledger) {
         let account = queued.account;
         if !within_guarantee(ledger, &queued, &ledger.accounts[account].used) {
             others[account].push(queued);
@@ -115,17 +73,56 @@ pub(super) fn serve_guarantees<'a>(
     (blocked, others)
 }
 
-/// Returns whether a tenant with usage `used` stays within its guarantee after the grant, in every
-/// resource that the request asks for.
+/// Returns whether a tenant with usage `used` stays within its guarantee after the grant. A resource beyond the guarantee is
+/// ignored if it is plentiful and another one is guaranteed.
 pub(super) fn within_guarantee(
     ledger: &Ledger<'_>,
     queued: &QueuedRequest<'_>,
     used: &[u64],
 ) -> bool {
     let guarantee = &ledger.accounts[queued.account].guarantee;
-    queued.amount.iter().zip(used).zip(guarantee).all(|((amount, used), guarantee)| {
-        *amount == 0 || u128::from(*used) + u128::from(*amount) <= u128::from(*guarantee)
-    })
+    let is_covered = |at: usize| {
+        u128::from(used[at]) + u128::from(queued.amount[at]) <= u128::from(guarantee[at])
+    };
+    queued.resources().all(is_covered)
+        || queued.resources().any(is_covered)
+            && queued
+                .resources()
+                .all(|at| is_covered(at) || ledger.is_plentiful(queued, at, used[at]))
+}
+
+/// Removes the requests that pass `test` from the queues, and returns them oldest first.
+pub(super) fn extract<'a>(
+    queues: &mut Queues<'a>,
+    test: impl Fn(&QueuedRequest<'a>) -> bool,
+) -> Vec<QueuedRequest<'a>> {
+    let mut found: Vec<_> =
+        queues.iter_mut().flat_map(|it| it.extract_if(.., |it| test(it))).collect();
+    found.sort_by_key(|it| (it.request.arrival, it.request.id));
+    found
+}
+
+/// Grants a request that goes before the fair round, or else reserves what is free for it.
+pub(super) fn serve_first(
+    ledger: &mut Ledger<'_>,
+    queued: &QueuedRequest<'_>,
+    may_grant: bool,
+    decisions: &mut Decisions,
+) {
+    let obstacle = ledger.obstacle(queued);
+    if obstacle.is_none() && may_grant {
+        return decisions.grant(ledger, queued, GrantBasis::FairShare);
+    }
+    let may_reserve = !is_limited(obstacle.as_ref()) && ledger.can_ever_fit(queued);
+    let holds = if may_reserve { ledger.reserve(queued) } else { Resources::default() };
+    if let Some(reason) = obstacle {
+        decisions.wait(queued, reason, holds);
+    }
+}
+
+/// Returns whether a request waits for its own tenant, rather than for the pool.
+fn is_limited(obstacle: Option<&WaitReason>) -> bool {
+    matches!(obstacle, Some(WaitReason::OverLimit { .. } | WaitReason::BehindGuaranteed { .. }))
 }
 
 /// Reinserts requests into their tenants' queues, in queue order.
@@ -139,32 +136,74 @@ pub(super) fn merge<'a>(mut queues: Queues<'a>, back: Vec<QueuedRequest<'a>>) ->
     queues
 }
 
-/// Grants the requests that fit, in fair-share order. The first starving request that does not fit
-/// reserves free capacity.
+/// Grants the requests that fit: by tenant priority, and within it first to the starving, then in fair-share order.
 pub(super) fn serve_fairly(
     ledger: &mut Ledger<'_>,
-    queues: Queues<'_>,
+    mut all: Queues<'_>,
     view: &PoolView<'_>,
     decisions: &mut Decisions,
 ) {
-    let mut reserved = false;
-    let mut turns = Turns::new(ledger, queues);
-    while let Some(queued) = turns.next() {
-        match ledger.obstacle(&queued) {
-            None => decisions.grant(ledger, &queued, GrantBasis::FairShare),
-            Some(reason) => {
-                let limited = matches!(
-                    reason,
-                    WaitReason::OverLimit { .. } | WaitReason::BehindGuaranteed { .. }
-                );
-                let mut holds = Resources::default();
-                if !reserved && !limited && view.starves(queued.request) {
-                    holds = ledger.reserve(&queued);
-                    reserved = true;
+    let priority =
+        |ledger: &Ledger<'_>, account: usize| Reverse(ledger.accounts[account].tenant.priority);
+    let priorities: BTreeSet<_> =
+        all.iter().filter_map(|it| Some(priority(ledger, it.first()?.account))).collect();
+    for next in priorities {
+        let of_next = |(account, queue): (usize, &mut Vec<_>)| {
+            if priority(ledger, account) == next { take(queue) } else { Vec::new() }
+        };
+        let mut queues: Queues<'_> = all.iter_mut().enumerate().map(of_next).collect();
+        let fair = FairShare::of(ledger, &queues);
+        let starving = serve_starving(ledger, &mut queues, (view, &fair), decisions);
+        let mut turns = Turns::new(ledger, queues, Some(fair));
+        while let Some(queued) = turns.next(ledger) {
+            match ledger.obstacle(&queued) {
+                None => decisions.grant(ledger, &queued, GrantBasis::FairShare),
+                Some(reason) => {
+                    if starving.contains(&queued.request.id) {
+                        ledger.hold_back_others(&queued);
+                    }
+                    decisions.wait(&queued, reason, Resources::default());
                 }
-                decisions.wait(&queued, reason, holds);
             }
+            turns.requeue(ledger, queued.account);
         }
-        turns.requeue(ledger, queued.account);
     }
+}
+
+/// Serves each tenant's next request first if it starves, and it is that tenant's turn. Returns all that starve.
+///
+/// Age alone must not decide: in a long queue every request is old, and the weights would count for nothing. It is a tenant's
+/// turn if it is below its fair share, and no such tenant with less service waits for the same resources without starving.
+fn serve_starving(
+    ledger: &mut Ledger<'_>,
+    queues: &mut Queues<'_>,
+    (view, fair): (&PoolView<'_>, &FairShare),
+    decisions: &mut Decisions,
+) -> BTreeSet<RequestId> {
+    let heads = queues.iter().filter_map(|queue| {
+        let at = queue.iter().position(|it| ledger.can_ever_fit(it))?;
+        let QueuedRequest { request, account, .. } = queue[at];
+        Some((
+            (ledger.accounts[account].service, request.since_ms, request.arrival, request.id),
+            account,
+            at,
+        ))
+    });
+    let (mut claimed, mut starving) = (BTreeSet::new(), BTreeSet::new());
+    for (_, account, at) in heads.collect::<BTreeSet<_>>() {
+        let head = &queues[account][at];
+        let competes =
+            fair.is_below(ledger, account) && !is_limited(ledger.obstacle(head).as_ref());
+        if !view.starves(head.request) {
+            claimed.extend(head.resources().filter(|_| competes));
+            continue;
+        }
+        starving.insert(head.request.id);
+        if competes && !head.resources().any(|it| claimed.contains(&it)) {
+            let head = queues[account].remove(at);
+            ledger.hold_back_others(&head);
+            serve_first(ledger, &head, true, decisions);
+        }
+    }
+    starving
 }

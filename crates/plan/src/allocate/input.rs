@@ -1,6 +1,6 @@
 //! The input of the allocator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Epoch, Name, PartitionId, Resources, Revision, SessionId};
 
@@ -112,6 +112,21 @@ pub struct PoolView<'a> {
     pub policy: AllocationPolicy,
     /// The current time in milliseconds, on the same clock as all other times in the view.
     pub now_ms: u64,
+}
+
+/// What the leader knows of a pool beyond its view.
+#[derive(Debug, Default)]
+pub(crate) struct Context {
+    /// Whether the grants may exceed the capacity.
+    pub(crate) may_exceed: bool,
+    /// Each tenant's weighted service so far.
+    pub(crate) service: BTreeMap<Name, u128>,
+    /// The grants that their holders never release.
+    pub(crate) permanent: BTreeSet<GrantId>,
+    /// The grants that are being revoked for a request that no longer waits.
+    pub(crate) unclaimed: BTreeSet<GrantId>,
+    /// The requests that complete a grant, and whether each can be granted yet. One that cannot only reserves.
+    pub(crate) remainders: BTreeMap<RequestId, bool>,
 }
 
 impl PoolView<'_> {

@@ -1,7 +1,7 @@
 //! The accounting of a pool during one allocation pass: free, held (reserved) and used amounts, by
 //! resource index.
 //!
-//! Invariants: used plus free equals the capacity; held is at most free; resources and tenants are
+//! Invariants: used plus free equals the capacity plus the excess; held is at most free; resources and tenants are
 //! indexed in name order.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use quorate_core::{Name, Resources};
 
 use super::{
     error::AllocationError,
-    input::{PoolView, RequestId, Tenant, WaitingRequest},
+    input::{Context, GrantId, PoolView, RequestId, Tenant, WaitingRequest},
     outcome::{
         AllocationPlan, GrantBasis, NewGrant, Revocation, TenantShare, UngrantedRequest, WaitReason,
     },
@@ -23,6 +23,12 @@ pub(super) struct Ledger<'a> {
     pub(super) names: Vec<&'a Name>,
     pub(super) capacity: Vec<u64>,
     pub(super) free: Vec<u64>,
+    /// What is granted beyond the capacity, which was lowered.
+    pub(super) excess: Vec<u64>,
+    /// What no request can wait for: permanent grants, and those within guarantees.
+    lasting: Vec<u64>,
+    /// For each resource, the amounts that are requested and by which accounts.
+    wanted: Vec<BTreeSet<(u64, usize)>>,
     reserved: Vec<u64>,
     /// For each resource, the first request that holds a reservation of it.
     holder: Vec<Option<RequestId>>,
@@ -37,6 +43,14 @@ pub(super) struct Account<'a> {
     limit: Vec<Option<u64>>,
     /// The sum of the tenant's grants.
     pub(super) used: Vec<u64>,
+    /// The part of them that is never released.
+    permanent: Vec<u64>,
+    /// Its part of [`Ledger::lasting`].
+    lasting: Vec<u64>,
+    /// Its weighted service so far.
+    pub(super) service: u128,
+    /// A starving request, and the resources that it is short of. The tenant's others do not get those.
+    starving: Option<(RequestId, Vec<usize>)>,
     /// The part of the guarantee that is committed to requests which await a revocation or hold a
     /// reservation. They are granted as soon as capacity is free.
     promised: Vec<u64>,
@@ -57,25 +71,40 @@ pub(super) type Queues<'a> = Vec<Vec<QueuedRequest<'a>>>;
 
 impl<'a> Ledger<'a> {
     /// Validates the input, and builds the ledger and the request queues.
-    pub(super) fn open(view: &PoolView<'a>) -> Result<(Self, Queues<'a>), AllocationError> {
+    pub(super) fn open(
+        view: &PoolView<'a>,
+        context: &Context,
+    ) -> Result<(Self, Queues<'a>), AllocationError> {
         let capacity = &view.pool.capacity;
         let mut ledger = Self {
             names: capacity.iter().map(|(name, _)| name).collect(),
             capacity: capacity.iter().map(|(_, amount)| amount).collect(),
             free: capacity.iter().map(|(_, amount)| amount).collect(),
+            excess: vec![0; capacity.len()],
+            lasting: vec![0; capacity.len()],
+            wanted: vec![BTreeSet::new(); capacity.len()],
             reserved: vec![0; capacity.len()],
             holder: vec![None; capacity.len()],
             accounts: Vec::new(),
         };
-        ledger.open_accounts(view)?;
+        ledger.open_accounts(view, context)?;
         let number: BTreeMap<&Name, usize> =
             ledger.accounts.iter().enumerate().map(|(at, one)| (&one.tenant.name, at)).collect();
-        ledger.enter_grants(view, &number)?;
+        ledger.enter_grants(view, context, &number)?;
         let queues = ledger.queues(view, &number)?;
+        for queued in queues.iter().flatten() {
+            queued
+                .resources()
+                .for_each(|at| _ = ledger.wanted[at].insert((queued.amount[at], queued.account)));
+        }
         Ok((ledger, queues))
     }
 
-    fn open_accounts(&mut self, view: &PoolView<'a>) -> Result<(), AllocationError> {
+    fn open_accounts(
+        &mut self,
+        view: &PoolView<'a>,
+        context: &Context,
+    ) -> Result<(), AllocationError> {
         let mut tenants: Vec<&Tenant> = view.pool.tenants.iter().collect();
         tenants.sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(pair) = tenants.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -98,6 +127,10 @@ impl<'a> Ledger<'a> {
                 guarantee: self.dense(&tenant.guarantee),
                 limit: self.names.iter().map(|name| tenant.limit.get(*name).copied()).collect(),
                 used: vec![0; self.names.len()],
+                permanent: vec![0; self.names.len()],
+                lasting: Vec::new(),
+                service: context.service.get(&tenant.name).copied().unwrap_or(0),
+                starving: None,
                 promised: vec![0; self.names.len()],
                 promised_to: None,
             };
@@ -109,10 +142,11 @@ impl<'a> Ledger<'a> {
     fn enter_grants(
         &mut self,
         view: &PoolView<'a>,
+        context: &Context,
         number: &BTreeMap<&Name, usize>,
     ) -> Result<(), AllocationError> {
         let above = above_capacity(view.grants.iter().map(|grant| &grant.amount), view);
-        if let Some((resource, granted, capacity)) = above {
+        if let Some((resource, granted, capacity)) = above.filter(|_| !context.may_exceed) {
             return Err(AllocationError::GrantsAboveCapacity { resource, granted, capacity });
         }
         let mut ids = BTreeSet::new();
@@ -127,7 +161,18 @@ impl<'a> Ledger<'a> {
                 });
             };
             let amount = self.dense(&grant.amount);
+            if context.permanent.contains(&grant.id) {
+                add(&mut self.accounts[*account].permanent, &amount);
+            }
+            (0..amount.len())
+                .for_each(|at| self.excess[at] += amount[at].saturating_sub(self.free[at]));
             self.take(*account, &amount);
+        }
+        for account in &mut self.accounts {
+            let lasting =
+                |at: usize| account.used[at].min(account.guarantee[at]).max(account.permanent[at]);
+            account.lasting = (0..self.names.len()).map(lasting).collect();
+            add(&mut self.lasting, &account.lasting);
         }
         Ok(())
     }
@@ -181,7 +226,44 @@ impl<'a> Ledger<'a> {
     /// Returns why a request cannot be granted now, or `None` if it can.
     pub(super) fn obstacle(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let full = self.over_limit(queued).or_else(|| self.shortage(queued));
-        full.or_else(|| self.behind_guaranteed(queued))
+        full.or_else(|| self.behind_guaranteed(queued)).or_else(|| {
+            let (request, short) = self.accounts[queued.account].starving.as_ref()?;
+            let is_behind =
+                *request != queued.request.id && short.iter().any(|at| queued.amount[*at] > 0);
+            is_behind.then_some(WaitReason::BehindStarving { request: *request })
+        })
+    }
+
+    /// Keeps the tenant's other requests from the resources that a starving one is short of.
+    pub(super) fn hold_back_others(&mut self, queued: &QueuedRequest<'_>) {
+        let account = &self.accounts[queued.account];
+        let is_short = |at: &usize| {
+            queued.amount[*at] > self.available(*at)
+                || account.exceeds_limit(queued, *at, account.used[*at])
+        };
+        self.accounts[queued.account].starving =
+            Some((queued.request.id, queued.resources().filter(is_short).collect()));
+    }
+
+    /// Returns whether a request would fit if all grants ended that it can wait for.
+    pub(super) fn can_ever_fit(&self, queued: &QueuedRequest<'_>) -> bool {
+        let account = &self.accounts[queued.account];
+        queued.resources().all(|at| {
+            let lasting = self.lasting[at]
+                .saturating_sub(account.lasting[at])
+                .saturating_add(account.permanent[at]);
+            queued.amount[at] <= self.capacity[at].saturating_sub(lasting)
+                && !account.exceeds_limit(queued, at, account.permanent[at])
+        })
+    }
+
+    /// Returns whether a request can have a resource without leaving another tenant's request short of it.
+    pub(super) fn is_plentiful(&self, queued: &QueuedRequest<'_>, at: usize, used: u64) -> bool {
+        let available = self.available(at);
+        let Some(left) = available.checked_sub(queued.amount[at]) else { return false };
+        let mut displaced = self.wanted[at].range((left + 1, 0)..=(available, usize::MAX));
+        !self.accounts[queued.account].exceeds_limit(queued, at, used)
+            && displaced.all(|(_, account)| *account == queued.account)
     }
 
     /// Blocks a request whose grant would push its tenant's promised requests beyond the guarantee.
@@ -199,21 +281,20 @@ impl<'a> Ledger<'a> {
     /// Commits part of the tenant's remaining guarantee to a request.
     pub(super) fn promise(&mut self, queued: &QueuedRequest<'_>) {
         let account = &mut self.accounts[queued.account];
-        for (promised, amount) in account.promised.iter_mut().zip(&queued.amount) {
-            *promised = promised.saturating_add(*amount);
+        for at in queued.resources() {
+            let promised = account.promised[at].saturating_add(queued.amount[at]);
+            if account.used[at].saturating_add(promised) <= account.guarantee[at] {
+                account.promised[at] = promised;
+            }
         }
         account.promised_to = account.promised_to.or(Some(queued.request.id));
     }
 
     fn over_limit(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let account = &self.accounts[queued.account];
-        for (at, amount) in queued.amount.iter().enumerate().filter(|(_, amount)| **amount > 0) {
-            let after = u128::from(account.used[at]) + u128::from(*amount);
-            if let Some(limit) = account.limit[at].filter(|limit| after > u128::from(*limit)) {
-                return Some(WaitReason::OverLimit { resource: self.names[at].clone(), limit });
-            }
-        }
-        None
+        let at =
+            queued.resources().find(|at| account.exceeds_limit(queued, *at, account.used[*at]))?;
+        Some(WaitReason::OverLimit { resource: self.names[at].clone(), limit: account.limit[at]? })
     }
 
     /// Returns which resource is too scarce for a request. A resource that is in use is reported in
@@ -254,12 +335,29 @@ impl<'a> Ledger<'a> {
     }
 }
 
+impl Account<'_> {
+    fn exceeds_limit(&self, queued: &QueuedRequest<'_>, at: usize, used: u64) -> bool {
+        self.limit[at].is_some_and(|limit| {
+            u128::from(used) + u128::from(queued.amount[at]) > u128::from(limit)
+        })
+    }
+}
+
 impl QueuedRequest<'_> {
+    /// Returns the resources that it asks for.
+    pub(super) fn resources(&self) -> impl Iterator<Item = usize> {
+        (0..self.amount.len()).filter(|at| self.amount[*at] > 0)
+    }
+
     /// Returns the request's sort key in its tenant's queue.
     pub(super) fn place(&self) -> impl Ord + use<> {
         let request = self.request;
         (std::cmp::Reverse(request.priority), request.arrival, request.id)
     }
+}
+
+pub(super) fn add(to: &mut [u64], amount: &[u64]) {
+    to.iter_mut().zip(amount).for_each(|(to, amount)| *to = to.saturating_add(*amount));
 }
 
 fn check_tenant(tenant: &Tenant) -> Result<(), AllocationError> {
@@ -302,6 +400,8 @@ fn above_capacity<'a>(
 pub(super) struct Decisions {
     grants: Vec<NewGrant>,
     pub(super) revocations: Vec<Revocation>,
+    /// The grants whose revocation is cancelled.
+    pub(super) restored: Vec<GrantId>,
     waiting: Vec<UngrantedRequest>,
 }
 

@@ -10,33 +10,32 @@
 //! Reclaim { grants, ended, idle_timeout_ms, now_ms }  -> reclaim  -> grants to reclaim
 //! ```
 //!
-//! The exact order: a tenant's requests queue by priority (higher first), then arrival, then id.
-//! Tenants take turns by priority (higher first), then dominant share divided by weight (smaller
-//! first), then name. A request that does not fit does not block the next one in its queue.
+//! A tenant's requests queue by priority (higher first), then arrival. Tenants take turns by priority (higher first), then
+//! as `turns` describes. A request that does not fit does not block the next one in its queue, unless it starves.
 //!
 //! 1. Guarantees: requests that keep their tenant within its guarantee are granted, in turns.
 //! 2. Preemption, for the requests of phase 1 that did not fit, in the same order. Victims are
 //!    grants of other tenants that exceed their guarantee in a resource that is short. First come
 //!    grants of tenants above their fair share that still have their guarantee without the grant;
 //!    then those of other tenants that still have it; last those that are partly within the
-//!    guarantee. Within each class: lowest tenant priority first, then lowest grant priority, then
-//!    newest. Only grants that free needed capacity are revoked. Meanwhile, free capacity is
+//!    guarantee. Within each class, the tenant with the lowest priority and then the largest share
+//!    gives its smallest sufficient grant of the lowest priority. Meanwhile, free capacity is
 //!    reserved for the request. A request within a guarantee is therefore granted at the latest
-//!    when the grace periods of its victims end.
-//! 3. All other requests, in turns, except those that would use up a guarantee that another request
-//!    of their tenant waits for. The first starving request that does not fit reserves the free
-//!    capacity that it can use, which later requests cannot take.
+//!    when its victims end.
+//! 3. The remainders of networks that have part of their grant.
+//! 4. For each tenant priority: the starving requests whose turn it is are granted, or reserve the
+//!    free capacity that they can use. Then all others are granted in turns, except those that would
+//!    use up a guarantee that another request of their tenant waits for.
 //!
 //! A request's priority matters only within its tenant, so a tenant gains nothing over others by
-//! inflating it. A tenant's fair share is its weight divided by the total weight of all tenants
-//! with grants or requests. Filling may give it more, because tenants need different resources.
+//! inflating it.
 //!
 //! Invariants: grants plus free capacity equal the capacity after every decision; a tenant is never
 //! granted more than its limit; the order of the input lists does not matter. Shares are compared
 //! exactly (see `share`). The cost is O((grants + requests) (log tenants + resources)) plus sorting
-//! the input, and O(grants) more for each request that preempts.
+//! the input, and O(grants) more for each victim.
 //!
-//! An announced revocation is never cancelled. This module must not know how grace periods are
+//! This module must not know how grace periods are
 //! timed: the caller passes the current time to [`reclaim`].
 
 mod error;
@@ -47,7 +46,9 @@ mod outcome;
 mod preempt;
 mod reclaim;
 mod share;
+mod turns;
 
+pub(crate) use input::Context;
 use ledger::{Decisions, Ledger};
 
 pub use error::AllocationError;
@@ -70,12 +71,28 @@ pub use crate::compat::{Reclaimed, Waiting};
 /// [`AllocationError`] if the input is inconsistent; it names the field and the rule. A request
 /// that can never be granted is not an error: it waits, with that reason.
 pub fn allocate(view: &PoolView<'_>) -> Result<AllocationPlan, AllocationError> {
-    let (mut ledger, queues) = Ledger::open(view)?;
+    allocate_in(view, &Context::default()).map(|(plan, _)| plan)
+}
+
+/// Like [`allocate`]. Also returns the grants whose revocation is cancelled.
+pub(crate) fn allocate_in(
+    view: &PoolView<'_>,
+    context: &Context,
+) -> Result<(AllocationPlan, Vec<GrantId>), AllocationError> {
+    let (mut ledger, queues) = Ledger::open(view, context)?;
     let before: Vec<_> = ledger.accounts.iter().map(|account| account.used.clone()).collect();
     let mut decisions = Decisions::default();
-    let queues = fill::defer_unsatisfiable(&ledger, queues, &mut decisions);
+    let mut queues = fill::defer_unsatisfiable(&ledger, queues, &mut decisions);
+    let unready =
+        fill::extract(&mut queues, |it| context.remainders.get(&it.request.id) == Some(&false));
     let (blocked, queues) = fill::serve_guarantees(&mut ledger, queues, &mut decisions);
-    let back = preempt::preempt(&mut ledger, blocked, view, &mut decisions);
-    fill::serve_fairly(&mut ledger, fill::merge(queues, back), view, &mut decisions);
-    Ok(decisions.finish(&ledger, &before))
+    let back = preempt::preempt(&mut ledger, blocked, (view, context), &mut decisions);
+    let mut queues = fill::merge(queues, back);
+    for queued in fill::extract(&mut queues, |it| context.remainders.contains_key(&it.request.id)) {
+        fill::serve_first(&mut ledger, &queued, true, &mut decisions);
+    }
+    unready.iter().for_each(|queued| fill::serve_first(&mut ledger, queued, false, &mut decisions));
+    fill::serve_fairly(&mut ledger, queues, view, &mut decisions);
+    let restored = std::mem::take(&mut decisions.restored);
+    Ok((decisions.finish(&ledger, &before), restored))
 }

@@ -125,6 +125,11 @@ pub enum WaitReason {
         /// The other request.
         request: RequestId,
     },
+    /// An earlier request of the same tenant is starving, and needs the same resources.
+    BehindStarving {
+        /// The other request.
+        request: RequestId,
+    },
     /// The request is within its tenant's guarantee, and grants are being revoked to free capacity
     /// for it.
     AwaitsRevocation {

@@ -10,14 +10,14 @@
 //! that was within its tenant's guarantee does not count as freed for other tenants' requests. The
 //! set of victims is minimal: sparing any one would leave some request short.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, ops::Range};
 
-use quorate_core::Resources;
+use quorate_core::{Resources, Revision};
 
 use super::{
     fill::within_guarantee,
-    input::{PoolView, StandingGrant},
-    ledger::{Decisions, Ledger, QueuedRequest},
+    input::{Context, GrantId, PoolView, StandingGrant},
+    ledger::{Decisions, Ledger, QueuedRequest, add},
     outcome::{Revocation, RevocationReason, WaitReason},
     share::Share,
 };
@@ -58,8 +58,12 @@ struct Victim {
 
 /// The working state of the preemption phase.
 struct Preemption<'a> {
-    /// The preemptible grants, in order of preference.
+    /// The preemptible grants by account, then lowest priority, smallest and newest first.
     candidates: Vec<Candidate<'a>>,
+    /// For each account that has some: their positions, and its newest grant.
+    by_account: Vec<(Range<usize>, (Revision, GrantId))>,
+    /// What is granted beyond the capacity, unless a request has been charged with it.
+    excess: Vec<u64>,
     /// Each tenant's usage once all revocations have completed.
     kept: Vec<Vec<u64>>,
     /// The total weight of the tenants with grants or requests.
@@ -79,11 +83,11 @@ struct Preemption<'a> {
 pub(super) fn preempt<'a>(
     ledger: &mut Ledger<'_>,
     blocked: Vec<QueuedRequest<'a>>,
-    view: &PoolView<'_>,
+    (view, context): (&PoolView<'_>, &Context),
     decisions: &mut Decisions,
 ) -> Vec<QueuedRequest<'a>> {
     let mut back = Vec::new();
-    if blocked.is_empty() {
+    if blocked.is_empty() && context.unclaimed.is_empty() {
         return back;
     }
     let mut preemption = Preemption::new(ledger, view);
@@ -115,6 +119,7 @@ pub(super) fn preempt<'a>(
     for (queued, holds) in served {
         decisions.wait(&queued, WaitReason::AwaitsRevocation { until_ms }, holds);
     }
+    decisions.restored = preemption.restore(ledger, view, context);
     decisions.revocations = preemption.revocations(view);
     back
 }
@@ -142,14 +147,34 @@ impl<'a> Preemption<'a> {
             }
         }
         candidates.sort_by_key(|candidate| {
-            let (tenant, grant) = (ledger.accounts[candidate.account].tenant, candidate.grant);
-            (tenant.priority, grant.priority, Reverse(grant.revision), Reverse(grant.id))
+            let (grant, size) =
+                (candidate.grant, Share::dominant(&candidate.amount, &ledger.capacity, 1));
+            (candidate.account, grant.priority, size, Reverse((grant.revision, grant.id)))
         });
+        let mut end = 0;
+        let by_account = candidates.chunk_by(|a, b| a.account == b.account).filter_map(|own| {
+            end += own.len();
+            Some((
+                end - own.len()..end,
+                own.iter().map(|it| (it.grant.revision, it.grant.id)).max()?,
+            ))
+        });
+        let (by_account, excess) = (by_account.collect(), ledger.excess.clone());
         let weights = ledger.accounts.iter().zip(active).filter(|(_, active)| *active);
         let weights = weights.map(|(one, _)| u128::from(one.tenant.weight)).sum();
         let (before, shortfall) =
             ((kept.clone(), pending_free.clone()), vec![0; pending_free.len()]);
-        Self { candidates, kept, weights, pending_free, victims: Vec::new(), before, shortfall }
+        Self {
+            candidates,
+            by_account,
+            excess,
+            kept,
+            weights,
+            pending_free,
+            victims: Vec::new(),
+            before,
+            shortfall,
+        }
     }
 
     /// Tries to cover a request from available capacity and revocations, choosing victims as
@@ -157,19 +182,36 @@ impl<'a> Preemption<'a> {
     /// changes.
     fn serve(&mut self, ledger: &Ledger<'_>, queued: &QueuedRequest<'_>) -> bool {
         let lacks: Vec<u64> = (0..queued.amount.len())
-            .map(|at| queued.amount[at].saturating_sub(ledger.available(at)))
+            .map(|at| match queued.amount[at] {
+                0 => 0,
+                amount => {
+                    amount.saturating_sub(ledger.available(at)).saturating_add(self.excess[at])
+                }
+            })
             .collect();
         let mut missing = lacks.clone();
         subtract(&mut missing, &self.pending_free);
         let (victims_before, kept_before) = (self.victims.len(), self.kept.clone());
-        let count = self.candidates.len();
-        let tries = VictimClass::ALL.into_iter();
-        let tries = tries.flat_map(|class| (0..count).map(move |at| (class, at)));
-        for (class, at) in tries {
-            if missing.iter().all(|missing| *missing == 0) {
-                break;
+        for class in VictimClass::ALL {
+            while let Some((at, resource)) = self.choose(ledger, queued, class, &missing) {
+                let candidate = &mut self.candidates[at];
+                let before = self.kept[candidate.account].clone();
+                subtract(&mut self.kept[candidate.account], &candidate.amount);
+                candidate.freed = freed(
+                    &before,
+                    &self.kept[candidate.account],
+                    &ledger.accounts[candidate.account].guarantee,
+                );
+                candidate.taken = Some(class);
+                subtract(&mut missing, &candidate.freed);
+                let (request, tenant) = (queued.request.id, queued.request.tenant.clone());
+                let reason = RevocationReason::Preempted {
+                    request,
+                    tenant,
+                    resource: ledger.names[resource].clone(),
+                };
+                self.victims.push(Victim { candidate: at, reason });
             }
-            self.consider(ledger, queued, (class, at), &mut missing);
         }
         if missing.iter().any(|missing| *missing > 0) {
             for victim in self.victims.drain(victims_before..) {
@@ -183,57 +225,77 @@ impl<'a> Preemption<'a> {
         }
         subtract(&mut self.pending_free, &lacks);
         add(&mut self.shortfall, &lacks);
+        queued.resources().for_each(|at| self.excess[at] = 0);
         true
     }
 
-    /// Makes a candidate a victim if it frees a missing resource and qualifies on `class`.
-    fn consider(
-        &mut self,
+    /// Returns the next victim of a class, and a missing resource that it frees. Its tenant is chosen first, so that one
+    /// tenant's priorities affect no other.
+    fn choose(
+        &self,
         ledger: &Ledger<'_>,
         queued: &QueuedRequest<'_>,
-        (class, at): (VictimClass, usize),
-        missing: &mut [u64],
-    ) {
-        let Candidate { account, amount, taken, .. } = &self.candidates[at];
-        let (account, kept) = (*account, &self.kept[*account]);
-        if taken.is_some() || account == queued.account {
-            return;
+        class: VictimClass,
+        missing: &[u64],
+    ) -> Option<(usize, usize)> {
+        if missing.iter().all(|it| *it == 0) {
+            return None;
         }
-        let guarantee = &ledger.accounts[account].guarantee;
-        let mut left = kept.clone();
-        subtract(&mut left, amount);
-        let freed = freed(kept, &left, guarantee);
-        let needed = (0..amount.len()).filter(|at| amount[*at] > 0 && missing[*at] > 0);
-        let needed: Vec<usize> = needed.collect();
-        let Some(first) = needed.iter().copied().find(|at| freed[*at] > 0) else { return };
-        let has_guarantee = || needed.iter().all(|at| left[*at] >= guarantee[*at]);
-        let holds = match class {
-            VictimClass::AboveFairShare => {
-                has_guarantee()
-                    && ledger.weighted_share(account, kept) > Share::new(1, self.weights)
+        let tenants = self.by_account.iter().filter_map(|(range, newest)| {
+            let account = self.candidates[range.start].account;
+            let share = ledger.weighted_share(account, &self.kept[account]);
+            let is_exempt = account == queued.account
+                || class == VictimClass::AboveFairShare && share <= Share::new(1, self.weights);
+            (!is_exempt).then(|| {
+                (
+                    (ledger.accounts[account].tenant.priority, Reverse((share, *newest))),
+                    range.clone(),
+                )
+            })
+        });
+        let mut tenants: Vec<_> = tenants.collect();
+        tenants.sort_by_key(|(order, _)| *order);
+        tenants.into_iter().find_map(|(_, range)| self.choose_among(ledger, range, class, missing))
+    }
+
+    /// Of one tenant's grants with the lowest priority, returns the smallest that frees all that is missing, or else the largest.
+    fn choose_among(
+        &self,
+        ledger: &Ledger<'_>,
+        range: Range<usize>,
+        class: VictimClass,
+        missing: &[u64],
+    ) -> Option<(usize, usize)> {
+        let mut largest: Option<(usize, usize)> = None;
+        for at in range.filter(|at| self.candidates[*at].taken.is_none()) {
+            let Candidate { grant, account, amount, .. } = &self.candidates[at];
+            let best = largest.map(|(at, _)| &self.candidates[at]);
+            if best.is_some_and(|it| it.grant.priority < grant.priority) {
+                break;
             }
-            VictimClass::AboveGuarantee => has_guarantee(),
-            VictimClass::PartlyGuaranteed => true,
-        };
-        if !holds {
-            return;
+            let (kept, guarantee) = (&self.kept[*account], &ledger.accounts[*account].guarantee);
+            let frees = |at: usize| amount[at].min(kept[at].saturating_sub(guarantee[at]));
+            let needed = || (0..amount.len()).filter(|at| amount[*at] > 0 && missing[*at] > 0);
+            let qualifies = class == VictimClass::PartlyGuaranteed
+                || needed().all(|at| frees(at) == amount[at]);
+            let Some(resource) = needed().find(|at| qualifies && frees(*at) > 0) else { continue };
+            if (0..amount.len()).all(|at| frees(at) >= missing[at]) {
+                return Some((at, resource));
+            }
+            if best.is_none_or(|it| it.amount != *amount) {
+                largest = Some((at, resource));
+            }
         }
-        subtract(missing, &freed);
-        self.kept[account] = left;
-        self.candidates[at].taken = Some(class);
-        self.candidates[at].freed = freed;
-        let (request, tenant) = (queued.request.id, queued.request.tenant.clone());
-        let resource = ledger.names[first].clone();
-        let reason = RevocationReason::Preempted { request, tenant, resource };
-        self.victims.push(Victim { candidate: at, reason });
+        largest
     }
 
     /// Spares the victims without which every request still fits, starting with the least
     /// preferred. Repeats until none is spared, because the remaining victims may then count for
     /// more.
     fn spare(&mut self, ledger: &Ledger<'_>) {
-        let mut order: Vec<usize> = self.victims.iter().map(|victim| victim.candidate).collect();
-        order.sort_unstable_by_key(|at| Reverse((self.candidates[*at].taken, *at)));
+        let mut order: Vec<usize> =
+            self.victims.iter().rev().map(|victim| victim.candidate).collect();
+        order.sort_by_key(|at| Reverse(self.candidates[*at].taken));
         loop {
             let mut surplus = self.count(ledger);
             let before = order.len();
@@ -268,6 +330,29 @@ impl<'a> Preemption<'a> {
         pending_free
     }
 
+    /// Returns the unclaimed revocations that no other request counts on.
+    fn restore(
+        &mut self,
+        ledger: &Ledger<'_>,
+        view: &PoolView<'_>,
+        context: &Context,
+    ) -> Vec<GrantId> {
+        let mut surplus = self.count(ledger);
+        let mut unclaimed: Vec<_> =
+            view.grants.iter().filter(|it| context.unclaimed.contains(&it.id)).collect();
+        unclaimed.sort_by_key(|it| (it.revision, it.id));
+        unclaimed.retain(|grant| {
+            let amount = ledger.dense(&grant.amount);
+            let is_spare =
+                (0..amount.len()).all(|at| self.shortfall[at] == 0 || amount[at] <= surplus[at]);
+            if is_spare {
+                subtract(&mut surplus, &amount);
+            }
+            is_spare
+        });
+        unclaimed.into_iter().map(|it| it.id).collect()
+    }
+
     fn until_ms(&self, view: &PoolView<'_>) -> u64 {
         let under_way = view.grants.iter().filter_map(|grant| grant.grace_end_ms).max();
         let begins = (!self.victims.is_empty()).then(|| grace_end_ms(view));
@@ -297,10 +382,6 @@ fn freed(kept: &[u64], left: &[u64], guarantee: &[u64]) -> Vec<u64> {
 
 fn grace_end_ms(view: &PoolView<'_>) -> u64 {
     view.now_ms.saturating_add(view.policy.grace_ms)
-}
-
-fn add(to: &mut [u64], amount: &[u64]) {
-    to.iter_mut().zip(amount).for_each(|(to, amount)| *to = to.saturating_add(*amount));
 }
 
 fn subtract(from: &mut [u64], amount: &[u64]) {

@@ -91,7 +91,9 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PolicyRecord) -> Eff
 
 fn unsaved<'a>(partition: &'a Partition, record: &PolicyRecord) -> Effect<'a> {
     let owner = &partition.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
-    let text = format!("worker {owner} could not save it, so the balancer leaves it there");
+    let text = format!(
+        "worker {owner} could not save it, so the balancer leaves it there for ten minutes"
+    );
     Some(("unsaved", Some(owner), None, text))
 }
 

@@ -8,7 +8,7 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PolicyRecord, Standing, of_partition,
+            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PolicyRecord, Standing, lifetime, of_partition,
             of_partitions, of_partitions_where, ownership_options,
         },
         status,
@@ -45,12 +45,21 @@ pub(super) struct Ties {
     pub(super) closed: BTreeSet<u32>,
     /// Those of them that cannot load.
     pub(super) failing: BTreeSet<u32>,
-    /// The session of each worker, and whether it serves a partition. Empty unless some partition was given back.
-    pub(super) loaders: BTreeMap<u32, (SessionId, bool)>,
+    /// By worker. Empty unless some partition was given back recently.
+    loaders: BTreeMap<u32, Loader>,
     /// The groups whose members may not share a zone.
     pub(super) strict: BTreeSet<u32>,
     /// The fleets that expect workers back, and so make no optional moves.
     pub(super) waiting: BTreeSet<usize>,
+}
+
+/// What is known of a worker's ability to load.
+#[derive(Debug, Clone, Copy)]
+struct Loader {
+    session: SessionId,
+    registered_ms: u64,
+    /// Whether it serves any partition.
+    serves: bool,
 }
 
 /// What the policies say about one partition.
@@ -67,10 +76,12 @@ pub(super) struct Tie {
     pub(super) suspicion: usize,
     /// The worker that it is to have to itself.
     pub(super) probation: Option<u32>,
-    /// The workers that could not load or serve it, the latest last.
+    /// The workers that could not load or serve it, the latest last, except one that serves it now.
     pub(super) failed_on: Vec<u32>,
-    /// How many owners in a row gave it back, if it has no owner yet.
+    /// How many owners in a row gave it back, if the last one did and it has no other yet.
     pub(super) given_back: usize,
+    /// When it was last given back, until it has recovered.
+    pub(super) failed_ms: Option<u64>,
     /// If it has failed so often that all other workers are likely to fail too: the newest of those sessions. A later
     /// one may run a fixed release.
     pub(super) hopeless_until: Option<SessionId>,
@@ -120,7 +131,7 @@ impl ClusterView {
         ties.returners = holds.returners.iter().filter_map(|it| self.worker(it)).collect();
         ties.closed = holds.closed.iter().filter_map(|it| self.worker(it)).collect();
         ties.failing = holds.failing.iter().filter_map(|it| self.worker(it)).collect();
-        if ties.of.values().any(|it| it.given_back > 0) {
+        if ties.of.values().any(|it| it.failed_ms.is_some()) {
             let loader = |it: u32| Some((it, loader(state, &self.workers[it as usize].name)?));
             ties.loaders = self.worker_numbers().filter_map(loader).collect();
         }
@@ -139,10 +150,13 @@ impl ClusterView {
         let probation = holds.probation.get(id);
         let claims = probation.into_iter().chain(&record.pinned).chain(former);
         let (sessions, failures) = (&record.failures.sessions, record.failures.count as usize);
-        let is_unowned = state.partition(id).is_some_and(|it| it.owner.is_none());
-        let given_back = if is_unowned { failures } else { 0 };
+        let is = |wanted| status::of_partition(state, id).is_some_and(|it| it.state == wanted);
+        let given_back = if is(OwnerState::Failed) { failures } else { 0 };
         let is_hopeless = given_back >= FAILED_SESSIONS_MAX;
-        let failed_on = sessions.iter().filter_map(|it| state.bound_to(*it));
+        let owner = state.partition(id).and_then(|it| it.owner.as_ref());
+        let server = owner.filter(|_| is(OwnerState::Serving)).map(|it| it.session);
+        let failed_on = sessions.iter().filter(|it| Some(**it) != server);
+        let failed_on = failed_on.filter_map(|it| state.bound_to(*it));
         let failed_on = failed_on.flatten().filter_map(Key::id::<Worker>);
         Tie {
             claims: claims.filter_map(|name| self.worker(name)).collect(),
@@ -156,6 +170,7 @@ impl ClusterView {
             probation: probation.and_then(|name| self.worker(name)),
             failed_on: failed_on.filter_map(|name| self.worker(&name)).collect(),
             given_back,
+            failed_ms: (failures > 0).then_some(record.failures.last_ms),
             hopeless_until: sessions.iter().copied().max().filter(|_| is_hopeless),
             is_orphan: holds.orphans.contains(id),
             held: holds.held.get(id).map(|it| it.cause),
@@ -175,10 +190,18 @@ impl ClusterView {
         };
         let failures = tie.failed_on.iter().position(|it| *it == worker).map_or(0, |at| at + 1);
         let is_own = tie.probation == Some(worker);
-        let loader = self.ties.loaders.get(&worker).filter(|_| tie.given_back > 0);
-        let is_hopeless = |(session, _): &(SessionId, bool)| {
+        let loader = self.ties.loaders.get(&worker);
+        // A worker that is newer than the failure may run a fixed release. It must keep the rank with which a move to it was
+        // planned when the partition is released, or the move would be repeated.
+        let is_unproven = |it: &Loader| {
+            let home = self.partitions[partition as usize].worker.as_ref();
+            let was_there = tie.failed_ms.is_some_and(|at_ms| it.registered_ms <= at_ms);
+            let is_home = home == Some(&self.workers[worker as usize].name);
+            !it.serves && (tie.given_back > 0 || was_there && !is_home)
+        };
+        let is_hopeless = |Loader { session, .. }: &Loader| {
             // Failures on workers that serve nothing say little about the partition, until it could have tried them all.
-            let serves = |it: &u32| self.ties.loaders.get(it).is_some_and(|(_, serves)| *serves);
+            let serves = |it: &u32| self.ties.loaders.get(it).is_some_and(|it| it.serves);
             let is_to_blame = tie.failed_on.iter().any(serves)
                 || tie.given_back >= FAILED_SESSIONS_MAX + 2 * self.workers.len();
             let is_failing = self.ties.failing.contains(&worker);
@@ -186,7 +209,7 @@ impl ClusterView {
         };
         let reasons = [
             (JUST_RETURNED, !is_own && tie.is_orphan && self.ties.returners.contains(&worker)),
-            (UNPROVEN, !is_own && loader.is_some_and(|(_, serves)| !serves)),
+            (UNPROVEN, !is_own && loader.is_some_and(is_unproven)),
             (CLOSED, !is_own && is_closed),
             (LIKELY_TO_FAIL, loader.is_some_and(is_hopeless)),
         ];
@@ -200,13 +223,14 @@ impl ClusterView {
     }
 }
 
-/// Returns a worker's session, and whether it serves any partition.
-fn loader(state: &State, worker: &Name) -> Option<(SessionId, bool)> {
+fn loader(state: &State, worker: &Name) -> Option<Loader> {
     let is_served = |id: PartitionId| {
         status::of_partition(state, &id).is_none_or(|it| it.state == OwnerState::Serving)
     };
     let serves = owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()).any(is_served);
-    Some((state.worker(worker)?.session?, serves))
+    let (session, registered_ms) =
+        (state.worker(worker)?.session?, lifetime(state, worker).registered_ms);
+    Some(Loader { session, registered_ms, serves })
 }
 
 impl Draft<'_> {

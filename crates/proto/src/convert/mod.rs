@@ -11,6 +11,7 @@ mod alert;
 pub mod connection;
 pub mod header;
 pub mod key;
+mod lease;
 pub mod network;
 pub mod plan;
 pub mod pool;

@@ -124,6 +124,8 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             error: status.error.clone(),
             failures: status.failures,
         }),
+        TypedRecord::AllocationStatus(_, status) => Value::AllocationStatus(status.into()),
+        TypedRecord::PoolUnits(_, pool) => Value::PoolUnits(pool.into()),
         TypedRecord::Member(_, member) => Value::Member(v1::MemberRecord {
             peer_address: member.peer.clone(),
             client_address: member.client.clone(),
@@ -188,6 +190,10 @@ fn read_value(
         Value::PartitionStatus(status) => {
             Record::PartitionStatus(Arc::new(read_status(status).within("partition_status")?))
         }
+        Value::AllocationStatus(it) => {
+            Record::AllocationStatus(Arc::new(it.try_into().within("allocation_status")?))
+        }
+        Value::PoolUnits(it) => Record::PoolUnits(Arc::new(it.try_into().within("pool_units")?)),
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,
             client: member.client_address,

@@ -11,6 +11,8 @@ from quorate.builtin_components import builtin
 from quorate.client import Client
 from quorate.components import Send, process, source
 from quorate.errors import (
+    GrantLost,
+    GrantTimeout,
     LockLost,
     LockTimeout,
     MessageFailed,
@@ -21,7 +23,9 @@ from quorate.errors import (
     Unavailable,
 )
 from quorate.failures import Refuse, Retry
+from quorate.grants import Grant
 from quorate.network import Network
+from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
 from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
@@ -31,11 +35,15 @@ from quorate.worker import Worker, run
 __version__ = importlib.metadata.version("quorate")
 
 __all__ = [
+    "Allocation",
     "AppliedNetwork",
     "Change",
     "Changes",
     "Client",
     "Condition",
+    "Grant",
+    "GrantLost",
+    "GrantTimeout",
     "Hold",
     "Leader",
     "Leadership",
@@ -47,11 +55,13 @@ __all__ = [
     "Network",
     "NotFound",
     "OutcomeUnknown",
+    "Pool",
     "QuorateError",
     "Record",
     "Refuse",
     "Rejected",
     "Retry",
+    "Revocation",
     "Route",
     "Router",
     "Send",
@@ -64,6 +74,7 @@ __all__ = [
     "StatefulShards",
     "States",
     "Step",
+    "Tenant",
     "TransactionResult",
     "Unavailable",
     "WarmUp",

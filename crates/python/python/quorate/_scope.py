@@ -9,7 +9,7 @@ from quorate import _native
 class Scope:
     """From `begin` to `end` the task that called them works for something that is held."""
 
-    def __init__(self, held: _native.HeldLock) -> None:
+    def __init__(self, held: _native.HeldLock | _native.HeldGrant) -> None:
         self._held = held
         self._is_lost = False
 
@@ -17,7 +17,7 @@ class Scope:
         """The work begins."""
         task = asyncio.current_task()
         if task is None:
-            raise RuntimeError("a lock must be acquired inside a task")
+            raise RuntimeError("a lock or a grant must be acquired inside a task")
         self._task, self._cancelling = task, task.cancelling()
         self._looking = asyncio.create_task(self._look())
 

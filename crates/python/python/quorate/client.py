@@ -1,9 +1,10 @@
 """The client of a cluster."""
 
+import json
 import os
 import pathlib
 import random
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Self
 
@@ -11,7 +12,9 @@ from quorate import _logs, _native
 from quorate._native import AppliedNetwork, Condition, Hold, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate._tasks import pause
+from quorate.grants import Grant
 from quorate.network import Network
+from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
 from quorate.sessions import Leadership, Lock, Session
 from quorate.sharding import Router, Shards
 from quorate.singletons import Singleton, SingletonContext
@@ -206,6 +209,69 @@ class Client:
         """Who leads; None: nobody."""
         found: Leader | None = await self.native.leader(f"elections/{election}")
         return found
+
+    def acquire(
+        self,
+        pool: str,
+        amount: Mapping[str, Amount] | None = None,
+        /,
+        *,
+        tenant: str | None = None,
+        priority: int = 0,
+        wait: float | None = None,
+        ttl: float = 10.0,
+        **resources: Amount,
+    ) -> Grant:
+        """Resources of a pool, to be acquired by `with` after at most `wait` seconds: `acquire("gpus", gpu=2)`.
+
+        A pool without tenants needs no `tenant`. If this program dies, others get the resources after `ttl` seconds.
+        """
+        return Grant(self.native.pool(pool), amounts({**(amount or {}), **resources}), (tenant or "", priority), (wait, ttl))
+
+    async def create_pool(
+        self,
+        name: str,
+        capacity: Capacity,
+        *,
+        tenants: Mapping[str, Tenant] | None = None,
+        grace: float | None = None,
+        starving_after: float | None = None,
+        idle_timeout: float | None = None,
+    ) -> None:
+        """Creates or replaces a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
+
+        The times are in seconds, and default to 30, 30 and never. With 0, the last two mean never, but leases
+        are always protected from starvation.
+        """
+        times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
+        await self.native.pool(name).change(change(capacity, tenants or {}, (), **times), True)
+
+    async def set_pool(
+        self,
+        name: str,
+        capacity: Capacity | None = None,
+        *,
+        tenants: Mapping[str, Tenant] | None = None,
+        remove_tenants: Iterable[str] = (),
+        grace: float | None = None,
+        starving_after: float | None = None,
+        idle_timeout: float | None = None,
+    ) -> None:
+        """Changes the given settings of a pool and its tenants, atomically. A busy pool can shrink."""
+        times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
+        await self.native.pool(name).change(change(capacity or {}, tenants or {}, remove_tenants, **times), False)
+
+    async def delete_pool(self, name: str) -> None:
+        """Deletes a pool that has no allocations, and that no network names."""
+        await self.native.pool(name).delete()
+
+    async def pools(self) -> list[Pool]:
+        """All pools, with what is granted."""
+        return [Pool(**it) for it in json.loads(await self.native.pools())]
+
+    async def allocations(self, pool: str) -> list[Allocation]:
+        """The grants and requests of a pool, oldest first."""
+        return [Allocation(**it) for it in json.loads(await self.native.pool(pool).allocations())]
 
     def singleton(self, name: str, job: Callable[[SingletonContext], Any], *, ttl: float = 10.0) -> Singleton:
         """Within the `with`, runs `job` in the background while this copy leads the election `name`: on one copy at a time.

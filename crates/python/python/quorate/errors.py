@@ -40,5 +40,13 @@ class LockLost(QuorateError):
     """A lock or a leadership is not held any more: others may have it."""
 
 
+class GrantTimeout(QuorateError):
+    """A pool did not grant a request in time. The message says why it waited."""
+
+
+class GrantLost(QuorateError):
+    """A grant was revoked or lost before the work was done, or its request was withdrawn."""
+
+
 class MessageFailed(QuorateError):
     """A message that was sent to a network, or something that came of it, failed."""

@@ -32,15 +32,22 @@ class Network:
         partitions: int | None = None,
         dead_letter_overflow: Literal["drop", "block"] | None = None,
         ownership: Mapping[str, int | str] | None = None,
+        pool: str | None = None,
+        tenant: str | None = None,
+        wait_for_grant: bool = False,
     ) -> None:
         """With `dead_letter_overflow="block"`, a full dead-letter queue pauses processing instead of dropping messages.
 
         `ownership` has the keys of that section of a network file, such as `{"restart_grace_ms": 30_000}`.
+
+        With a `pool` and a `tenant`, the `needs` of its processes are allocated there. With `wait_for_grant`, they run only
+        while that is granted.
         """
         self._ownership = dict(ownership or {})
         self.name = name
         self.components: dict[str, Component] = {}
-        policy = {"partitions": partitions, "dead_letter_overflow": dead_letter_overflow}
+        policy = {"partitions": partitions, "dead_letter_overflow": dead_letter_overflow, "pool": pool, "tenant": tenant}
+        policy["wait_for_grant"] = wait_for_grant or None
         self._policy = {key: value for key, value in policy.items() if value is not None}
         self._processes: dict[str, dict[str, Any]] = {}
         self._connections: list[dict[str, Any]] = []

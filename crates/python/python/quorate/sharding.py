@@ -1,5 +1,6 @@
 """Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
 
+import logging
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, Self
@@ -190,6 +191,7 @@ async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> 
         call.finish(None, repr(error))
         if not isinstance(error, Exception):
             raise
+        logging.getLogger("quorate").warning("the %s of shard %d failed", call.kind, call.number, exc_info=True)
 
 
 class StatefulShards:

@@ -259,6 +259,11 @@ fn unguarded(shards: &[Shard]) -> impl Future<Output = ()> + use<> {
 
 /// Runs `save`, or has the host read and drop `Leaving`.
 fn save<'a>(owner: &'a Owner, owned: &mut Owned<'a>, is_idle: bool) -> BoxFuture<'a, Outcome> {
+    let is_running = |it: &Serving<'_>| it.task.as_ref().is_some_and(|it| !it.is_finished());
+    let loss = (!is_idle).then_some(match owned.serving.iter().any(is_running) {
+        true => "it was saved while its task still ran, after the handoff timeout",
+        false => "it was saved while a request still held it",
+    });
     let saves = owned.serving.iter_mut().map(|serving| {
         serving.task = None;
         let (shard, state) = (serving.shard.clone(), serving.state.clone());
@@ -275,7 +280,6 @@ fn save<'a>(owner: &'a Owner, owned: &mut Owned<'a>, is_idle: bool) -> BoxFuture
             Ok(())
         }
     });
-    let loss = (!is_idle).then_some("it was saved while a request still held it");
     try_join_all(saves.collect::<Vec<_>>()).map(move |it| Outcome::Saved(it.map(|_| loss))).boxed()
 }
 

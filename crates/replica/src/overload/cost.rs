@@ -132,6 +132,7 @@ fn is_control(command: &Command) -> bool {
             | Command::CloseSession { .. }
             | Command::Evict(_)
             | Command::Policy(_)
+            | Command::Pool(quorate_core::internal::lease::PoolCommand::Report(..))
             | Command::RegisterWorker(_)
             | Command::DrainWorker { .. }
             | Command::LeaveWorker { .. }

@@ -1,4 +1,4 @@
-// Tables of workers, pools, sessions, locks and past changes.
+// Tables of workers, sessions, locks and past changes.
 
 import { call, callList, follow, poll, retry } from "./api.js";
 import { el, pairs, percent, soon } from "./dom.js";
@@ -41,34 +41,6 @@ export async function workers(place, signal, access) {
     cordoned.textContent = cordons.workers.length ? `Cordoned: ${cordons.workers.join(", ")}` : "";
     holds.replaceChildren(...describeHolds(held.holds ?? []));
   }, signal);
-}
-
-export async function pools(place, signal) {
-  const poolTable = new Table([
-    { name: "Pool", value: (row) => row.name },
-    { name: "Capacity", value: (row) => pairs(row.capacity) },
-    { name: "Granted", value: (row) => pairs(row.granted) },
-    { name: "Tenants", value: (row) => Object.keys(row.tenants).join(" ") },
-  ], { key: (row) => row.name, version: (row) => pairs(row.granted), empty: "No pools. Create one with `quorate pool create NAME --capacity cpu=8`." });
-  const allocationTable = new Table([
-    { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
-    { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },
-    { name: "Holder", value: (row) => row.owner },
-  ], { key: (row) => row.id, version: (row) => row.state, empty: "No allocations." });
-  place.append(el("h1", {}, "Pools"), poolTable.element, el("h2", {}, "Allocations"), allocationTable.element);
-  const records = new Records(() => {
-    const allocations = records.values("allocation");
-    const granted = new Map();
-    for (const { pool, state, amount } of allocations) {
-      if (state === "waiting") continue;
-      const sum = granted.get(pool) ?? {};
-      for (const [name, value] of Object.entries(amount)) sum[name] = (sum[name] ?? 0) + value;
-      granted.set(pool, sum);
-    }
-    poolTable.update(records.values("pool").map((pool) => ({ ...pool, granted: granted.get(pool.name) ?? {} })));
-    allocationTable.update(allocations);
-  });
-  await records.follow({ kinds: ["pool", "allocation"] }, signal);
 }
 
 export async function sessions(place, signal) {

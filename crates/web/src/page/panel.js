@@ -85,7 +85,7 @@ function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, o
     el("h2", {}, "Why is it here?"), el("p", {}, ...here),
     leaving && el("p", { class: "warn" }, `It is moving: ${leaving} was asked to release it.`),
     el("h2", {}, "Why not elsewhere?"),
-    others.length ? rows(others, (other) => [other.worker, verdict(other)]) : el("p", {}, "There is no other worker."),
+    others.length ? rows(others, (other) => [other.worker, verdict(other, !worker || load > fair)]) : el("p", {}, "There is no other worker."),
     el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
   ];
 }
@@ -93,10 +93,11 @@ function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, o
 const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
 
 /** The same reasons as in `quorate partition explain`. */
-function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }) {
+function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }, isWanting) {
   if (blocked) return blocked.text;
   if (over > 0) return `its load would be ${percent(load)}, above the balancer's limit of ${percent(load - over)}`;
   if (traffic > 0) return `would add ${byteRate(traffic)} of cross-worker traffic`;
+  if (traffic === 0 && isWanting) return "it fits, but a hold, a failed load, a cooldown or the tolerance of balancing takes precedence";
   if (traffic === 0) return "no gain: cross-worker traffic would stay the same";
   return `would save ${byteRate(traffic)} of cross-worker traffic, but even loads, the cost of a move, a cooldown or a pause in balancing take precedence`;
 }

@@ -16,8 +16,8 @@ use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, Take},
     net::unix::pipe,
-    sync::oneshot,
-    time::{MissedTickBehavior, interval, sleep},
+    sync::{oneshot, watch},
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Grace period between SIGTERM and SIGKILL. Shortened if the worker's session TTL is short.
-const GRACE: Duration = Duration::from_secs(2);
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(2);
 /// Without this variable, Python buffers its output until 8 KiB have accumulated.
 const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 
@@ -76,6 +76,8 @@ impl GuardedCommand {
             ("QUORATE_PARTITION", partition.id().to_string()),
             ("QUORATE_EPOCH", partition.epoch().to_string()),
         ];
+        environment
+            .extend(context.units.iter().map(|(name, value)| (name.as_str(), value.clone())));
         if spec.is_streaming && std::env::var_os(UNBUFFERED).is_none() {
             environment.push((UNBUFFERED, "1".to_owned()));
         }
@@ -90,17 +92,20 @@ impl GuardedCommand {
             environment: &environment,
             groups: &groups.unwrap_or_default(),
             until: until(context),
-            grace: Pace::of(context.session_ttl).grace.min(GRACE),
+            grace: Pace::of(context.session_ttl).grace.min(STOP_GRACE),
             stdin: reader.as_fd(),
             stdout: Stdio::piped(),
         })?;
         let stdout = guard.stdout().ok_or_else(|| Failure::retry("its output cannot be read"))?;
-        let stdout = OutputPipe::new(stdout.into_owned_fd()?)?;
+        let stdout = stdout.into_owned_fd()?;
+        // A command that prints while it stops must not die of a broken pipe.
+        let (kept_open, stdout) = (stdout.try_clone()?, OutputPipe::new(stdout)?);
         let stop = CancellationToken::new();
         let (exit_sender, ending) = oneshot::channel();
         let program = spec.command.first().cloned().unwrap_or_default();
         // Stopping the process waits for this task.
-        context.tasks.spawn(supervise(guard, program, context.clone(), stop.clone(), exit_sender));
+        let supervised = supervise(guard, program, context.clone(), stop.clone(), exit_sender);
+        context.tasks.spawn(supervised.map(move |()| drop(kept_open)));
         Ok(Self {
             stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
             stdout: LineReader::new(stdout.take(u64::MAX), line_bytes_max),
@@ -171,6 +176,18 @@ fn until(context: &ProcessContext) -> Duration {
     now + context.partition.borrow().remaining()
 }
 
+/// Waits for the grace period of a command that was asked to stop: that of a revocation, or else the usual one.
+async fn grace(mut kill_at: watch::Receiver<Option<Instant>>) {
+    let usual = Instant::now() + STOP_GRACE;
+    loop {
+        let until = kill_at.borrow_and_update().unwrap_or(usual);
+        tokio::select! {
+            () = sleep_until(until) => return,
+            Ok(()) = kill_at.changed() => {}
+        }
+    }
+}
+
 /// Extends the guard's deadline and forwards stop signals until the command exits.
 async fn supervise(
     mut guard: Guard,
@@ -182,7 +199,7 @@ async fn supervise(
     let mut ticks = interval(Pace::of(context.session_ttl).told_every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut term = pin!(stop.cancelled().fuse());
-    let mut kill = pin!(stop.cancelled().then(|()| sleep(GRACE)).fuse());
+    let mut kill = pin!(stop.cancelled().then(|()| grace(context.kill_at.clone())).fuse());
     let ended = loop {
         tokio::select! {
             news = guard.news() => match news {

@@ -20,6 +20,7 @@ use quorate_core::{internal::invisible_character, text_file};
 use quorate_http::RequestOptions;
 use serde::Deserialize;
 
+pub(crate) use self::guarded::STOP_GRACE;
 #[cfg(feature = "nats")]
 pub(crate) use self::json::encode_payload;
 use self::{

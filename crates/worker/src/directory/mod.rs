@@ -22,9 +22,8 @@ use quorate_client::{
     internal::Mirror,
 };
 use quorate_core::{
-    Allocation, AllocationState, Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Holder,
-    Key, Kind, Name, Network, Partition, PartitionId, PartitionState, ProcessEdge, Record,
-    Resources, Settings, Worker,
+    Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Key, Kind, Name, Network, Partition,
+    PartitionId, PartitionState, ProcessEdge, Record, Resources, Settings, Worker,
     component::names_components,
     internal::{Shard, logical_id, logical_name},
 };
@@ -63,13 +62,6 @@ pub(crate) enum Feed {
     Network(Name),
     /// The record of a network and its options, as of one revision. Each snapshot is complete.
     Definition(Name),
-    /// A pool's grants to a network's partitions.
-    Grants {
-        /// The network.
-        network: Name,
-        /// The pool.
-        pool: Name,
-    },
 }
 
 impl Feed {
@@ -85,10 +77,6 @@ impl Feed {
                 let key_prefix = options_key(name).into();
                 Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() }
             }
-            Self::Grants { network: _, pool } => {
-                let key_prefix = format!("{pool}/").into();
-                Filter { kinds: vec![Kind::Allocation], key_prefix, ..Filter::default() }
-            }
         }
     }
 
@@ -101,9 +89,7 @@ impl Feed {
     pub(crate) fn is_of(&self, name: &Name) -> bool {
         match self {
             Self::Workers => false,
-            Self::Network(network) | Self::Definition(network) | Self::Grants { network, .. } => {
-                network == name
-            }
+            Self::Network(network) | Self::Definition(network) => network == name,
         }
     }
 }
@@ -123,10 +109,6 @@ struct NetworkView {
     cyclic: BTreeSet<(Name, Name)>,
     /// The edges, by receiving process.
     inbound: BTreeMap<Name, Vec<ProcessEdge>>,
-    /// The partitions whose required allocation is granted, by allocation key.
-    granted: BTreeMap<Key, u32>,
-    /// The pool whose grants have been loaded completely.
-    knows_grants_of: Option<Name>,
 }
 
 /// An outgoing connection of one of this worker's partitions, with its stored status.
@@ -152,11 +134,6 @@ impl Directory {
         let mut mirror = self.feeds.remove(feed).unwrap_or_default();
         let is_complete = mirror.apply(event, |key, _, new| self.record(feed, key, new)).is_some();
         self.feeds.insert(feed.clone(), mirror);
-        if let Feed::Grants { network, pool } = feed
-            && is_complete
-        {
-            self.networks.entry(network.clone()).or_default().knows_grants_of = Some(pool.clone());
-        }
         is_complete
     }
 
@@ -164,9 +141,6 @@ impl Directory {
         match feed {
             Feed::Network(name) | Feed::Definition(name) => {
                 self.networks.entry(name.clone()).or_default().record(key, current);
-            }
-            Feed::Grants { network, .. } => {
-                self.networks.entry(network.clone()).or_default().grant(network, key, current);
             }
             Feed::Workers => {
                 let Some(name) = key.id::<Worker>() else { return };
@@ -184,28 +158,21 @@ impl Directory {
         self.feeds.retain(|feed, _| !feed.is_of(network));
     }
 
-    /// Returns the feed of the grants that a network's partitions wait for, or `None` if they start
-    /// immediately.
-    pub(crate) fn grants(&self, network: &Name) -> Option<Feed> {
-        let view = self.networks.get(network)?;
-        let waits = view.options.as_ref().is_some_and(|options| options.wait_for_grant);
-        let pool = view.network.as_ref()?.spec.policy.pool.clone().filter(|_| waits)?;
-        Some(Feed::Grants { network: network.clone(), pool })
+    /// Returns the pool whose grant a partition needs before it runs, and its demand. The outer `None` means that this is not
+    /// known yet.
+    pub(crate) fn requirement(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {
+        let view = self.networks.get(&id.network)?;
+        let (waits, demand) =
+            (view.options.as_ref()?.wait_for_grant, &view.partitions.get(&id.index)?.demand);
+        let pool = view.network.as_ref()?.spec.policy.pool.as_ref();
+        Some(pool.filter(|_| waits && !demand.is_empty()).map(|pool| (pool, demand)))
     }
 
-    /// Returns whether a partition must not start yet because its pool has not granted its needs.
-    pub(crate) fn waits_for_grant(&self, id: &PartitionId) -> bool {
-        let view = self.networks.get(&id.network);
-        self.grants(&id.network).is_some()
-            && view.is_none_or(|view| !view.granted.values().any(|index| *index == id.index))
-    }
-
-    /// Returns whether a pool has revoked a partition's grant, so that the partition must stop.
-    pub(crate) fn lost_grant(&self, id: &PartitionId) -> bool {
-        let Some(Feed::Grants { network, pool }) = self.grants(&id.network) else { return false };
-        let view = self.networks.get(&network);
-        view.is_some_and(|view| view.knows_grants_of.as_ref() == Some(&pool))
-            && self.waits_for_grant(id)
+    /// Returns whether the partition has this process.
+    pub(crate) fn is_placed(&self, name: &ProcessName, partition: &PartitionId) -> bool {
+        self.networks
+            .get(&name.network)
+            .is_some_and(|it| it.places.get(&name.process) == Some(&partition.index))
     }
 
     /// Returns the processes that a process sends to, with the workers that own them.
@@ -344,22 +311,6 @@ impl NetworkView {
         match options {
             Ok(options) => self.options = Some(options),
             Err(error) => tracing::error!(%error, "the options of a network cannot be read"),
-        }
-    }
-
-    /// Records whether an allocation required by one of this network's partitions is granted.
-    fn grant(&mut self, network: &Name, key: &Key, current: Option<&Record>) {
-        let is_granted = |it: &Allocation| matches!(it.state, AllocationState::Granted(_));
-        let holder = match current {
-            // A revoked allocation must be returned, so it does not count.
-            Some(Record::Allocation(it)) if it.required && is_granted(it) => Some(&it.holder),
-            _ => None,
-        };
-        match holder {
-            Some(Holder::Partition(id)) if id.network == *network => {
-                self.granted.insert(key.clone(), id.index);
-            }
-            _ => drop(self.granted.remove(key)),
         }
     }
 

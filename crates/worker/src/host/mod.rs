@@ -11,7 +11,9 @@
 
 mod cpu_time;
 mod drain;
+mod grants;
 mod incarnation;
+mod leases;
 mod limits;
 mod loads;
 mod peers;

@@ -11,7 +11,13 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{Client, OwnedPartition};
-use quorate_core::{PartitionId, SessionId, internal::Shard};
+use quorate_core::{
+    PartitionId, SessionId,
+    internal::{
+        Shard,
+        lease::{Units, unit_variables},
+    },
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -20,6 +26,7 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
 use crate::{
+    command::STOP_GRACE,
     components::Component,
     control_groups::ControlGroups,
     directory::{Placement, Setup},
@@ -60,6 +67,7 @@ impl WorkerContext {
         name: ProcessName,
         setup: &Setup,
         partition: watch::Receiver<OwnedPartition>,
+        (units, kill_at): (&Units, watch::Receiver<Option<Instant>>),
     ) -> ProcessContext {
         ProcessContext {
             problems: self.problems.of_process(name.clone()),
@@ -70,6 +78,8 @@ impl WorkerContext {
             tasks: TaskTracker::new(),
             session_ttl: self.session_ttl,
             groups: self.groups.clone(),
+            units: unit_variables(units).into(),
+            kill_at,
             message_bytes_max: self.limits.emitted_bytes_max(),
             security: self.client.security().clone(),
         }
@@ -182,6 +192,10 @@ pub(super) struct Running {
     /// Since when the process has had messages for a receiver without an open edge.
     pub(super) unreachable_since: Option<Instant>,
     started_at: Instant,
+    /// Overrides when its commands are killed after a stop.
+    pub(super) kill_at: watch::Sender<Option<Instant>>,
+    /// Until when the commands of instances that were removed may run.
+    surplus_until: Option<Instant>,
     /// The key of most queued messages, and the number of consecutive checks that found it.
     hot_key: Option<(Bytes, u32)>,
     partition: watch::Sender<OwnedPartition>,
@@ -211,11 +225,17 @@ impl Running {
         id: ProcessId,
         name: ProcessName,
         (setup, kind): (Setup, &Component),
-        partition: OwnedPartition,
+        (partition, units): (OwnedPartition, &Units),
         placement: Placement,
     ) -> Self {
         let (partition, (alive, ended)) = (watch::Sender::new(partition), watch::channel(()));
-        let context = surroundings.context(name.clone(), &setup, partition.subscribe());
+        let kill_at = watch::Sender::new(None);
+        let context = surroundings.context(
+            name.clone(),
+            &setup,
+            partition.subscribe(),
+            (units, kill_at.subscribe()),
+        );
         let mut running = Self {
             id,
             name,
@@ -225,6 +245,8 @@ impl Running {
             problems: context.problems.clone(),
             unreachable_since: None,
             started_at: Instant::now(),
+            kill_at,
+            surplus_until: None,
             hot_key: None,
             partition,
             placement: watch::Sender::new(placement),
@@ -249,7 +271,10 @@ impl Running {
     }
 
     /// Publishes the current partition, epoch and placement to the process's tasks.
-    pub(super) fn update(&self, partition: &OwnedPartition, placement: Placement) {
+    pub(super) fn update(&mut self, partition: &OwnedPartition, placement: Placement) {
+        if placement.instances < self.instances() {
+            self.surplus_until = Some(Instant::now());
+        }
         self.partition.send_if_modified(|known| {
             let differs = (known.id(), known.epoch()) != (partition.id(), partition.epoch());
             if differs {
@@ -258,6 +283,21 @@ impl Running {
             differs
         });
         self.placement.send_if_modified(|known| std::mem::replace(known, placement) != *known);
+    }
+
+    /// Returns whether instances that were removed, or their commands, may still run.
+    pub(super) fn has_surplus(&self) -> bool {
+        self.surplus_until.is_some()
+    }
+
+    /// Notes when the removed instances have ended, and the grace of their commands after that. Called every second.
+    pub(super) fn check_surplus(&mut self, interval: Duration) {
+        let (now, is_left) =
+            (Instant::now(), self.state.instances.load(Ordering::Relaxed) > self.instances());
+        self.surplus_until = self
+            .surplus_until
+            .map(|at| if is_left { now + interval } else { at })
+            .filter(|at| now < *at + interval + STOP_GRACE);
     }
 
     pub(super) fn partition(&self) -> PartitionId {

@@ -222,6 +222,10 @@ pub(crate) struct ProcessContext {
     pub(crate) session_ttl: Duration,
     /// The control groups that limit commands, if configured.
     pub(crate) groups: Option<Arc<ControlGroups>>,
+    /// The environment variables that name the units of the partition's grant.
+    pub(crate) units: Arc<[(String, String)]>,
+    /// When commands that were asked to stop are killed, if the grant was revoked.
+    pub(crate) kill_at: watch::Receiver<Option<tokio::time::Instant>>,
     /// Maximum size of an emitted message: key and data.
     pub(crate) message_bytes_max: usize,
     pub(crate) problems: ProcessProblems,

@@ -2,10 +2,11 @@
 //! clients and connections, the same values, every reply checked. The last line of the output is
 //! one JSON object with the fields of `quorate bench`.
 //!
-//! `load` and `watch` measure; `call` makes the requests; `payload` makes and recognises values.
+//! `load`, `watch` and `handoff` measure; `call` makes the requests; `payload` makes and recognises values.
 
 mod call;
 mod connection;
+mod handoff;
 mod load;
 mod payload;
 mod watch;
@@ -42,6 +43,8 @@ enum Operation {
     Idle(Load),
     /// Measure calls that do nothing: health checks
     Empty(Load),
+    /// Measure handoffs of locks, or of a pool's slots
+    Handoff(handoff::Handoff),
 }
 
 /// The load, with the flags and defaults of `quorate bench`.
@@ -143,6 +146,7 @@ async fn main() -> Result<ExitCode> {
         Operation::Put(load) => load::put(&load).await?,
         Operation::Get(load) => load::get(&load).await?,
         Operation::Empty(load) => load::empty(&load).await?,
+        Operation::Handoff(load) => handoff::run(&load).await?,
         Operation::Event(load) => watch::event(&load).await?,
         Operation::Idle(load) => match watch::idle(&load).await? {},
         Operation::Watch(load) => watch::watch(&load).await?,

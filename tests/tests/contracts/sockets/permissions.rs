@@ -158,6 +158,24 @@ fn of_holders(all: &mut Requests) {
     }
 }
 
+/// Changes of pools, and leases.
+fn of_pools(all: &mut Requests) {
+    let (mut lease, mut enqueue, mut acquire) =
+        <(v1::LeaseRequest, v1::EnqueueRequest, v1::AcquireRequest)>::default();
+    lease.pool = n();
+    (enqueue.request, enqueue.session, acquire.request) =
+        (Some(lease.clone()), session(), Some(lease));
+    all.insert("Pool/Enqueue", enqueue.encode_to_vec());
+    all.insert("Pool/Acquire", acquire.encode_to_vec());
+    requests! { all:
+        // On the wire, these begin with the same fields as PoolService's requests.
+        "Pool/Create": DeletePoolRequest { name: n() };
+        "Pool/ListWaits": DeletePoolRequest { name: n() };
+        "Pool/ReportUse": CloseSessionRequest { session: session() };
+        "Pool/Set": DeletePoolRequest { name: n() };
+    }
+}
+
 /// Keys, streams, pools and workers.
 #[expect(clippy::needless_update, reason = "some requests have one field")]
 fn of_data(all: &mut Requests) {
@@ -304,7 +322,7 @@ async fn every_method_needs_the_documented_permissions() {
     }
 
     let mut requests = Requests::new();
-    for add in [of_people, of_networks, of_holders, of_data] {
+    for add in [of_people, of_networks, of_holders, of_pools, of_data] {
         add(&mut requests);
     }
     let mut table = String::new();

@@ -186,6 +186,7 @@ impl Sidecar<'_> {
             tracing::error!("the program's exit is not confirmed; letting the session expire");
             worker.take().into_iter().for_each(|it| it.holder.abandon());
         }
+        let loss = worker.as_mut().and_then(|it| it.loss.take());
         let exit = async {
             match end? {
                 End::Exited(how) => {
@@ -196,7 +197,10 @@ impl Sidecar<'_> {
                 End::HandedOff => {}
             }
             tokio::select! {
-                ended = program.terminate(args.handoff_timeout) => ended.map(|()| ExitCode::SUCCESS),
+                ended = program.terminate(args.handoff_timeout) => {
+                    ended?;
+                    loss.map_or(Ok(ExitCode::SUCCESS), |it| Err(Failure::rejected(it).into()))
+                }
                 signal = stop.requested() => {
                     program.end(Signal::KILL, args.ttl).await;
                     bail!("the program was killed: {signal} during its exit")
@@ -301,7 +305,7 @@ impl Sidecar<'_> {
             }
             (Reply::Failed { partition, epoch, error }, _, Some(worker)) => {
                 let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
-                worker.failed(&id(&partition)?, epoch, &error);
+                worker.failed(&id(&partition)?, epoch, &error)?;
             }
             (Reply::Released { partition, epoch }, _, Some(worker)) => {
                 worker.released(&id(&partition)?, parse_epoch(&epoch)?)?;

@@ -19,7 +19,7 @@ use quorate_client::{
     internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step},
     session::{BootClock, Clock as _},
 };
-use quorate_core::{Epoch, Name, PartitionId};
+use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -41,6 +41,10 @@ pub(super) struct Worker {
     idle_until: Duration,
     /// Each partition's latest epoch and load. A `load` line has no epoch, and outlasts a change of it.
     latest: BTreeMap<PartitionId, (Epoch, Option<f64>)>,
+    /// The partitions that the program is asked to save, with the last error, which is empty before the first.
+    unsaved: BTreeMap<PartitionId, String>,
+    /// The first state that was discarded after a failed save.
+    pub(super) loss: Option<String>,
     loads: Loads,
     log: LogLimit,
 }
@@ -63,6 +67,8 @@ impl Worker {
             ttl,
             idle_until: idle_deadline(ttl),
             latest: BTreeMap::new(),
+            unsaved: BTreeMap::new(),
+            loss: None,
             log: LogLimit::default(),
         }
     }
@@ -102,9 +108,21 @@ impl Worker {
         latest.0 = epoch;
         latest.1.into_iter().for_each(|load| self.loads.set(partition, load));
         let event = match step {
-            Step::Load | Step::Resume => Event::Gained,
-            Step::Save { .. } => Event::Leaving,
-            Step::Discard(_) => Event::Lost,
+            Step::Load | Step::Resume => {
+                self.unsaved.remove(id);
+                Event::Gained
+            }
+            Step::Save { .. } => {
+                self.unsaved.entry(id.clone()).or_default();
+                Event::Leaving
+            }
+            Step::Discard(_) => {
+                if let Some(cause) = self.unsaved.remove(id).filter(|it| !it.is_empty()) {
+                    tracing::error!(partition = %id, cause, "a partition's unsaved state is lost");
+                    self.loss.get_or_insert(format!("the state of {id} is lost: {cause}"));
+                }
+                Event::Lost
+            }
             // `leaving` covers the work in flight, too.
             Step::Quiesce => {
                 self.holder.lifecycle.quiesced(id, epoch, Instant::now());
@@ -158,17 +176,37 @@ impl Worker {
     }
 
     /// Handles `failed`, which is about a warm-up if it has no epoch.
-    pub(super) fn failed(&mut self, id: &PartitionId, epoch: Option<Epoch>, error: &str) {
+    pub(super) fn failed(
+        &mut self,
+        id: &PartitionId,
+        epoch: Option<Epoch>,
+        error: &str,
+    ) -> Result<(), String> {
+        let error = error_text(error);
         match epoch {
-            Some(epoch) => self.holder.lifecycle.failed(id, epoch, error, Instant::now()),
-            None => self.holder.lifecycle.preload_failed(id, error, Instant::now()),
+            Some(epoch) => {
+                let is_current = self.holder.lifecycle.held(id, epoch).is_some();
+                if let Some(cause) = self.unsaved.get_mut(id).filter(|_| is_current) {
+                    *cause = format!("save failed: {error}");
+                }
+                self.holder.lifecycle.failed(id, epoch, &error, Instant::now());
+            }
+            None if self.latest.contains_key(id) => {
+                return Err(format!("{id} is yours: `failed` needs its `epoch`"));
+            }
+            None => self.holder.lifecycle.preload_failed(id, &error, Instant::now()),
+        }
+        if self.log.is_due() {
+            tracing::warn!(partition = %id, error, "the program has failed with a partition");
         }
         self.forget_if_ended(id);
+        Ok(())
     }
 
     fn forget_if_ended(&mut self, id: &PartitionId) {
         if self.latest.get(id).is_some_and(|it| self.holder.lifecycle.held(id, it.0).is_none()) {
             self.latest.remove(id);
+            self.unsaved.remove(id);
         }
     }
 

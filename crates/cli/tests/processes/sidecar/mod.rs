@@ -158,6 +158,26 @@ fn malformed_lines_get_errors_and_change_nothing() {
 }
 
 #[test]
+fn state_that_cannot_be_saved_is_reported_as_lost() {
+    let cluster = Cluster::start();
+    let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s --handoff-timeout 3s");
+    let mut failed = a.receives("gained");
+    a.reply("failed", json!({"partition": "s/0", "error": "disk full"}));
+    assert_eq!(a.receives("error")["message"], "s/0 is yours: `failed` needs its `epoch`");
+
+    operate(&cluster, "worker drain s.a");
+    failed["error"] = "disk full".into();
+    while a.next()["type"] == "leaving" {
+        a.reply("failed", failed.clone());
+    }
+    a.reply("released", failed);
+    let error = "its unsaved state is lost: disk full";
+    until_blocking("the error", || partition(&cluster).to_string().contains(error));
+    a.sidecar.signal(Signal::TERM);
+    a.sidecar.exits(1, "the state of s/0 is lost: save failed: disk full");
+}
+
+#[test]
 fn a_program_that_never_releases_is_dead_before_the_next_grant() {
     let cluster = Cluster::start();
     let (mut a, b) = owner_and_standby(&cluster, "--handoff-timeout 1s");

@@ -370,8 +370,11 @@ impl Lifecycle {
     }
 
     fn time_out(&mut self, id: &PartitionId, now: Instant) {
-        let entry = &self.entries[id];
+        let Some(entry) = self.entries.get_mut(id) else { return };
         let cause = entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
+        if entry.phase == Phase::Saving && entry.error.is_some() {
+            entry.give_back = Some(error_text(&format!("its unsaved state is lost: {cause}")));
+        }
         match entry.phase {
             Phase::Quiescing => {
                 self.direct(id, Phase::Saving, Step::Save { is_idle: false }, Some(now))

@@ -4,6 +4,7 @@
 
 mod calls;
 mod expiry;
+mod leases;
 mod once;
 mod ownership;
 mod recipes;

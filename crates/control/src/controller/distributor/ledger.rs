@@ -1,16 +1,23 @@
 //! Tracks which pools need reconciling and when grants expire. Pure.
 //!
 //! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
-//! the size of the state. It can be rebuilt from the state, except for the time since which a grant
+//! the size of the state. It can be rebuilt from the state, except for the tenants' service and the time since which a grant
 //! is idle. A new ledger restarts the idle timers, so a leader change reclaims nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Allocation, AllocationId, AllocationState, EndReason, Epoch, GrantEnd, Key, Kind, Load, LoadId,
-    Name, Pool, Record, Revision, State,
+    Allocation, AllocationId, AllocationState, EndReason, GrantEnd, Key, Kind, Load, LoadId, Name,
+    Pool, Record, RecordValue as _, Revision, State,
+    internal::{
+        is_evicted,
+        lease::{ALLOWANCE_MS, is_lease},
+    },
 };
-use quorate_plan::allocate::{GrantId, GrantOwner, Reclaim, ReclaimReason, StandingGrant, reclaim};
+use quorate_plan::{
+    allocate::AllocationError,
+    internal::{PoolDecision, PoolQueue},
+};
 
 use crate::controller::changes::{self, Changed};
 
@@ -21,7 +28,9 @@ pub(super) struct Ledger {
     seen: Revision,
     /// Pools that changed and may have something to grant.
     dirty: BTreeSet<Name>,
-    /// Revoked grants, ordered by the end of their grace period.
+    /// The allocations of each pool that has some.
+    queues: BTreeMap<Name, PoolQueue>,
+    /// Revoked grants, ordered by when they end or their holders are evicted.
     revoking: BTreeSet<(u64, AllocationId)>,
     /// The idle grants of each pool.
     idle: BTreeMap<Name, Idle>,
@@ -59,6 +68,7 @@ impl Ledger {
         let mut ledger = Self {
             seen: state.revision(),
             dirty: BTreeSet::new(),
+            queues: BTreeMap::new(),
             revoking: BTreeSet::new(),
             idle: BTreeMap::new(),
         };
@@ -67,6 +77,7 @@ impl Ledger {
                 ledger.add(state, key, None, Some(&record.value), now_ms);
             }
         }
+        ledger.drop_enforced(state);
         ledger
     }
 
@@ -81,6 +92,29 @@ impl Ledger {
             self.add(state, key, before, after, time_ms);
         }
         self.seen = state.revision();
+        self.drop_enforced(state);
+    }
+
+    fn drop_enforced(&mut self, state: &State) {
+        while self
+            .revoking
+            .first()
+            .is_some_and(|(_, id)| ended(state, id, EndReason::GraceOver).is_none())
+        {
+            self.revoking.pop_first();
+        }
+    }
+
+    /// Decides on a pool, as of the state that was followed last.
+    pub(super) fn decide(
+        &mut self,
+        state: &State,
+        pool: &Name,
+        now_ms: u64,
+    ) -> Result<PoolDecision, AllocationError> {
+        self.queues
+            .get_mut(pool)
+            .map_or_else(|| Ok(PoolDecision::default()), |it| it.decide(state, pool, now_ms))
     }
 
     /// Returns whether a pool is dirty or a grant has expired.
@@ -104,18 +138,16 @@ impl Ledger {
     pub(super) fn due(&self, state: &State, now_ms: u64, most: usize) -> Vec<GrantEnd> {
         let mut ends = Vec::new();
         let over = self.revoking.iter().take_while(|(until_ms, _)| *until_ms <= now_ms);
-        for (until_ms, id) in over.take(most) {
-            ends.extend(ended(state, id, None, Some(*until_ms), now_ms));
-        }
+        ends.extend(over.filter_map(|(_, id)| ended(state, id, EndReason::GraceOver)).take(most));
         for (pool, idle) in &self.idle {
             let Some(timeout_ms) = idle_timeout(state, pool) else { continue };
             let due = idle
                 .order
                 .iter()
                 .take_while(|(since, _)| since.saturating_add(timeout_ms) <= now_ms);
-            for (since_ms, number) in due.take(most.saturating_sub(ends.len())) {
+            for (_, number) in due.take(most.saturating_sub(ends.len())) {
                 let id = AllocationId { pool: pool.clone(), number: *number, part: 0 };
-                ends.extend(ended(state, &id, Some(*since_ms), None, now_ms));
+                ends.extend(ended(state, &id, EndReason::Idle));
             }
         }
         ends
@@ -152,6 +184,10 @@ impl Ledger {
                 let held = id.iter().flat_map(|id| state.allocations_of(id));
                 self.dirty.extend(held.map(|id| id.pool.clone()));
             }
+            // `wait_for_grant` may have changed.
+            Kind::Entry if changes::is_options(key) => {
+                self.dirty.extend(state.pools_named().cloned())
+            }
             _ => {}
         }
     }
@@ -167,11 +203,25 @@ impl Ledger {
         let Some(id) = key.as_allocation() else { return };
         if let Some(AllocationState::Revoking { until_ms, .. }) = state_of(before) {
             self.revoking.remove(&(*until_ms, id.clone()));
+            self.revoking.remove(&(until_ms.saturating_add(ALLOWANCE_MS), id.clone()));
+            self.dirty.insert(id.pool.clone());
+        }
+        let queue = self.queues.entry(id.pool.clone()).or_default();
+        queue.note(&id, before.and_then(Allocation::of), after.and_then(Allocation::of));
+        if queue.is_empty() {
+            self.queues.remove(&id.pool);
         }
         match state_of(after) {
-            Some(AllocationState::Granted(_)) => self.unused(state, &id, time_ms),
+            Some(AllocationState::Granted(_)) => {
+                // A resized grant may have freed capacity.
+                if matches!(state_of(before), Some(AllocationState::Granted(_))) {
+                    self.dirty.insert(id.pool.clone());
+                }
+                self.unused(state, &id, time_ms);
+            }
             Some(AllocationState::Revoking { until_ms, .. }) => {
-                self.revoking.insert((*until_ms, id.clone()));
+                let allowance_ms = if is_lease(state, &id) { ALLOWANCE_MS } else { 0 };
+                self.revoking.insert((until_ms.saturating_add(allowance_ms), id.clone()));
                 self.unused(state, &id, time_ms);
             }
             // A request is waiting, or capacity was freed.
@@ -184,10 +234,8 @@ impl Ledger {
 
     fn load(&mut self, state: &State, key: &Key, after: Option<&Record>, time_ms: u64) {
         let Some(LoadId::Allocation(id)) = key.id::<Load>() else { return };
-        let allocation = state.allocation(&id);
-        let can_be_idle = allocation.is_some_and(|it| it.grant().is_some() && !it.required);
         match after {
-            Some(Record::Load(Load { load_ppm: 0 })) if can_be_idle => {
+            Some(Record::Load(Load { load_ppm: 0 })) if can_be_idle(state, &id) => {
                 self.idle.entry(id.pool).or_default().add(id.number, time_ms);
             }
             _ => self.used(&id),
@@ -196,8 +244,8 @@ impl Ledger {
 
     /// Marks a grant as idle unless a load is reported for it. Required allocations are never idle.
     fn unused(&mut self, state: &State, id: &AllocationId, time_ms: u64) {
-        if state.allocation(id).is_none_or(|it| it.required) {
-            return;
+        if !can_be_idle(state, id) {
+            return self.used(id);
         }
         let load = state.get(&Key::load(&LoadId::Allocation(id.clone()))).map(|it| &it.value);
         if !matches!(load, Some(Record::Load(Load { load_ppm })) if *load_ppm > 0) {
@@ -215,54 +263,21 @@ impl Ledger {
     }
 }
 
-/// Returns the `GrantEnd` for a grant whose grace period or idle timeout has expired. Returns
-/// `None` if neither has, or the grant has already ended.
-fn ended(
-    state: &State,
-    id: &AllocationId,
-    idle_since_ms: Option<u64>,
-    grace_end_ms: Option<u64>,
-    now_ms: u64,
-) -> Option<GrantEnd> {
-    let allocation = state.allocation(id)?;
-    let epoch = allocation.grant()?.epoch;
-    let standing = StandingGrant {
-        idle_since_ms,
-        grace_end_ms,
-        ..standing(id.number, allocation, epoch, GrantOwner::Session(allocation.grant()?.session))
-    };
-    let reclaimed = reclaim(&Reclaim {
-        grants: &[standing],
-        ended: &BTreeSet::new(),
-        idle_timeout_ms: idle_timeout(state, &id.pool),
-        now_ms,
-    });
-    let why = match reclaimed.first()?.reason {
-        ReclaimReason::GraceOver => EndReason::GraceOver,
-        ReclaimReason::Idle => EndReason::Idle,
-        // Apply ends grants that have no owner.
-        _ => return None,
-    };
-    Some(GrantEnd { id: id.clone(), epoch, why })
+/// Returns the end of an allocation's current grant. The holder of an overdue lease is evicted only once.
+fn ended(state: &State, id: &AllocationId, why: EndReason) -> Option<GrantEnd> {
+    let grant = state.allocation(id)?.grant()?;
+    let is_enforced =
+        why == EndReason::GraceOver && is_lease(state, id) && is_evicted(state, grant.session);
+    (!is_enforced).then(|| GrantEnd { id: id.clone(), epoch: grant.epoch, why })
 }
 
-/// Converts a grant to the planner's form with id `number`, as neither idle nor revoked.
-pub(super) fn standing(
-    number: u64,
-    allocation: &Allocation,
-    epoch: Epoch,
-    owner: GrantOwner,
-) -> StandingGrant {
-    StandingGrant {
-        id: GrantId(number),
-        tenant: allocation.tenant.clone(),
-        amount: allocation.amount.clone(),
-        priority: allocation.priority,
-        revision: epoch.revision,
-        owner,
-        idle_since_ms: None,
-        grace_end_ms: None,
-    }
+/// Returns whether a grant ends, or is revoked, if it stays unused.
+fn can_be_idle(state: &State, id: &AllocationId) -> bool {
+    state.allocation(id).is_some_and(|it| match it.state {
+        AllocationState::Granted(_) => !it.required,
+        AllocationState::Revoking { .. } => !it.required && !is_lease(state, id),
+        _ => false,
+    })
 }
 
 fn idle_timeout(state: &State, pool: &Name) -> Option<u64> {

@@ -2,7 +2,7 @@
 //! preempted.
 //!
 //! ```text
-//! newest state --> ledger (which pools changed, what ends now) --> shares: plan::allocate (pure)
+//! newest state --> ledger (which pools changed, what ends now) --> PoolQueue::decide (pure)
 //!      |                          |                                        |
 //!      |                   EndAllocations                GrantAllocations, RevokeAllocations
 //!      |
@@ -21,19 +21,20 @@
 
 mod ledger;
 mod requirements;
-mod shares;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_core::{
-    AllocationId, Command, EndReason, GrantEnd, Name, PartitionId, Revocation, Settings, State,
+    AllocationId, Command, EndReason, Epoch, GrantEnd, Name, PartitionId, Revocation, Settings,
+    State,
+    internal::lease::{PoolCommand, is_lease},
 };
-use quorate_plan::Strategies;
+use quorate_plan::{Strategies, internal::PoolDecision};
 use quorate_replica::log;
 
-use self::{ledger::Ledger, requirements::Requirements, shares::Shares};
+use self::{ledger::Ledger, requirements::Requirements};
 use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan, items};
 use crate::activity::{ControllerName, HoldReason};
 
@@ -46,6 +47,9 @@ const CHANGES_OF_END: usize = 2;
 const CHANGES_OF_REQUIREMENT: usize = 3;
 /// Maximum number of pools in one reconcile pass.
 const POOLS_MAX: usize = 100;
+
+/// After a pass that is quicker than this, the pause is shorter in proportion.
+const SLOW_PASS: Duration = Duration::from_millis(50);
 
 /// The controller that grants and reclaims pool resources.
 #[derive(Debug, Default)]
@@ -66,6 +70,14 @@ impl Controller for Distributor {
         (settings.distribute_enabled == 0).then_some(HoldReason::Disabled)
     }
 
+    fn rest(state: &State, rest: Duration, planned: Duration) -> Duration {
+        // Without pools, the whole pause keeps other writes from waking this controller.
+        match state.pools() {
+            0 => rest,
+            _ => rest.mul_f64(planned.div_duration_f64(SLOW_PASS).min(1.0)),
+        }
+    }
+
     fn follow(&mut self, state: &State, now: Now) -> bool {
         let now_ms = time_ms(state, now);
         let (ledger, requirements) =
@@ -81,17 +93,22 @@ impl Controller for Distributor {
         let batch = self.allocations.size(settings, CHANGES_OF_END);
         let ends = ledger.due(state, now_ms, batch);
         if !ends.is_empty() {
-            return Ok(vec![end(ends)]);
+            let is_overdue =
+                |it: &GrantEnd| it.why == EndReason::GraceOver && is_lease(state, &it.id);
+            let (overdue, ends): (Vec<_>, Vec<_>) = ends.into_iter().partition(is_overdue);
+            let evictions = overdue.into_iter().map(|it| enforce(it.id));
+            return Ok(evictions.chain((!ends.is_empty()).then(|| end(ends))).collect());
         }
         let unmet = requirements.unmet(self.partitions.size(settings, CHANGES_OF_REQUIREMENT));
         let mut acts: Vec<Action> =
             (!unmet.is_empty()).then(|| require(unmet)).into_iter().collect();
         for pool in ledger.take_dirty(POOLS_MAX) {
-            match shares::decide(state, &pool, now_ms) {
-                Ok(Shares { grants, justification, revocations }) => {
+            match ledger.decide(state, &pool, now_ms) {
+                Ok(PoolDecision { grants, justification, revocations, restored }) => {
                     let grants = grants.chunks(batch);
                     acts.extend(grants.map(|ids| grant(&pool, ids, &justification)));
                     acts.extend(revocations.chunks(batch).map(|some| revoke(&pool, some)));
+                    acts.extend(restored.chunks(batch).map(|some| restore(&pool, some)));
                 }
                 Err(error) => log::error!(%error, %pool, "the state is inconsistent"),
             }
@@ -122,6 +139,9 @@ impl Controller for Distributor {
             (Command::RevokeAllocations { revocations }, _) => {
                 revocations.first().into_iter().for_each(|it| ledger.mark_dirty(&it.id.pool));
             }
+            (Command::Pool(PoolCommand::Restore(grants)), _) => {
+                grants.first().into_iter().for_each(|(id, _)| ledger.mark_dirty(&id.pool));
+            }
             _ => {}
         }
         Vec::new()
@@ -148,6 +168,21 @@ fn end(ends: Vec<GrantEnd>) -> Action {
         reason,
         tally: ActionCount::Changes("ended"),
     }
+}
+
+fn enforce(id: AllocationId) -> Action {
+    let reason = format!("lease {id} was not released within its grace period");
+    Action {
+        command: Command::Pool(PoolCommand::Enforce(id)),
+        reason,
+        tally: ActionCount::Planned(Vec::new()),
+    }
+}
+
+fn restore(pool: &Name, grants: &[(AllocationId, Epoch)]) -> Action {
+    let command = Command::Pool(PoolCommand::Restore(grants.to_vec()));
+    let reason = format!("pool {pool}: {} revoked grants are no longer needed", grants.len());
+    Action { command, reason, tally: ActionCount::Planned(Vec::new()) }
 }
 
 /// Builds the command that makes apply update the required allocations of `partitions`.

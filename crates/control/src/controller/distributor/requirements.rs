@@ -14,7 +14,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Holder, Key, KeyRange, Kind, Name, Network, PartitionId, Record, Revision, State,
+    AllocationStatus, Holder, Key, KeyRange, Kind, Name, Network, PartitionId, Record, Revision,
+    State,
 };
 
 use crate::controller::changes::{self, Changed};
@@ -120,6 +121,13 @@ impl Requirements {
             Kind::Allocation => {
                 let ids = [before, after].map(required_by);
                 ids.into_iter().flatten().for_each(|id| self.recheck(state, id));
+            }
+            Kind::AllocationStatus => {
+                let found =
+                    key.id::<AllocationStatus>().and_then(|id| state.get(&Key::allocation(&id)));
+                required_by(found.map(|it| &it.value))
+                    .iter()
+                    .for_each(|id| self.recheck(state, id));
             }
             // The limit on changes per command may have changed.
             Kind::Setting => self.unmet.append(&mut self.refused),

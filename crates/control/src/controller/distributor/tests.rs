@@ -8,9 +8,19 @@ use quorate_core::{
     fixtures::{empty_state, name},
 };
 
-use super::{ledger::Ledger, shares::decide};
+use quorate_plan::{allocate::AllocationError, internal::PoolDecision};
+
+use super::ledger::Ledger;
 
 const NOW: u64 = 100_000_000;
+
+fn decide(
+    state: &State,
+    pool: &quorate_core::Name,
+    now_ms: u64,
+) -> Result<PoolDecision, AllocationError> {
+    Ledger::of(state, now_ms).decide(state, pool, now_ms)
+}
 
 fn amount(cpu: u64, memory: u64) -> Resources {
     [(name("cpu"), cpu), (name("memory"), memory)].into_iter().collect()

@@ -54,6 +54,38 @@ fn a_worker_that_cannot_load_gets_no_moves_for_a_while_and_recovers() {
 }
 
 #[test]
+fn a_rollback_moves_each_partition_once() {
+    let mut world = fleet(2, 4, |_| {});
+    for cannot_load in [true, false] {
+        for worker in names(&world) {
+            world.agent(worker.as_str()).loads_ms = Some(0);
+            world.agent(worker.as_str()).cannot_load = cannot_load;
+        }
+        world.stop(&name("w0"), Some(0));
+        world.run(6_000);
+        world.stop(&name("w1"), Some(0));
+        world.run(6_000);
+    }
+    assert_eq!([world.owned_by("w0").len(), world.owned_by("w1").len()], [2, 2]);
+    assert_eq!((world.run(120_000), world.unserved()), (0, 0));
+}
+
+#[test]
+fn a_partition_stays_with_an_owner_that_serves_it_after_a_failure() {
+    for id in ["n/0", "n/3"] {
+        let mut world = fleet(1, 4, |_| {});
+        world.unloadable.insert(partition(id));
+        world.stop(&name("w0"), Some(0));
+        world.run(5_000);
+        world.unloadable.clear();
+        world.run(70_000);
+        world.add("bad", bad_release());
+        // The new worker fails with its share of two, and gets no more.
+        assert_eq!((world.run(25_000), world.owned_by("w0").len()), (4, 4), "{id}");
+    }
+}
+
+#[test]
 fn a_pin_to_a_worker_that_cannot_load_moves_nothing_in_circles() {
     let mut world = fleet(3, 24, |_| {});
     world.add("bad", bad_release());

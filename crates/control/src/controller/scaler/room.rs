@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
     AllocationState, Key, Kind, Name, PartitionId, Pool, Record, RecordValue as _, Resources,
-    State, Worker, level::WITH_RESIZED_GRANTS,
+    State, Worker, internal::lease::units_of, level::WITH_RESIZED_GRANTS,
 };
 
 /// A provider of the resources that additional instances need.
@@ -116,7 +116,9 @@ fn add_pool(all: &mut BTreeMap<Source, Left>, state: &State, name: Name, pool: &
     let is_held = has_starving(state, &name, pool);
     let left = |(resource, has): (&Name, u64)| {
         let granted = in_use.map(|in_use| in_use.granted.get(resource));
-        (resource.clone(), if is_held { 0 } else { less(has, granted) })
+        // A lease keeps its units.
+        let has_units = units_of(state, &name).is_some_and(|it| it.contains_key(resource));
+        (resource.clone(), if is_held || has_units { 0 } else { less(has, granted) })
     };
     let left = pool.capacity.iter().map(left).collect();
     for (tenant, it) in &pool.tenants {

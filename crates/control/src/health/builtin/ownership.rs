@@ -21,7 +21,7 @@ pub(super) fn crash_loops(context: &HealthContext, _: &mut Ages) -> Findings {
     let Holds { crash_loops, crashing, .. } = Holds::of(context.state(), context.now_ms());
     let partitions = crash_loops.into_iter().map(|(id, crashes)| {
         let message = format!(
-            "{crashes} owners in a row died with it; it is tried on each worker that restarts, and `quorate partition resume {id}` ends that"
+            "{crashes} owners in a row died with it; it is tried on each worker that restarts. After a fix, `quorate partition resume {id}` ends its probation"
         );
         (id.to_string(), Finding { value: crashes.into(), ..Finding::new(Severity::Critical, message) })
     });

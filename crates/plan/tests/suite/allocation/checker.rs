@@ -1,7 +1,10 @@
 //! What every plan must keep to, checked without the planner's code: sums by replay of the
 //! decisions, turns by cross multiplication, revocations one by one. For pools with small numbers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorate_core::{Name, Resources};
 use quorate_plan::allocate::{
@@ -67,11 +70,32 @@ impl<'a> Replay<'a> {
         self.level(tenant, self.used.get(tenant).unwrap_or(&Sums::new()))
     }
 
-    fn guaranteed(&self, request: &WaitingRequest) -> bool {
+    /// For each resource of a request, whether its tenant's guarantee covers it.
+    fn covered(&self, request: &WaitingRequest) -> Vec<bool> {
         let guarantee = &self.tenant(&request.tenant).guarantee;
-        request.amount.iter().all(|(name, amount)| {
+        let covers = |(name, amount): (&Name, u64)| {
             self.used(&request.tenant, name) + i128::from(amount) <= i128::from(guarantee.get(name))
-        })
+        };
+        request.amount.iter().map(covers).collect()
+    }
+
+    fn guaranteed(&self, request: &WaitingRequest) -> bool {
+        !self.covered(request).contains(&false)
+    }
+
+    /// Whether the guarantee covers some resource of a request, and the others are free.
+    fn may_use_guarantee(&self, request: &WaitingRequest, holds: &Resources) -> bool {
+        let covered = self.covered(request);
+        let is_there = |(name, amount): (&Name, u64)| {
+            holds.get(name) == amount || i128::from(amount) <= of(&self.free, name)
+        };
+        (covered.is_empty() || covered.contains(&true))
+            && request.amount.iter().zip(covered).all(|(it, covered)| covered || is_there(it))
+    }
+
+    fn starves(&self, request: &WaitingRequest) -> bool {
+        let waited_ms = self.case.now_ms - request.since_ms;
+        self.case.policy.starving_after_ms.is_some_and(|most| waited_ms >= most)
     }
 
     fn within_limit(&self, request: &WaitingRequest) -> bool {
@@ -90,7 +114,9 @@ impl<'a> Replay<'a> {
         }
         let priority = |r: &WaitingRequest| self.tenant(&r.tenant).priority;
         let (x, y) = (self.level_now(&a.tenant), self.level_now(&b.tenant));
-        let level = (x.0 * y.1).cmp(&(y.0 * x.1)).then(a.tenant.cmp(&b.tenant));
+        let by_level = (x.0 * y.1).cmp(&(y.0 * x.1));
+        // A starving request overtakes the other tenants of its priority.
+        let level = if self.starves(b) { Ordering::Equal } else { by_level };
         priority(b).cmp(&priority(a)).then(level).is_lt()
     }
 }
@@ -111,7 +137,8 @@ pub(crate) fn check(case: &Case, plan: &AllocationPlan) {
         assert!(replay.within_limit(request), "{grant:?} is beyond the limit");
         assert!(fits(&request.amount, &replay.free), "{grant:?} is above the capacity");
         let guaranteed = grant.basis == GrantBasis::Guarantee;
-        assert!(!guaranteed || replay.guaranteed(request), "{grant:?} is not guaranteed");
+        let is_covered = replay.may_use_guarantee(request, &Resources::default());
+        assert!(!guaranteed || is_covered, "{grant:?} is not guaranteed");
         for other in replay.open.values().filter(|other| other.id != grant.request) {
             let may = if guaranteed {
                 replay.guaranteed(other) && fits(&other.amount, &replay.free)
@@ -161,7 +188,9 @@ fn check_guarantees(replay: &Replay<'_>, plan: &AllocationPlan) {
 fn behind(plan: &AllocationPlan, request: &WaitingRequest) -> bool {
     let waits = |waiting: &&quorate_plan::allocate::UngrantedRequest| waiting.request == request.id;
     let waiting = plan.waiting.iter().find(waits);
-    waiting.is_some_and(|it| matches!(it.reason, WaitReason::BehindGuaranteed { .. }))
+    waiting.is_some_and(|it| {
+        matches!(it.reason, WaitReason::BehindGuaranteed { .. } | WaitReason::BehindStarving { .. })
+    })
 }
 
 fn held(plan: &AllocationPlan) -> Resources {
@@ -186,12 +215,10 @@ fn check_result(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
 
 /// Every reason is true when all is decided, so that nothing waits that could be granted.
 fn check_waiting(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
-    let mut reserving = 0;
+    let mut reserving = BTreeSet::new();
     for waiting in &plan.waiting {
         let request = replay.open[&waiting.request];
         let want = |name: &Name| i128::from(request.amount.get(name));
-        let starves = replay.case.policy.starving_after_ms;
-        let starves = starves.is_some_and(|most| replay.case.now_ms - request.since_ms >= most);
         match &waiting.reason {
             WaitReason::NotInPool { resource } => {
                 assert!(want(resource) > 0 && of(&replay.capacity, resource) == 0);
@@ -215,8 +242,8 @@ fn check_waiting(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
             }
             WaitReason::BehindGuaranteed { request: first } => {
                 let awaits = |it: &&quorate_plan::allocate::UngrantedRequest| {
-                    let reserves =
-                        !it.holds.is_empty() && replay.guaranteed(replay.open[&it.request]);
+                    let reserves = !it.holds.is_empty()
+                        && replay.covered(replay.open[&it.request]).contains(&true);
                     it.tenant == waiting.tenant
                         && (reserves || matches!(it.reason, WaitReason::AwaitsRevocation { .. }))
                 };
@@ -233,15 +260,23 @@ fn check_waiting(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
                 };
                 assert!(request.amount.iter().any(|(name, _)| used_up(name)), "{waiting:?}");
             }
-            WaitReason::AwaitsRevocation { .. } => assert!(replay.guaranteed(request)),
+            WaitReason::BehindStarving { request: first } => {
+                let first = replay.open[first];
+                assert!(first.tenant == request.tenant && replay.starves(first), "{waiting:?}");
+                assert!(first.amount.iter().any(|(name, _)| want(name) > 0), "{waiting:?}");
+            }
+            WaitReason::AwaitsRevocation { .. } => {
+                assert!(replay.may_use_guarantee(request, &waiting.holds), "{waiting:?}");
+            }
             other => panic!("no rule for {other:?}"),
         }
         let awaits = matches!(waiting.reason, WaitReason::AwaitsRevocation { .. });
         let holds = !waiting.holds.is_empty();
-        assert!(!holds || awaits || starves, "{waiting:?} reserves without starving");
-        reserving += usize::from(holds && !awaits && !replay.guaranteed(request));
+        assert!(!holds || awaits || replay.starves(request), "{waiting:?} does not starve");
+        if holds && !awaits && !replay.covered(request).contains(&true) {
+            assert!(reserving.insert(&waiting.tenant), "one request of a tenant reserves");
+        }
     }
-    assert!(reserving <= 1, "one reserves");
 }
 
 fn check_revocations(replay: &Replay<'_>, plan: &AllocationPlan) {

@@ -2,6 +2,9 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
 mod checker;
+mod leader;
 mod properties;
 mod script;
+mod stories;
+mod streams;
 mod support;

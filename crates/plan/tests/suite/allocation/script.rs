@@ -26,7 +26,9 @@ fn why(reason: &WaitReason) -> String {
         WaitReason::Reserved { resource, request } => {
             format!("{resource} is held for {}", request.0)
         }
-        WaitReason::BehindGuaranteed { request } => format!("behind {}", request.0),
+        WaitReason::BehindGuaranteed { request } | WaitReason::BehindStarving { request } => {
+            format!("behind {}", request.0)
+        }
         WaitReason::AwaitsRevocation { until_ms } => format!("revocation until {until_ms}"),
         other => panic!("no words for {other:?}"),
     }

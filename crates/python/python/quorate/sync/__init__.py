@@ -1,6 +1,7 @@
 """The same client for code without an event loop: scripts, notebooks, threads."""
 
 from quorate.sync.client import Client
+from quorate.sync.grants import Grant
 from quorate.sync.sessions import Leadership, Lock, Session
 from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
 from quorate.sync.singletons import Singleton, SingletonContext
@@ -9,6 +10,7 @@ from quorate.sync.watches import Changes, States
 __all__ = [
     "Changes",
     "Client",
+    "Grant",
     "Leadership",
     "Lock",
     "Route",

@@ -6,7 +6,7 @@ from quorate import _native
 class Scope:
     """From `begin` to `end` somebody works for something that is held."""
 
-    def __init__(self, held: _native.HeldLock) -> None:
+    def __init__(self, held: _native.HeldLock | _native.HeldGrant) -> None:
         self._held = held
 
     def begin(self) -> None:

@@ -1,6 +1,7 @@
 # Made by make_sync.py from ../sharding.py.
 """Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
 
+import logging
 from collections.abc import Iterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, Self
@@ -191,6 +192,7 @@ def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> None:
         call.finish(None, repr(error))
         if not isinstance(error, Exception):
             raise
+        logging.getLogger("quorate").warning("the %s of shard %d failed", call.kind, call.number, exc_info=True)
 
 
 class StatefulShards:

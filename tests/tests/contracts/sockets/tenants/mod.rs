@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
-use quorate_core::{Kind, Revision};
+use quorate_core::{Kind, Record, Revision};
 use quorate_proto::DESCRIPTORS;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -117,15 +117,19 @@ async fn visit_routes(world: &World, faults: &mut Vec<String>) {
     }
 }
 
-/// The changes that others made after a revision, apart from sessions that `shop` opened.
+/// The changes that others made after a revision, apart from those of `shop` to its own sessions.
 fn intrusions(world: &World, after: Revision) -> Vec<String> {
     let view = world.cluster.node(1).coordinator().view();
     let mut found = Vec::new();
     for event in view.state.history().from(after.next()) {
         let Some(account) = event.origin.account() else { continue };
         let changes = event.changes.iter();
-        let changes = changes
-            .filter(|it| !(account == "shop" && it.key.kind == Kind::Session && it.created()));
+        let changes = changes.filter(|it| {
+            let record = it.previous.as_ref().or(it.current.as_ref()).map(|it| &it.value);
+            let is_shops =
+                matches!(record, Some(Record::Session(it)) if it.account() == Some("shop"));
+            !(account == "shop" && is_shops)
+        });
         // The administrator's client from the setup closes its session in the background.
         let changes = changes.filter(|it| !(account == "alice" && it.key.kind == Kind::Session));
         found.extend(changes.map(|change| format!("{account} changed {}", change.key)));

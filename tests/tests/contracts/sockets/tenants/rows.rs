@@ -50,7 +50,14 @@ pub(super) use rows;
 
 pub(super) fn all(world: &World) -> Vec<Row> {
     let kinds = KINDS.into_iter().flat_map(of_kind);
-    let parts = [of_cluster(), of_watches(), of_store(world), of_pools(world), of_plans()];
+    let parts = [
+        of_cluster(),
+        of_watches(),
+        of_store(world),
+        of_leases(world),
+        of_pools(world),
+        of_plans(),
+    ];
     let last = [of_networks(world), of_workers(world)];
     let rows = kinds.chain(parts.into_iter().chain(last).flatten());
     rows.flat_map(|row| paged(&row).into_iter().chain([row])).collect()
@@ -142,6 +149,25 @@ fn of_store(world: &World) -> Vec<Row> {
         Operators "store/put" { "key": "shop/key", "session": session }
         Owner "store/put" { "key": "payroll/key", "value": "v", "return_previous": true }
         Owner "store/delete" { "selector": "networks/payroll/state/k", "return_previous": true }
+    }
+}
+
+fn of_leases(world: &World) -> Vec<Row> {
+    let lease =
+        |tenant: &str| json!({ "pool": "shared", "tenant": tenant, "amount": { "gpu": 1 } });
+    let [own, foreign] = [&world.shop.session, &world.payroll.session];
+    rows! {
+        Operators "pool/create" { "name": "shared" }
+        Operators "pool/set" { "name": "shared", "grace_ms": 1 }
+        Owner "pool/create" { "name": "payroll", "capacity": { "gpu": 1 } }
+        Owner "pool/set" { "name": "payroll", "grace_ms": 1 }
+        Owner "pool/list-waits" { "pool": "payroll" }
+        Operators "pool/enqueue" { "request": lease("payroll"), "session": own }
+        Operators "pool/enqueue" { "request": lease("shop"), "session": foreign }
+        Owner "pool/enqueue" { "request": lease("payroll"), "session": foreign }
+        Owner "pool/acquire" { "session": foreign }
+        Operators "pool/acquire" { "request": lease("payroll") }
+        Owner "pool/report-use" { "session": foreign }
     }
 }
 

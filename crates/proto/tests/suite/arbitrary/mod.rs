@@ -1,23 +1,26 @@
 //! Arbitrary values of core.
 
+mod pools;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use proptest::{collection::vec, option, prelude::*, sample::select};
 use quorate_core::{
-    Account, AccountName, Alert, AlertId, Allocation, AllocationGrant, AllocationId,
-    AllocationState, ApplyOutcome, Area, Change, ClusterId, Connection, ConnectionEnd,
-    ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport, ConnectionState,
-    ConnectionStatus, DescribedPartitions, EdgeThroughput, Entry, Epoch, Filter, Generation, Guard,
-    Holder, Key, KeyRange, KeyedRecord, Kind, Load, LoadId, LogIndex, Member, MemberId,
+    Account, AccountName, Alert, AlertId, ApplyOutcome, Area, Change, ClusterId, Connection,
+    ConnectionEnd, ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport,
+    ConnectionState, ConnectionStatus, DescribedPartitions, EdgeThroughput, Entry, Epoch, Filter,
+    Generation, Guard, Key, KeyRange, KeyedRecord, Kind, Load, LoadId, LogIndex, Member, MemberId,
     MemberState, Name, Network, NetworkSpec, Operation, OperationReply, Owner, OwnerState,
     Parallelism, Partition, PartitionId, PartitionPolicy, PartitionState, PartitionStatus,
-    Permission, PlacedProcess, Pool, PoolPolicy, Precondition, Preemption, Process, ProcessEdge,
-    ProcessThroughput, Record, Resources, RestoreEpoch, Revision, Right, Role, Session, SessionId,
-    Severity, Tenant, Term, Test, Throughput, Token, Transaction, TransactionReply, Versioned,
-    Worker, WorkerState, internal::KINDS,
+    Permission, PlacedProcess, Precondition, Process, ProcessEdge, ProcessThroughput, Record,
+    Resources, RestoreEpoch, Revision, Right, Role, Session, SessionId, Severity, Term, Test,
+    Throughput, Token, Transaction, TransactionReply, Versioned, Worker, WorkerState,
+    internal::KINDS,
 };
 use quorate_proto::convert::{Consistency, Header, NetworkNumbers, ResumeToken, Start, WatchSpec};
+
+use self::pools::{allocation, allocation_id, lease_record, pool};
 
 pub(crate) fn bytes() -> impl Strategy<Value = Bytes> {
     vec(any::<u8>(), 0..12).prop_map(Bytes::from)
@@ -297,6 +300,7 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
             let described = DescribedPartitions { count, shares };
             (Key::of::<DescribedPartitions>(&id), Record::Described(Arc::new(described)))
         }),
+        lease_record(),
         (name(), pool()).prop_map(|(id, it)| (Key::pool(&id), Record::Pool(Arc::new(it)))),
         (allocation_id(), allocation())
             .prop_map(|(id, it)| (Key::allocation(&id), Record::Allocation(Arc::new(it)))),
@@ -376,64 +380,6 @@ fn permission() -> impl Strategy<Value = Permission> {
 
 fn access_token() -> impl Strategy<Value = Token> {
     any::<([u8; 32], u64)>().prop_map(|(sha256, ends_ms)| Token { sha256, ends_ms })
-}
-
-fn allocation_id() -> impl Strategy<Value = AllocationId> {
-    (name(), any::<u64>(), 0..3_u32).prop_map(|(pool, number, part)| AllocationId {
-        pool,
-        number,
-        part,
-    })
-}
-
-fn pool() -> impl Strategy<Value = Pool> {
-    let limit = proptest::collection::btree_map(name(), any::<u64>(), 0..3);
-    let tenant = (1..u64::MAX, resources(), limit, any::<u32>()).prop_map(
-        |(weight, guarantee, limit, priority)| Tenant { weight, guarantee, limit, priority },
-    );
-    let policy = (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(
-        |(grace_ms, starving_after_ms, idle_timeout_ms)| PoolPolicy {
-            grace_ms,
-            starving_after_ms,
-            idle_timeout_ms,
-        },
-    );
-    (resources(), proptest::collection::btree_map(name(), tenant, 0..3), policy)
-        .prop_map(|(capacity, tenants, policy)| Pool { capacity, tenants, policy })
-}
-
-fn allocation() -> impl Strategy<Value = Allocation> {
-    let holder = prop_oneof![
-        session().prop_map(Holder::Session),
-        (name(), any::<u32>())
-            .prop_map(|(network, index)| Holder::Partition(PartitionId { network, index })),
-    ];
-    let grant = (any::<u64>(), revision(), session(), any::<u64>()).prop_map(
-        |(restore, revision, session, at_ms)| AllocationGrant {
-            epoch: Epoch { restore: RestoreEpoch(restore), revision },
-            session,
-            at_ms,
-        },
-    );
-    let why = (allocation_id(), name(), name())
-        .prop_map(|(request, tenant, resource)| Preemption { request, tenant, resource });
-    let state =
-        (0..3_u8, grant, any::<u64>(), why).prop_map(|(at, grant, until_ms, why)| match at {
-            0 => AllocationState::Waiting,
-            1 => AllocationState::Granted(grant),
-            _ => AllocationState::Revoking { grant, until_ms, why },
-        });
-    (name(), resources(), any::<u32>(), holder, any::<u64>(), (state, any::<bool>())).prop_map(
-        |(tenant, amount, priority, holder, waiting_since_ms, (state, required))| Allocation {
-            tenant,
-            amount,
-            priority,
-            holder,
-            waiting_since_ms,
-            state,
-            required,
-        },
-    )
 }
 
 pub(crate) fn keyed_record() -> impl Strategy<Value = KeyedRecord> {

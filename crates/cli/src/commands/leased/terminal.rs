@@ -1,4 +1,4 @@
-//! Job control for `lock`. Only the foreground process group may read the terminal, and Ctrl-C and
+//! Job control for `lock` and `pool run`. Only the foreground process group may read the terminal, and Ctrl-C and
 //! Ctrl-Z go to that group.
 //!
 //! ```text

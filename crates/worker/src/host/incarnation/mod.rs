@@ -1,5 +1,7 @@
 //! A worker under one session: runs the partitions that it owns, and stops those that it loses.
 
+mod granted;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
@@ -11,6 +13,7 @@ use std::{
 use futures::future::join_all;
 use quorate_client::{
     Client, Error, OwnedPartition, Ownership, OwnershipEvent, Reason, WatchEvent,
+    internal::take_deleted,
 };
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
 use quorate_tls_core::Acceptor;
@@ -24,6 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{
     WorkerEvent, WorkerLimits, WorkerOptions,
     drain::drain,
+    grants::Grants,
     loads::Loads,
     peers::Peers,
     reports::Reports,
@@ -74,6 +78,7 @@ pub(super) struct Incarnation {
     unknown: BTreeSet<ProcessName>,
     /// Partitions that wait for a grant from their pool.
     waiting: BTreeSet<PartitionId>,
+    grants: Grants,
     suspensions: Suspensions,
     peers: Peers,
     reports: Reports,
@@ -107,8 +112,7 @@ impl Incarnation {
         (metrics, watchdog, groups): (WorkerMetrics, Watchdog, Option<Arc<ControlGroups>>),
     ) -> Result<Self, Error> {
         let cluster_id = cluster_id(&client).await?.get();
-        let own = PeerId { worker: name, session };
-        let limits = options.limits;
+        let (own, limits) = (PeerId { worker: name, session }, options.limits);
         let flow = SharedFlow::new(limits.flow());
         flow.with(|flow| flow.set_own_id(own.clone()));
         metrics.begin(&flow);
@@ -156,6 +160,7 @@ impl Incarnation {
             unknown: BTreeSet::new(),
             waiting: BTreeSet::new(),
             peers: Peers::new(flow, identity),
+            grants: Grants::new(client.clone(), session),
             reports: Reports::new(client, session),
             watches: BTreeMap::new(),
             watched: mpsc::channel(EVENTS_MAX),
@@ -215,6 +220,7 @@ impl Incarnation {
                 },
                 Some((feed, event)) = self.watched.1.recv() => self.on_watch_event(&feed, event, emit).await,
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
+                news = self.grants.changed() => self.on_grant_news(news, emit).await,
                 Some(drained) = self.drained.1.recv() => self.release(drained, ownership, emit).await,
                 () = self.peers.changed() => self.reports.send(&self.directory, &self.own, &self.peers),
                 () = self.reports.is_due() => self.reports.send(&self.directory, &self.own, &self.peers),
@@ -251,10 +257,13 @@ impl Incarnation {
             }
             OwnershipEvent::ReleaseRequested(partition) => self.prepare_move(partition),
             OwnershipEvent::Deleted(partition) => {
-                // Its processes may belong to another partition now, of this worker or of another one.
-                self.owned.remove(partition.id());
-                self.sync(&partition.id().network, emit).await;
-                ownership.release(&partition);
+                let deleted = [vec![partition], take_deleted(ownership)].concat();
+                // Their processes may belong to other partitions now, of this worker or of another one.
+                deleted.iter().for_each(|it| drop(self.owned.remove(it.id())));
+                for partition in deleted {
+                    self.sync(&partition.id().network, emit).await;
+                    ownership.release(&partition);
+                }
             }
             OwnershipEvent::Lost(partition) | OwnershipEvent::Released(partition) => {
                 let id = partition.id();
@@ -289,12 +298,7 @@ impl Incarnation {
             tracing::warn!(%network, %process, "removed from its network: its state or offset stays behind, and under a new id it starts from zero");
         }
         match feed {
-            Feed::Network(network) | Feed::Definition(network) | Feed::Grants { network, .. } => {
-                if let Some(grants) = self.directory.grants(network) {
-                    self.watch(grants);
-                }
-                self.sync(network, emit).await;
-            }
+            Feed::Network(network) | Feed::Definition(network) => self.sync(network, emit).await,
             Feed::Workers => {
                 let are_current = self.directory.workers_are_current();
                 self.surroundings.workers_are_current.store(are_current, Ordering::Relaxed);
@@ -328,12 +332,11 @@ impl Incarnation {
             }
         }
         wanted.retain(|name, _| self.suspensions.allows(name));
+        self.end_revoked(network, &wanted, emit).await;
         let is_over = |name: &ProcessName, running: &Running| {
-            // A partition whose grant was revoked must stop.
-            let is_taken_back = self.directory.lost_grant(&running.partition());
             // A process whose setup has changed restarts.
             let is_other = self.directory.setup(name).is_some_and(|now| now != running.setup);
-            !wanted.contains_key(name) || is_other || is_taken_back || running.has_crashed()
+            !wanted.contains_key(name) || is_other || running.has_crashed()
         };
         let gone: Vec<ProcessName> = self
             .running
@@ -357,6 +360,7 @@ impl Incarnation {
             self.waiting.retain(|id| id.network != *network);
         }
         self.connect_peers();
+        self.sync_grants();
     }
 
     /// Reacts to a network's suspension beginning, advancing or ending.
@@ -402,19 +406,23 @@ impl Incarnation {
             groups.limit(name, view.needs, view.instances);
         }
         let flow = self.surroundings.flow.clone();
-        let (placement, rules) = self.directory.placement(name, &wiring, placements);
+        let is_granted = self.is_granted(partition.id());
+        let (mut placement, rules) = self.directory.placement(name, &wiring, placements);
         let wire = |flow: &mut crate::flow::Flow, id| {
             flow.set_rules(id, rules);
             flow.wire(id, &wiring);
         };
-        if let Some(running) = self.running.get(name) {
+        if let Some(running) = self.running.get_mut(name) {
+            if !is_granted {
+                placement.instances = placement.instances.min(running.instances());
+            }
             running.update(partition, placement);
             return flow.with(|flow| wire(flow, running.id));
         }
         if view.is_elsewhere || self.runs_former_shard(name) {
             return;
         }
-        if self.directory.waits_for_grant(partition.id()) {
+        if !is_granted {
             if self.waiting.insert(partition.id().clone()) {
                 emit(WorkerEvent::WaitsForGrant { partition: partition.id().clone() });
             }
@@ -437,7 +445,8 @@ impl Incarnation {
             }
             id
         });
-        let (setup, partition) = ((view.setup, known), partition.clone());
+        let units = self.grants.leases.units(partition.id());
+        let (setup, partition) = ((view.setup, known), (partition.clone(), &units));
         let running =
             Running::start(&self.surroundings, id, name.clone(), setup, partition, placement);
         self.metrics.add(name, running.busy_us(), running.state.clone());
@@ -461,6 +470,10 @@ impl Incarnation {
         let stopped: Vec<_> = names.iter().filter_map(|name| self.running.remove(name)).collect();
         self.surroundings.flow.with(|flow| stopped.iter().for_each(|it| flow.stop(it.id)));
         join_all(stopped.into_iter().map(Running::end)).await;
+        self.stopped(names, emit);
+    }
+
+    fn stopped(&mut self, names: Vec<ProcessName>, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         for name in names {
             self.surroundings.groups.iter().for_each(|groups| groups.remove(&name));
             self.metrics.remove(&name);
@@ -474,6 +487,7 @@ impl Incarnation {
         for (name, running) in &mut self.running {
             crashed.extend(running.has_crashed().then(|| name.network.clone()));
             running.check_for_hot_key(&self.surroundings.flow);
+            running.check_surplus(CHECK_EVERY);
             let unreachable =
                 self.surroundings.flow.with(|flow| flow.unreachable_receiver(running.id));
             let since = running.unreachable_since.unwrap_or_else(Instant::now);
@@ -496,6 +510,7 @@ impl Incarnation {
         for network in crashed {
             self.sync(&network, emit).await;
         }
+        self.sync_grants();
     }
 
     /// Starts to drain a partition that will move to another worker.
@@ -562,6 +577,8 @@ impl Incarnation {
         self.owned.clear();
         let all: Vec<ProcessName> = self.running.keys().cloned().collect();
         self.stop(all, emit).await;
+        let ended = self.grants.finish(|_| true).await;
+        self.stopped(ended, emit);
     }
 }
 

@@ -1,0 +1,216 @@
+//! `pool` and `allocation`: resource pools and the allocations from them.
+
+mod run;
+
+use std::{collections::BTreeMap, process::ExitCode};
+
+use anyhow::Result;
+use quorate_client::{Client, Code, Error, FoundAllocation, Reason};
+use quorate_core::{
+    AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, Pool, PoolChange,
+    PoolPolicy, PoolUnits, Record, RecordValue, RequestAllocation, Tenant,
+};
+use serde::Serialize;
+
+use super::{Context, follow};
+use crate::{
+    args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
+    output::pools::{ExplainedAllocationRow, UnitsPoolRow},
+};
+
+#[derive(Serialize)]
+struct ChangedPoolRow<'a> {
+    name: &'a str,
+    revision: u64,
+}
+
+/// Runs a `pool` subcommand.
+pub(super) async fn run(context: &Context, command: PoolCommand) -> Result<ExitCode> {
+    let done = match command {
+        PoolCommand::Run(args) => return run::run(context, args).await,
+        PoolCommand::Create(args) => create(context, &args.name, &args.settings()).await,
+        PoolCommand::Set(args) => set(context, &args.name, &args.change()).await,
+        PoolCommand::List(Follow { watch: true }) => follow::follow(context, follow::Pools).await,
+        PoolCommand::List(_) => list(context).await,
+        PoolCommand::Delete { name } => delete(context, &name).await,
+    };
+    done.map(|()| ExitCode::SUCCESS)
+}
+
+/// Runs an `allocation` subcommand.
+pub(super) async fn run_allocation(context: &Context, command: AllocationCommand) -> Result<()> {
+    match command {
+        AllocationCommand::List { pool, follow: Follow { watch: true } } => {
+            follow::follow(context, follow::Allocations(pool)).await
+        }
+        AllocationCommand::List { pool, .. } => list_allocations(context, pool.as_ref()).await,
+        AllocationCommand::Request(args) => request(context, args).await,
+        AllocationCommand::Release { id, epoch } => release(context, &id, epoch).await,
+    }
+}
+
+async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
+    let client = context.client()?;
+    let created = match client.pool(name.as_str()).create(settings).await {
+        Err(error) if is_too_old(&error) && settings.units.is_empty() => {
+            client.put_pool(name, whole(settings)).await
+        }
+        created => created,
+    };
+    saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
+}
+
+/// Returns whether the cluster is below feature level 10.
+fn is_too_old(error: &Error) -> bool {
+    error.code() == Code::Unimplemented || error.reason() == Some(Reason::LevelTooLow)
+}
+
+/// Returns the pool with these settings, for an older cluster.
+fn whole(settings: &PoolChange) -> Pool {
+    let tenants = settings.tenants.iter().map(|(name, it)| {
+        let limit =
+            it.limit.iter().filter_map(|(name, most)| Some((name.clone(), (*most)?))).collect();
+        let (weight, priority) = (it.weight.unwrap_or(1), it.priority.unwrap_or(0));
+        (name.clone(), Tenant { weight, guarantee: it.guarantee.clone().into(), limit, priority })
+    });
+    let policy = PoolPolicy {
+        grace_ms: settings.grace_ms.unwrap_or(0),
+        starving_after_ms: settings.starving_after_ms.unwrap_or(0),
+        idle_timeout_ms: settings.idle_timeout_ms.unwrap_or(0),
+    };
+    Pool { capacity: settings.capacity.clone().into(), tenants: tenants.collect(), policy }
+}
+
+async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {
+    let call = context.client()?.pool(name.as_str()).set(change);
+    saved(context, name, call.await.map_err(|error| context.explain(&error))?.revision().get())
+}
+
+fn saved(context: &Context, name: &Name, revision: u64) -> Result<()> {
+    context.output.one(
+        &format!("pool {name} saved at revision {revision}"),
+        &ChangedPoolRow { name: name.as_str(), revision },
+    )
+}
+
+async fn list(context: &Context) -> Result<()> {
+    let client = context.client()?;
+    let found = client.list_pools().await.map_err(|error| context.explain(&error))?.value;
+    let mut units = added::<PoolUnits>(&client, KeyRange::all(Kind::PoolUnits))
+        .await
+        .map_err(|error| context.explain(&error))?;
+    context.output.rows(
+        &found.iter().map(|it| UnitsPoolRow::new(it, units.remove(&it.name))).collect::<Vec<_>>(),
+    )
+}
+
+/// Reads records of a kind that older clusters do not know.
+async fn added<T: RecordValue<Id: Ord> + Clone>(
+    client: &Client,
+    range: KeyRange,
+) -> Result<BTreeMap<T::Id, T>, Error> {
+    match client.range(range).all().await {
+        Ok(found) => Ok(found
+            .value
+            .iter()
+            .filter_map(|(key, it)| key.id::<T>().zip(T::of(&it.value).cloned()))
+            .collect()),
+        Err(error) if error.code() == Code::InvalidArgument || is_too_old(&error) => {
+            Ok(BTreeMap::new())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn delete(context: &Context, name: &Name) -> Result<()> {
+    let call = context.client()?.delete_pool(name);
+    let gone = call.await.map_err(|error| context.explain(&error))?;
+    let row = ChangedPoolRow { name: name.as_str(), revision: gone.revision().get() };
+    context.output.one(&format!("pool {name} deleted at revision {}", row.revision), &row)
+}
+
+async fn list_allocations(context: &Context, pool: Option<&Name>) -> Result<()> {
+    let rows = explained(&context.client()?, pool).await;
+    context.output.rows(&rows.map_err(|error| context.explain(&error))?)
+}
+
+async fn explained(
+    client: &Client,
+    pool: Option<&Name>,
+) -> Result<Vec<ExplainedAllocationRow>, Error> {
+    let mut found = client.list_allocations(pool, None).all().await?.value;
+    // Sort the ids numerically, which differs from key order.
+    found.sort_by(|a, b| a.id.cmp(&b.id));
+    let prefix = pool.map(|it| format!("{it}/")).unwrap_or_default();
+    let mut statuses =
+        added::<AllocationStatus>(client, KeyRange::Prefix(Kind::AllocationStatus, prefix.into()))
+            .await?;
+    let mut pools: Vec<_> = found
+        .iter()
+        .filter(|it| it.allocation.value.grant().is_none())
+        .map(|it| &it.id.pool)
+        .collect();
+    pools.dedup();
+    let mut waits = BTreeMap::new();
+    for pool in pools {
+        match client.pool(pool.as_str()).waits().await {
+            Err(error) if is_too_old(&error) => break,
+            found => waits.extend(found?.into_iter().map(|it| (it.id.clone(), it))),
+        }
+    }
+    let row = |it: &FoundAllocation| {
+        ExplainedAllocationRow::new(it, statuses.remove(&it.id), waits.remove(&it.id))
+    };
+    Ok(found.iter().map(row).collect())
+}
+
+#[derive(Serialize)]
+struct ChangedAllocationRow {
+    id: String,
+    revision: u64,
+}
+
+async fn request(context: &Context, args: AllocationRequest) -> Result<()> {
+    let AllocationRequest { pool, tenant, amount, priority, session, partition } = args;
+    let holder = match (session, partition) {
+        (Some(session), _) => Holder::Session(session),
+        (None, Some(partition)) => Holder::Partition(partition),
+        (None, None) => anyhow::bail!("either --session or --partition is required"),
+    };
+    let asked = RequestAllocation { pool, tenant, amount, priority, holder, epoch: None };
+    let call = context.client()?.request_allocation(asked);
+    let waits = call.await.map_err(|error| context.explain(&error))?;
+    let row =
+        ChangedAllocationRow { id: waits.value.to_string(), revision: waits.revision().get() };
+    let line = format!("allocation {} requested at revision {}", row.id, row.revision);
+    context.output.one(&line, &row)
+}
+
+async fn release(context: &Context, id: &AllocationId, epoch: Option<Epoch>) -> Result<()> {
+    let client = context.client()?;
+    let epoch = match epoch {
+        Some(epoch) => Some(epoch),
+        None => {
+            let call = client.range(KeyRange::Single(Key::allocation(id)));
+            let page = call.await.map_err(|error| context.explain(&error))?.value;
+            let found = page.records.first().map(|(_, record)| &record.value);
+            match found {
+                Some(Record::Allocation(allocation)) => allocation.grant().map(|it| it.epoch),
+                _ => None,
+            }
+        }
+    };
+    let call = client.release_allocation(id, epoch);
+    let gone = call.await.map_err(|error| context.explain(&error))?;
+    let row = ChangedAllocationRow { id: id.to_string(), revision: gone.revision().get() };
+    let status =
+        added::<AllocationStatus>(&client, KeyRange::Single(Key::of::<AllocationStatus>(id))).await;
+    let line = match status.is_ok_and(|it| it.values().any(AllocationStatus::is_lease)) {
+        true => format!(
+            "lease {id} revoked at revision {}; it ends when its holder has stopped",
+            row.revision
+        ),
+        false => format!("allocation {id} released at revision {}", row.revision),
+    };
+    context.output.one(&line, &row)
+}

@@ -1,0 +1,100 @@
+//! Pools as fair, fenced semaphores.
+//!
+//! ```no_run
+//! # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let grant = client.pool("gpus").acquire([("gpu", 2)]).tenant("train").await?;
+//! println!("cards {:?}, epoch {}", grant.units("gpu"), grant.epoch());
+//! tokio::select! {
+//!     _ = tokio::signal::ctrl_c() => {}
+//!     notice = grant.revoked() => println!("save and stop within {:?}", notice.remaining()),
+//!     why = grant.lost() => println!("stop now: {why:?}"),
+//! }
+//! grant.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A grant is a lease with a session of its own. Nobody else gets its resources until it is released or dropped, or
+//! [`PoolGrant::is_held`] has turned false.
+
+mod acquire;
+pub(crate) mod calls;
+mod grant;
+pub(crate) mod view;
+
+use quorate_core::{AllocationId, PoolChange};
+
+pub use self::{
+    acquire::{Acquire, AcquireError},
+    calls::{CreatePool, SetPool},
+    grant::{PoolGrant, RevocationNotice},
+};
+use crate::{call::Call, client::Client, error::Error};
+
+impl Client {
+    /// Returns a handle to a pool, which need not exist yet.
+    #[must_use]
+    pub fn pool(&self, name: impl AsRef<str>) -> PoolHandle {
+        PoolHandle { client: self.clone(), name: name.as_ref().to_owned() }
+    }
+}
+
+/// A pool. Its calls fail with reason `LEVEL_TOO_LOW` or code `Unimplemented` on a cluster below feature level 10.
+#[derive(Debug, Clone)]
+pub struct PoolHandle {
+    client: Client,
+    name: String,
+}
+
+/// Why a request waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Waiting {
+    /// The request.
+    pub id: AllocationId,
+    /// Its place in its tenant's queue, from 1. 0 if it is not in the queue yet.
+    pub position: u64,
+    /// The kind of reason, such as `pool_full` or `over_limit`.
+    pub reason: String,
+    /// The reason, for people.
+    pub message: String,
+}
+
+impl PoolHandle {
+    /// Waits for a grant of these amounts of resources. Dropping the future withdraws the request, or releases a grant that
+    /// has just arrived.
+    pub fn acquire(&self, amount: impl IntoIterator<Item = (impl AsRef<str>, u64)>) -> Acquire {
+        Acquire::new(
+            self.clone(),
+            amount.into_iter().map(|(name, it)| (name.as_ref().to_owned(), it)).collect(),
+        )
+    }
+
+    /// Creates the pool, or replaces all its settings but the starvation threshold.
+    pub fn create(&self, settings: &PoolChange) -> Call<CreatePool> {
+        Call::new(&self.client, CreatePool(calls::change_request(&self.name, settings)))
+    }
+
+    /// Changes some settings of the pool, atomically. Capacity and limits may be lowered below what is granted: nothing is
+    /// revoked for that, and nothing is granted above them.
+    pub fn set(&self, change: &PoolChange) -> Call<SetPool> {
+        Call::new(&self.client, SetPool(calls::change_request(&self.name, change)))
+    }
+
+    /// Returns why the pool's requests wait, oldest first.
+    ///
+    /// # Errors
+    /// Fails if a page cannot be read.
+    pub async fn waits(&self) -> Result<Vec<Waiting>, Error> {
+        let mut all: Vec<Waiting> = Vec::new();
+        loop {
+            let after = all.last().map(|it| it.id.clone());
+            let call = calls::ListWaits { pool: self.name.clone(), only: None, after };
+            let (page, has_more) = Call::new(&self.client, call).await?.value;
+            all.extend(page);
+            if !has_more {
+                return Ok(all);
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The commands of leases.
+//!
+//! ```text
+//!   granted --revoked--> revoking --the holder lets go--> ended
+//!      ^                  |    \
+//!      +----restored------+     +--grace and allowance are over--> the session is evicted, and expires
+//! ```
+//!
+//! Invariant: only its holder, or the end of its session or its partition's ownership, ends the grant of a lease.
+
+use std::sync::Arc;
+
+use super::{
+    allocation::{self, allocation},
+    draft::Draft,
+    eviction::{self, Eviction},
+    pool, session,
+};
+use crate::{
+    command::RequestAllocation,
+    id::{Epoch, SessionId},
+    key::{AllocationId, Key},
+    kind::RecordValue as _,
+    lease::{
+        ALLOWANCE_MS, Acquire, AllocationStatus, DEFAULT_TENANT, PoolCommand, RevocationCause,
+        USES_MAX, Use, covers, is_lease, tenant_of,
+    },
+    pool::{Allocation, AllocationState, Holder, Pool, Preemption, validate_amount},
+    record::Record,
+    rejection::{Reason, Rejection},
+    reply::Reply,
+};
+
+pub(super) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
+    match command {
+        PoolCommand::Create(name, change) => pool::create(draft, name, change),
+        PoolCommand::Set(name, change) => pool::set(draft, name, change),
+        PoolCommand::Acquire(request) => acquire(draft, request),
+        PoolCommand::Report(session, uses) => report(draft, *session, uses),
+        PoolCommand::Restore(grants) => {
+            let restored = grants.iter().map(|(id, epoch)| u32::from(restore(draft, id, *epoch)));
+            Ok(Reply::Changed { changed: restored.sum() })
+        }
+        PoolCommand::Enforce(id) => enforce(draft, id),
+    }
+}
+
+fn acquire(draft: &mut Draft<'_>, request: &Acquire) -> Result<Reply, Rejection> {
+    let Acquire { pool, tenant, amount, priority, session } = request.clone();
+    let state = draft.state();
+    let mut held = state.bound_to(session).into_iter().flatten().filter_map(Key::as_allocation);
+    let is_own = |id: &AllocationId| {
+        id.pool == pool
+            && is_lease(state, id)
+            && state.allocation(id).is_some_and(|it| !it.required)
+    };
+    if let Some(id) = held.find(is_own) {
+        return Ok(Reply::RequestAllocation { id });
+    }
+    validate_amount(&amount)?;
+    check_satisfiable(state.pool(&pool).ok_or_else(|| pool::unknown(&pool))?, request)?;
+    let (holder, leased) = (Holder::Session(session), amount.clone());
+    let request = RequestAllocation { pool, tenant, amount, priority, holder, epoch: None };
+    let id = allocation::enqueue(draft, &request)?;
+    update(draft, &id, |it| it.leased = leased);
+    Ok(Reply::RequestAllocation { id })
+}
+
+/// Rejects a request that would wait until the pool is changed.
+fn check_satisfiable(pool: &Pool, request: &Acquire) -> Result<(), Rejection> {
+    let Acquire { pool: name, tenant, amount, .. } = request;
+    let list =
+        |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let is_known = pool.tenants.is_empty() || pool.tenants.contains_key(tenant);
+    let Some(limit) = tenant_of(pool, tenant).filter(|_| is_known).map(|it| it.limit) else {
+        let known = list(pool.tenants.keys().take(10).map(|it| it.as_str()).collect());
+        let message = match tenant.as_str() {
+            DEFAULT_TENANT => {
+                format!("a request to pool {name} must name a tenant; it has {known}")
+            }
+            _ => format!("pool {name} has no tenant {tenant}; it has {known}"),
+        };
+        return Err(Rejection {
+            field: "tenant".into(),
+            ..Rejection::new(Reason::NotFound, message)
+        });
+    };
+    for (resource, asked) in amount.iter() {
+        let message = match (pool.capacity.get(resource), limit.get(resource)) {
+            (0, _) => {
+                let known = list(pool.capacity.iter().map(|(it, _)| it.as_str()).collect());
+                format!("pool {name} has no resource {resource}; it has {known}")
+            }
+            (most, _) if asked > most => {
+                format!("pool {name} has only {most} {resource}, not {asked}")
+            }
+            (_, Some(most)) if asked > *most => {
+                format!("tenant {tenant} is limited to {most} {resource}, not {asked}")
+            }
+            _ => continue,
+        };
+        let rejection = Rejection::new(Reason::CapacityExceeded, message);
+        return Err(Rejection { field: "amount".into(), ..rejection });
+    }
+    Ok(())
+}
+
+fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Reply, Rejection> {
+    if uses.len() > USES_MAX {
+        return Err(Rejection::invalid("uses", format!("at most {USES_MAX}")));
+    }
+    session::require(draft, session)?;
+    let mut changed = 0;
+    for Use { id, basis, amount } in uses {
+        let keys = [Key::allocation(id), Key::of::<AllocationStatus>(id)];
+        let is_current =
+            keys.iter().filter_map(|key| draft.get(key)).all(|it| it.modified <= *basis);
+        let found = allocation(draft, &keys[0]).filter(|it| is_current && it.required);
+        let Some(found) = found.filter(|it| it.session() == Some(session)) else { continue };
+        match found.state {
+            AllocationState::Granted(_) if covers(&found.amount, amount) => {
+                // An empty status stays, so that older reports remain void.
+                let status = AllocationStatus { leased: amount.clone(), ..status(draft, id) };
+                draft.put(&keys[1], Record::AllocationStatus(Arc::new(status)));
+            }
+            AllocationState::Revoking { .. } if amount.is_empty() => allocation::requeue(draft, id),
+            _ => continue,
+        }
+        changed += 1;
+    }
+    Ok(Reply::Changed { changed })
+}
+
+/// Asks the holder of a granted lease to let go, for another cause than a preemption. Returns false if it is no lease.
+pub(super) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) -> bool {
+    let found = allocation(draft, &Key::allocation(id)).filter(|it| it.grant().is_some());
+    let Some(found) = found.filter(|_| status(draft, id).is_lease()) else { return false };
+    // The record of a revocation must name a claimant, so it names itself.
+    if let Some((resource, _)) = found.amount.iter().next() {
+        let (tenant, resource) = (found.tenant.clone(), resource.clone());
+        allocation::begin_revocation(
+            draft,
+            id,
+            &found,
+            Preemption { request: id.clone(), tenant, resource },
+        );
+    }
+    update(draft, id, |it| it.cause = Some(cause));
+    true
+}
+
+fn restore(draft: &mut Draft<'_>, id: &AllocationId, epoch: Epoch) -> bool {
+    let key = Key::allocation(id);
+    let Some(found) = allocation(draft, &key) else { return false };
+    let AllocationState::Revoking { grant, .. } = found.state else { return false };
+    let is_preempted = status(draft, id).cause.is_none_or(|it| it == RevocationCause::Preempted);
+    if grant.epoch != epoch || !is_preempted || eviction::is_evicted(draft.state(), grant.session) {
+        return false;
+    }
+    let state = AllocationState::Granted(grant);
+    allocation::put(draft, &key, Allocation { state, ..(*found).clone() });
+    update(draft, id, |it| it.cause = None);
+    true
+}
+
+fn enforce(draft: &mut Draft<'_>, id: &AllocationId) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    match state.allocation(id).filter(|_| is_lease(state, id)).map(|it| &it.state) {
+        Some(AllocationState::Revoking { grant, until_ms, .. })
+            if until_ms.saturating_add(ALLOWANCE_MS) <= state.time_ms() =>
+        {
+            eviction::evict(draft, &Eviction::Session(grant.session))
+        }
+        _ => Ok(Reply::Changed { changed: 0 }),
+    }
+}
+
+/// Returns the status of an allocation, including uncommitted changes.
+pub(super) fn status(draft: &Draft<'_>, id: &AllocationId) -> AllocationStatus {
+    let record = draft.get(&Key::of::<AllocationStatus>(id));
+    record.and_then(|it| AllocationStatus::of(&it.value)).cloned().unwrap_or_default()
+}
+
+/// Changes the status of an allocation. Writes nothing if it stays the same.
+pub(super) fn update(
+    draft: &mut Draft<'_>,
+    id: &AllocationId,
+    change: impl FnOnce(&mut AllocationStatus),
+) {
+    let before = status(draft, id);
+    let mut after = before.clone();
+    change(&mut after);
+    if after != before {
+        draft.put(&Key::of::<AllocationStatus>(id), Record::AllocationStatus(Arc::new(after)));
+    }
+}

@@ -1,0 +1,307 @@
+//! Turns allocations into the allocator's input, and its plan back into commands.
+//!
+//! Half a pipeline finishes no message, so a network that waits for its grants is one claim: it is granted when all its
+//! partitions have owners, and preempted as a whole. If it has lost part of its grant, as in a failover, that remainder goes
+//! before the fair round. A network that exceeds the capacity or its tenant's limit as a whole claims partition by partition.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use quorate_core::{
+    Allocation, AllocationId, AllocationState, Holder, Name, PartitionState, Pool, Preemption,
+    Resources, Revision, Revocation, RevocationCause, State,
+    internal::lease::{DEFAULT_TENANT, covers, is_lease, status_of, tenant_of, waits_for_grant},
+};
+
+use super::PoolDecision;
+use crate::allocate::{
+    self, AllocationError, AllocationPlan, AllocationPolicy, Context, GrantId, GrantOwner,
+    PoolView, RequestId, RevocationReason, StandingGrant, WaitingRequest, allocate_in,
+};
+
+/// When a lease starves in a pool that has no threshold. Other requests do not, as released programs expect.
+const LEASE_STARVING_MS: u64 = 30_000;
+
+pub(super) type Member<'a> = (AllocationId, &'a Allocation);
+
+/// The allocator's input. A grant or request is identified by its position in `members`.
+pub(super) struct Claims<'a> {
+    state: &'a State,
+    pub(super) pool: allocate::Pool,
+    policy: AllocationPolicy,
+    /// Whether requests that are no leases can starve.
+    protects_raw: bool,
+    members: Vec<Vec<Member<'a>>>,
+    grants: Vec<StandingGrant>,
+    requests: Vec<WaitingRequest>,
+    context: Context,
+    /// The networks that have part of their grant: that part, and the remainder.
+    partial: Vec<(GrantId, RequestId)>,
+    /// The requests of whole networks, and their remainders.
+    networks: Vec<RequestId>,
+    /// The allocations that cannot be granted yet, each with one that is the cause: it has no owner, or is being revoked.
+    pub(super) unready: Vec<(AllocationId, Member<'a>)>,
+}
+
+impl<'a> Claims<'a> {
+    pub(super) fn of(
+        state: &'a State,
+        pool: &Pool,
+        ids: impl Iterator<Item = AllocationId>,
+    ) -> Self {
+        let names = pool.tenants.keys().cloned().chain(Name::new(DEFAULT_TENANT));
+        let tenants: BTreeMap<_, _> =
+            names.filter_map(|name| Some((name.clone(), tenant_of(pool, &name)?))).collect();
+        let tenants = tenants.into_iter().map(|(name, it)| allocate::Tenant {
+            name,
+            weight: it.weight,
+            guarantee: it.guarantee,
+            limit: it.limit,
+            priority: it.priority,
+        });
+        let protects_raw = pool.policy.starving_after_ms > 0;
+        let starving_after_ms =
+            Some(if protects_raw { pool.policy.starving_after_ms } else { LEASE_STARVING_MS });
+        let mut claims = Self {
+            state,
+            pool: allocate::Pool { capacity: pool.capacity.clone(), tenants: tenants.collect() },
+            policy: AllocationPolicy { grace_ms: pool.policy.grace_ms, starving_after_ms },
+            protects_raw,
+            members: Vec::new(),
+            grants: Vec::new(),
+            requests: Vec::new(),
+            context: Context { may_exceed: true, ..Context::default() },
+            partial: Vec::new(),
+            networks: Vec::new(),
+            unready: Vec::new(),
+        };
+        let mut networks = BTreeMap::<_, Vec<Member<'a>>>::new();
+        for (id, allocation) in ids.filter_map(|id| state.allocation(&id).map(|it| (id, &**it))) {
+            match &allocation.holder {
+                Holder::Partition(of) if allocation.required => {
+                    networks
+                        .entry((&of.network, &allocation.tenant))
+                        .or_default()
+                        .push((id, allocation));
+                }
+                _ => claims.add(vec![(id, allocation)]),
+            }
+        }
+        for ((network, tenant), members) in networks {
+            let (whole, limit) = (sum(&members), tenant_of(pool, tenant).unwrap_or_default().limit);
+            let can_fit = covers(&pool.capacity, &whole)
+                && limit.iter().all(|(it, most)| whole.get(it) <= *most);
+            match can_fit && waits_for_grant(state, network) {
+                true => claims.add_network(members),
+                false => members.into_iter().for_each(|it| claims.add(vec![it])),
+            }
+        }
+        claims.inherit_waits();
+        claims
+    }
+
+    /// Lets a request that overtakes older ones of its tenant starve when they do. Otherwise a tenant whose first request is
+    /// always new would never reserve anything.
+    fn inherit_waits(&mut self) {
+        self.requests.sort_by_cached_key(|it| {
+            (it.tenant.clone(), it.priority, Reverse((it.arrival, it.id)))
+        });
+        for queue in self.requests.chunk_by_mut(|a, b| a.tenant == b.tenant) {
+            let mut oldest_ms = u64::MAX;
+            for request in queue.iter_mut().filter(|it| it.since_ms < u64::MAX) {
+                oldest_ms = oldest_ms.min(request.since_ms);
+                request.since_ms = oldest_ms;
+            }
+        }
+    }
+
+    /// Returns the allocations of a grant or request.
+    pub(super) fn members(&self, id: u64) -> &[Member<'a>] {
+        usize::try_from(id).ok().and_then(|at| self.members.get(at)).map_or(&[], Vec::as_slice)
+    }
+
+    fn add_network(&mut self, members: Vec<Member<'a>>) {
+        let (waiting, held): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|(_, it)| it.grant().is_none());
+        let (granted, revoking): (Vec<_>, Vec<_>) =
+            held.into_iter().partition(|(_, it)| matches!(it.state, AllocationState::Granted(_)));
+        let leaving = revoking.first().cloned();
+        self.add_grant(revoking);
+        let (grant, request) = (self.add_grant(granted), RequestId(self.members.len() as u64));
+        let obstacle = waiting
+            .iter()
+            .find(|(_, it)| !self.has_owner(it))
+            .cloned()
+            .or(leaving.filter(|_| grant.is_none()));
+        self.unready.extend(
+            obstacle
+                .iter()
+                .flat_map(|cause| waiting.iter().map(|(id, _)| (id.clone(), cause.clone()))),
+        );
+        if waiting.is_empty() || grant.is_none() && obstacle.is_some() {
+            return;
+        }
+        self.add_request(waiting);
+        self.networks.extend(obstacle.is_none().then_some(request));
+        if let Some(grant) = grant {
+            self.context.remainders.insert(request, obstacle.is_none());
+            self.partial.push((grant, request));
+        }
+    }
+
+    /// Adds the claim of one allocation.
+    fn add(&mut self, members: Vec<Member<'a>>) {
+        match &members[0] {
+            (_, it) if it.grant().is_some() => drop(self.add_grant(members)),
+            (_, it) if self.has_owner(it) => self.add_request(members),
+            member => self.unready.push((member.0.clone(), member.clone())),
+        }
+    }
+
+    fn add_grant(&mut self, members: Vec<Member<'a>>) -> Option<GrantId> {
+        let (id, (_, first)) = (GrantId(self.members.len() as u64), members.first()?);
+        let grant = first.grant()?;
+        let revocation = |it: &'a Allocation| match &it.state {
+            AllocationState::Revoking { until_ms, why, .. } => Some((*until_ms, &why.request)),
+            _ => None,
+        };
+        let is_unclaimed = |(id, it): &Member<'a>| {
+            let is_preempted = status_of(self.state, id)
+                .and_then(|it| it.cause)
+                .is_none_or(|it| it == RevocationCause::Preempted);
+            let waits =
+                |claimant| self.state.allocation(claimant).is_some_and(|it| it.grant().is_none());
+            is_preempted && revocation(it).is_some_and(|(_, claimant)| !waits(claimant))
+        };
+        let grace_end_ms = members.iter().filter_map(|(_, it)| Some(revocation(it)?.0)).max();
+        self.context.unclaimed.extend(members.iter().all(is_unclaimed).then_some(id));
+        self.context.permanent.extend((first.required && grace_end_ms.is_none()).then_some(id));
+        self.grants.push(StandingGrant {
+            id,
+            tenant: first.tenant.clone(),
+            amount: sum(&members),
+            priority: first.priority,
+            revision: grant.epoch.revision,
+            owner: GrantOwner::Session(grant.session),
+            idle_since_ms: None,
+            grace_end_ms,
+        });
+        self.members.push(members);
+        Some(id)
+    }
+
+    fn add_request(&mut self, members: Vec<Member<'a>>) {
+        let Some((id, first)) = members.first() else { return };
+        let can_starve = self.protects_raw || is_lease(self.state, id);
+        self.requests.push(WaitingRequest {
+            id: RequestId(self.members.len() as u64),
+            tenant: first.tenant.clone(),
+            amount: sum(&members),
+            priority: first.priority,
+            arrival: Revision(id.number),
+            since_ms: if can_starve { first.waiting_since_ms } else { u64::MAX },
+        });
+        self.members.push(members);
+    }
+
+    fn has_owner(&self, allocation: &Allocation) -> bool {
+        let Holder::Partition(id) = &allocation.holder else { return true };
+        self.state
+            .partition(id)
+            .is_some_and(|it| it.owner.is_some() && it.state != PartitionState::Deleted)
+    }
+
+    pub(super) fn requests(&self) -> &[WaitingRequest] {
+        &self.requests
+    }
+
+    pub(super) fn allocate(
+        &mut self,
+        service: &BTreeMap<Name, u128>,
+        now_ms: u64,
+    ) -> Result<(AllocationPlan, Vec<GrantId>), AllocationError> {
+        self.context.service.clone_from(service);
+        let Self { pool, grants, requests, policy, .. } = &*self;
+        allocate_in(&PoolView { pool, grants, requests, policy: *policy, now_ms }, &self.context)
+    }
+
+    pub(super) fn decision(&self, plan: &AllocationPlan, restored: &[GrantId]) -> PoolDecision {
+        let granted = |id: GrantId| {
+            self.members(id.0).iter().filter_map(|(id, it)| Some((id.clone(), it.grant()?.epoch)))
+        };
+        let preempted = plan.revocations.iter().map(|it| {
+            let RevocationReason::Preempted { request, resource, .. } = &it.reason;
+            (it.grant, *request, resource.clone())
+        });
+        let revocations =
+            preempted.chain(self.deadlock(plan)).filter_map(|(grant, request, resource)| {
+                let (request, claimant) = self.members(request.0).first()?;
+                let why = Preemption {
+                    request: request.clone(),
+                    tenant: claimant.tenant.clone(),
+                    resource,
+                };
+                Some(granted(grant).map(move |(id, epoch)| Revocation {
+                    id,
+                    epoch,
+                    why: why.clone(),
+                }))
+            });
+        PoolDecision {
+            grants: plan
+                .grants
+                .iter()
+                .flat_map(|it| self.members(it.request.0))
+                .map(|(id, _)| id.clone())
+                .collect(),
+            revocations: revocations.flatten().collect(),
+            restored: restored.iter().flat_map(|it| granted(*it)).collect(),
+            ..PoolDecision::default()
+        }
+    }
+
+    /// Finds the newest partial grant that other networks keep from being completed, while it keeps one of them waiting.
+    fn deadlock(&self, plan: &AllocationPlan) -> Option<(GrantId, RequestId, Name)> {
+        let is_settled = plan.grants.is_empty() && plan.revocations.is_empty();
+        if self.partial.is_empty()
+            || !is_settled
+            || self.grants.iter().any(|it| it.grace_end_ms.is_some())
+        {
+            return None;
+        }
+        let mut permanent = Resources::default();
+        self.grants
+            .iter()
+            .filter(|it| self.context.permanent.contains(&it.id))
+            .for_each(|it| permanent.add(&it.amount, 1));
+        let lacks = |request: RequestId, freed: &Resources| {
+            let room = |it: &Name| {
+                self.pool
+                    .capacity
+                    .get(it)
+                    .saturating_add(freed.get(it))
+                    .saturating_sub(permanent.get(it))
+            };
+            sum(self.members(request.0))
+                .iter()
+                .find(|(it, amount)| *amount > room(it))
+                .map(|(it, _)| it.clone())
+        };
+        let none = Resources::default();
+        let stuck = self.partial.iter().filter(|(_, remainder)| lacks(*remainder, &none).is_some());
+        let victims = stuck.filter_map(|(grant, remainder)| {
+            let freed = sum(self.members(grant.0));
+            let mut others =
+                self.networks.iter().filter(|it| *it != remainder && lacks(**it, &freed).is_none());
+            others.find_map(|it| Some((*grant, *it, lacks(*it, &none)?)))
+        });
+        victims.max_by_key(|(grant, ..)| {
+            self.members(grant.0).first().map(|(id, _)| (id.number, id.part))
+        })
+    }
+}
+
+fn sum(members: &[Member<'_>]) -> Resources {
+    let mut sum = Resources::default();
+    members.iter().for_each(|(_, it)| sum.add(&it.amount, 1));
+    sum
+}

@@ -1,0 +1,237 @@
+//! Guarantees, victims, long queues, shrinking and networks, through the real state machine.
+
+use quorate_core::{
+    AllocationId, AllocationState, Command, Grant, Holder, Key, Owner, PartitionId, PoolChange,
+    Record, Reply, RequestAllocation, Resources, SessionId, TenantChange,
+    fixtures::{chain, name, put, register_worker, resources},
+    internal::lease::{Acquire, PoolCommand},
+    network::options_key,
+};
+use quorate_plan::internal::describe_waits;
+
+use super::leader::Leader;
+
+/// The pool `p` with so many GPUs and ample memory. The tenants are `a`, `b`, and `g` with a guarantee of GPUs.
+fn pool(gpus: u64, guarantee: u64) -> (Leader, SessionId) {
+    let (mut leader, mut change) = (Leader::new(), PoolChange::default());
+    change.capacity = [(name("gpu"), gpus), (name("memory"), 1_000)].into();
+    change.tenants = ["a", "b", "g"].map(|it| (name(it), TenantChange::default())).into();
+    change.tenants.get_mut(&name("g")).unwrap().guarantee = [(name("gpu"), guarantee)].into();
+    leader.apply(Command::Pool(PoolCommand::Create(name("p"), Box::new(change))));
+    let session = leader.open_session();
+    (leader, session)
+}
+
+fn ask(
+    leader: &mut Leader,
+    session: SessionId,
+    (tenant, priority): (&str, u32),
+    amount: Resources,
+) -> AllocationId {
+    let (pool, tenant, holder) = (name("p"), name(tenant), Holder::Session(session));
+    match leader.apply(Command::RequestAllocation(RequestAllocation {
+        pool,
+        tenant,
+        amount,
+        priority,
+        holder,
+        epoch: None,
+    })) {
+        Reply::RequestAllocation { id } => id,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn gpus(count: u64) -> Resources {
+    resources([("gpu", count)])
+}
+
+fn reason(leader: &Leader, id: &AllocationId) -> (u64, &'static str) {
+    let wait = &describe_waits(&leader.state, &name("p"), leader.now_ms)[id];
+    (wait.position, wait.reason)
+}
+
+#[test]
+fn without_a_threshold_only_leases_are_protected_from_starvation() {
+    let (mut leader, session) = pool(2, 0);
+    let mut change = PoolChange::default();
+    change.starving_after_ms = Some(0);
+    leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
+    ask(&mut leader, session, ("a", 0), gpus(1));
+    leader.pass();
+    ask(&mut leader, session, ("b", 1), gpus(2));
+    leader.now_ms += 30_000;
+    let small = ask(&mut leader, session, ("a", 0), gpus(1));
+    assert_eq!(leader.pass().0, std::slice::from_ref(&small));
+    let (pool, tenant) = (name("p"), name("g"));
+    let lease = Acquire { pool, tenant, amount: gpus(2), priority: 0, session };
+    leader.apply(Command::Pool(PoolCommand::Acquire(lease)));
+    leader.now_ms += 30_000;
+    leader.pass();
+    leader.release(&small);
+    let next = ask(&mut leader, session, ("a", 0), gpus(1));
+    assert_eq!((leader.pass().0, reason(&leader, &next).1), (vec![], "reserved"));
+}
+
+#[test]
+fn a_guarantee_holds_beside_a_plentiful_resource_but_wins_no_contested_one() {
+    let (mut leader, session) = pool(2, 1);
+    let held = ask(&mut leader, session, ("a", 0), resources([("gpu", 2), ("memory", 400)]));
+    leader.pass();
+    let greedy = ask(&mut leader, session, ("g", 0), resources([("gpu", 1), ("memory", 601)]));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    leader.release(&greedy);
+    let claim = ask(&mut leader, session, ("g", 0), resources([("gpu", 1), ("memory", 600)]));
+    assert_eq!(leader.pass(), (vec![], vec![held.clone()]));
+    assert_eq!(reason(&leader, &claim), (1, "revoking"));
+    leader.release(&held);
+    assert_eq!(leader.pass().0, [claim]);
+}
+
+#[test]
+fn the_largest_tenant_gives_its_smallest_sufficient_grant_until_the_claim_is_withdrawn() {
+    let (mut leader, session) = pool(12, 1);
+    let grants = [("a", 9, 1), ("a", 9, 6), ("a", 9, 2), ("b", 0, 1), ("b", 0, 2)].map(
+        |(tenant, priority, count)| {
+            let id = ask(&mut leader, session, (tenant, priority), gpus(count));
+            leader.pass();
+            id
+        },
+    );
+    let claim = ask(&mut leader, session, ("g", 0), gpus(1));
+    assert_eq!(leader.pass().1, grants[..1]);
+    let second = ask(&mut leader, session, ("g", 0), gpus(1));
+    let is_revoked = |leader: &Leader| {
+        matches!(
+            leader.state.allocation(&grants[0]).unwrap().state,
+            AllocationState::Revoking { .. }
+        )
+    };
+    leader.release(&claim);
+    assert_eq!(
+        (leader.pass(), is_revoked(&leader)),
+        ((vec![], vec![]), true),
+        "another claim counts on it"
+    );
+    leader.release(&second);
+    assert_eq!((leader.pass(), is_revoked(&leader)), ((vec![], vec![]), false));
+}
+
+#[test]
+fn a_long_queue_hides_neither_a_request_that_fits_nor_a_claim() {
+    let (mut leader, session) = pool(101, 40);
+    let queue: Vec<_> = (0..700).map(|_| ask(&mut leader, session, ("a", 0), gpus(2))).collect();
+    let small = ask(&mut leader, session, ("a", 0), gpus(1));
+    assert_eq!(leader.pass().0, [&queue[..50], &[small]].concat());
+    assert_eq!(reason(&leader, &queue[60]), (11, "pool_full"));
+    (0..100).for_each(|_| drop(ask(&mut leader, session, ("g", 0), gpus(2))));
+    assert_eq!(leader.pass().1.len(), 20);
+}
+
+#[test]
+fn a_shrunk_pool_grants_nothing_above_its_capacity_and_still_keeps_its_guarantees() {
+    let (mut leader, session) = pool(8, 1);
+    let all: Vec<_> = (0..9).map(|_| ask(&mut leader, session, ("a", 0), gpus(1))).collect();
+    leader.pass();
+    let mut change = PoolChange::default();
+    change.capacity.insert(name("gpu"), 6);
+    leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
+    leader.release(&all[0]);
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    let claim = ask(&mut leader, session, ("g", 0), gpus(1));
+    let revoked = leader.pass().1;
+    assert_eq!(revoked.len(), 2);
+    revoked.iter().for_each(|id| leader.release(id));
+    assert_eq!((leader.pass().0, leader.state.check()), (vec![claim], Ok(())));
+}
+
+#[test]
+fn a_starving_request_reserves_unless_a_network_holds_what_it_needs() {
+    for has_network in [false, true] {
+        let (mut leader, session) = pool(4, 0);
+        if has_network {
+            let owner = register_worker(&mut leader.state, "w");
+            network(&mut leader, ("n", "b"), &owner, 2);
+        }
+        ask(&mut leader, session, ("a", 0), gpus(1));
+        leader.pass();
+        ask(&mut leader, session, ("b", 0), gpus(4));
+        leader.now_ms += 30_000;
+        let small = ask(&mut leader, session, ("a", 0), gpus(1));
+        assert_eq!(leader.pass().0.len(), usize::from(has_network));
+        assert!(has_network || reason(&leader, &small) == (1, "reserved"));
+    }
+}
+
+/// Applies a network of two partitions that wait for one GPU each, and gives the first `owned` of them an owner.
+fn network(
+    leader: &mut Leader,
+    (network, tenant): (&str, &str),
+    owner: &Owner,
+    owned: usize,
+) -> [PartitionId; 2] {
+    let mut applied = chain(network, 2);
+    applied.spec.processes.iter_mut().for_each(|it| it.needs = gpus(1));
+    (applied.spec.policy.pool, applied.spec.policy.tenant) = (Some(name("p")), Some(name(tenant)));
+    leader.apply(put(
+        Key::entry(options_key(&name(network))),
+        Record::Entry(r#"{"wait_for_grant":true}"#.into()),
+    ));
+    leader.apply(Command::ApplyNetwork(applied));
+    let partitions = [0, 1].map(|index| PartitionId { network: name(network), index });
+    leader.apply(Command::RequireAllocations { partitions: partitions.to_vec() });
+    partitions[..owned].iter().for_each(|it| assign(leader, it, owner));
+    partitions
+}
+
+fn assign(leader: &mut Leader, partition: &PartitionId, owner: &Owner) {
+    leader.apply(Command::AssignPartitions {
+        grants: vec![Grant { partition: partition.clone(), owner: owner.clone() }],
+    });
+}
+
+fn required(leader: &Leader, partitions: &[PartitionId]) -> Vec<AllocationId> {
+    partitions.iter().flat_map(|it| leader.state.required_by(it)).cloned().collect()
+}
+
+#[test]
+fn a_network_is_granted_and_revoked_as_a_unit_and_keeps_its_grant_through_a_failover() {
+    let (mut leader, session) = pool(3, 2);
+    let owner = register_worker(&mut leader.state, "w");
+    let first = network(&mut leader, ("first", "a"), &owner, 1);
+    let ids = required(&leader, &first);
+    assert_eq!((leader.pass().0, reason(&leader, &ids[0])), (vec![], (0, "unowned")));
+    assign(&mut leader, &first[1], &owner);
+    network(&mut leader, ("second", "b"), &owner, 2);
+    assert_eq!(leader.pass().0, ids);
+    let epoch = leader.state.partition(&first[1]).unwrap().epoch.unwrap();
+    leader.apply(Command::ReleasePartition { id: first[1].clone(), epoch });
+    assert_eq!(leader.pass().0, [], "the other network must not take it");
+    assign(&mut leader, &first[1], &owner);
+    assert_eq!(leader.pass().0, ids[1..]);
+    ask(&mut leader, session, ("g", 0), gpus(2));
+    assert_eq!(leader.pass().1, ids);
+}
+
+#[test]
+fn of_two_networks_with_half_a_grant_the_newer_one_yields() {
+    let (mut leader, _) = pool(2, 0);
+    let owner = register_worker(&mut leader.state, "w");
+    let [first, second] = [("first", "a"), ("second", "b")].map(|it| {
+        let partitions = network(&mut leader, it, &owner, 2);
+        required(&leader, &partitions)
+    });
+    // As an older release grants them.
+    leader.apply(Command::GrantAllocations { ids: vec![first[0].clone(), second[0].clone()] });
+    assert_eq!(leader.pass(), (vec![], vec![second[0].clone()]));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    let epoch = leader.state.allocation(&second[0]).unwrap().grant().unwrap().epoch;
+    leader.now_ms = leader.state.time_ms() + 30_000;
+    let ends = vec![quorate_core::GrantEnd {
+        id: second[0].clone(),
+        epoch,
+        why: quorate_core::EndReason::GraceOver,
+    }];
+    leader.apply(Command::EndAllocations { ends });
+    assert_eq!(leader.pass().0, first[1..]);
+}

@@ -1,0 +1,136 @@
+//! Leases, named units and changes of pools.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    AllocationStatus, Name, PoolChange, PoolUnits, RevocationCause, TenantChange,
+    internal::lease::Units,
+};
+
+use super::{ConvertError, Within, decode_enum, name, record::resources};
+use crate::v1;
+
+fn by_text<T, U>(map: &BTreeMap<Name, T>, value: impl Fn(&T) -> U) -> BTreeMap<String, U> {
+    map.iter().map(|(name, it)| (name.to_string(), value(it))).collect()
+}
+
+fn by_name<T, U>(
+    map: BTreeMap<String, T>,
+    field: &str,
+    value: impl Fn(T) -> U,
+) -> Result<BTreeMap<Name, U>, ConvertError> {
+    map.into_iter().map(|(text, it)| Ok((name(&text, field)?, value(it)))).collect()
+}
+
+fn unit_names(units: &Units) -> BTreeMap<String, v1::UnitNames> {
+    by_text(units, |names| v1::UnitNames { names: names.clone() })
+}
+
+impl From<&AllocationStatus> for v1::AllocationStatus {
+    fn from(status: &AllocationStatus) -> Self {
+        let cause = status.cause.map_or(0, RevocationCause::number);
+        Self { leased: Some((&status.leased).into()), units: unit_names(&status.units), cause }
+    }
+}
+
+impl TryFrom<v1::AllocationStatus> for AllocationStatus {
+    type Error = ConvertError;
+
+    fn try_from(message: v1::AllocationStatus) -> Result<Self, ConvertError> {
+        let mut status = Self::default();
+        status.leased = resources(message.leased, "leased")?;
+        status.units = by_name(message.units, "units", |it| it.names)?;
+        if message.cause != 0 {
+            status.cause =
+                Some(decode_enum(message.cause, RevocationCause::from_number).within("cause")?);
+        }
+        Ok(status)
+    }
+}
+
+impl From<&PoolUnits> for v1::PoolUnits {
+    fn from(pool: &PoolUnits) -> Self {
+        Self { units: unit_names(&pool.units) }
+    }
+}
+
+impl TryFrom<v1::PoolUnits> for PoolUnits {
+    type Error = ConvertError;
+
+    fn try_from(message: v1::PoolUnits) -> Result<Self, ConvertError> {
+        let mut pool = Self::default();
+        pool.units = by_name(message.units, "units", |it| it.names)?;
+        Ok(pool)
+    }
+}
+
+/// Without a name and a context.
+impl From<&PoolChange> for v1::ChangePoolRequest {
+    fn from(change: &PoolChange) -> Self {
+        let tenant = |it: &TenantChange| v1::TenantChange {
+            weight: it.weight,
+            guarantee: by_text(&it.guarantee, |amount| *amount),
+            limit: it
+                .limit
+                .iter()
+                .filter_map(|(name, most)| Some((name.to_string(), (*most)?)))
+                .collect(),
+            unlimited: it
+                .limit
+                .iter()
+                .filter(|(_, most)| most.is_none())
+                .map(|(name, _)| name.to_string())
+                .collect(),
+            priority: it.priority,
+        };
+        Self {
+            capacity: by_text(&change.capacity, |amount| *amount),
+            units: unit_names(&change.units),
+            tenants: by_text(&change.tenants, tenant),
+            removed_tenants: change.removed_tenants.iter().map(ToString::to_string).collect(),
+            grace_ms: change.grace_ms,
+            starving_after_ms: change.starving_after_ms,
+            idle_timeout_ms: change.idle_timeout_ms,
+            ..Self::default()
+        }
+    }
+}
+
+/// Ignores the name and the context.
+impl TryFrom<v1::ChangePoolRequest> for PoolChange {
+    type Error = ConvertError;
+
+    fn try_from(message: v1::ChangePoolRequest) -> Result<Self, ConvertError> {
+        let mut change = Self::default();
+        change.capacity = by_name(message.capacity, "capacity", |it| it)?;
+        change.units = by_name(message.units, "units", |it| it.names)?;
+        for (tenant, it) in by_name(message.tenants, "tenants", |it| it)? {
+            let read = read_tenant(it).within(&format!("tenants[{tenant}]"))?;
+            change.tenants.insert(tenant, read);
+        }
+        change.removed_tenants = message
+            .removed_tenants
+            .iter()
+            .map(|it| name(it, "removed_tenants"))
+            .collect::<Result<_, _>>()?;
+        (change.grace_ms, change.starving_after_ms) = (message.grace_ms, message.starving_after_ms);
+        change.idle_timeout_ms = message.idle_timeout_ms;
+        Ok(change)
+    }
+}
+
+fn read_tenant(message: v1::TenantChange) -> Result<TenantChange, ConvertError> {
+    let mut change = TenantChange::default();
+    (change.weight, change.priority) = (message.weight, message.priority);
+    change.guarantee = by_name(message.guarantee, "guarantee", |it| it)?;
+    change.limit = by_name(message.limit, "limit", Some)?;
+    for resource in &message.unlimited {
+        if change.limit.insert(name(resource, "unlimited")?, None).flatten().is_some() {
+            return Err(ConvertError::new(
+                "unlimited",
+                format!("not {resource}, which has a limit too"),
+            ));
+        }
+    }
+    Ok(change)
+}

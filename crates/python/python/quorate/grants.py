@@ -1,0 +1,97 @@
+"""Grants of pools."""
+
+import contextlib
+from collections.abc import Mapping
+from types import TracebackType
+from typing import Self
+
+from quorate import _native
+from quorate._scope import Scope
+from quorate.errors import GrantLost, QuorateError
+from quorate.pool_values import Revocation
+
+
+class Grant:
+    """Resources of a pool, which nobody else is granted until the `with` ends or `is_held` turns false.
+
+    A grant that is revoked should be released within the pool's grace period. At its end, or when the cluster was unreachable
+    for too long, a task is cancelled and `GrantLost` is raised. Code that never awaits checks `revocation` and `is_held`.
+
+    >>> await client.create_pool("cards", {"gpu": [0, 1, 2]})
+    >>> async with client.acquire("cards", gpu=2) as grant:
+    ...     print(grant.units, grant.revocation)
+    {'gpu': ['0', '1']} None
+    """
+
+    def __init__(
+        self, pool: _native.Pool, amount: Mapping[str, int], who: tuple[str, int], times: tuple[float | None, float]
+    ) -> None:
+        self._pool, self._request = pool, (dict(amount), who, times)
+        self._held: _native.HeldGrant | None = None
+        self._is_used = False
+
+    async def __aenter__(self) -> Self:
+        if self._is_used:
+            raise RuntimeError("this object serves one `with` at a time: call acquire() again")
+        self._is_used = True
+        try:
+            held = await self._pool.acquire(*self._request)
+            self._held, self._scope = held, Scope(held)
+            await self._scope.begin()
+        except BaseException:
+            self._held, self._is_used = None, False
+            raise
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        is_lost, revocation = await self._scope.end(kind), self.revocation
+        self._is_used = False
+        # If the cluster is unreachable, the grant ends with its session.
+        with contextlib.suppress(QuorateError):
+            await self._grant.release()
+        if is_lost:
+            how = f"revoked ({revocation.cause})" if revocation else "lost"
+            raise GrantLost(f"grant {self.id} was {how} before the work was done", None) from error
+
+    @property
+    def _grant(self) -> _native.HeldGrant:
+        if self._held is None:
+            raise RuntimeError("acquire it with `with` first")
+        return self._held
+
+    @property
+    def id(self) -> str:
+        """The id of the allocation."""
+        return self._grant.id
+
+    @property
+    def epoch(self) -> tuple[int, int]:
+        """The fencing token. It is higher than that of every earlier holder of the same resources."""
+        return self._grant.epoch
+
+    @property
+    def units(self) -> dict[str, list[str]]:
+        """The granted units of the resources whose units have names."""
+        return self._grant.units
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the resources may still be used. Once false, always false."""
+        return self._grant.is_held
+
+    @property
+    def revocation(self) -> Revocation | None:
+        """The notice, while the grant is being revoked. A preemption is cancelled if it is no longer needed."""
+        notice = self._grant.revocation
+        return notice and Revocation(cause=notice[0], remaining=notice[1])
+
+    async def revoked(self, timeout: float | None = None) -> bool:
+        """Waits until the grant is being revoked or is lost. Returns False if `timeout` seconds pass first."""
+        found: bool = await self._grant.revoked(timeout)
+        return found
+
+    async def report_use(self, is_used: bool) -> None:
+        """Reports whether the resources are in use. An idle timeout revokes a grant that is not, or never said so."""
+        await self._grant.report_use(is_used)

@@ -1,0 +1,70 @@
+// Pools: what each tenant uses and waits for, and the allocations.
+
+import { ifUnknownKind } from "./api.js";
+import { el, pairs } from "./dom.js";
+import { Records } from "./records.js";
+import { Table } from "./table.js";
+
+const KINDS = ["pool", "allocation"];
+
+const time = (ms) => (ms ? new Date(ms).toLocaleString() : "");
+const lists = (units) => Object.entries(units ?? {}).map(([name, all]) => `${name}=[${all.join(",")}]`).join(" ");
+
+/** Adds allocations up, under the key that `keyOf` gives each. */
+function totals(allocations, keyOf) {
+  const all = new Map();
+  for (const allocation of allocations) {
+    const sum = all.get(keyOf(allocation)) ?? { pool: allocation.pool, name: allocation.tenant, granted: {}, waiting: 0, since: 0 };
+    all.set(keyOf(allocation), sum);
+    if (allocation.state === "waiting") {
+      sum.waiting += 1;
+      sum.since = Math.min(sum.since || Infinity, allocation.waiting_since_ms ?? 0);
+    } else {
+      for (const [name, value] of Object.entries(allocation.amount)) sum.granted[name] = (sum.granted[name] ?? 0) + value;
+    }
+  }
+  return all;
+}
+
+/** The declared tenants and those with allocations, with their totals. */
+function tenants(pools, allocations) {
+  const all = totals(allocations, (it) => `${it.pool}/${it.tenant}`);
+  for (const pool of pools) {
+    for (const [name, tenant] of Object.entries(pool.tenants)) {
+      const key = `${pool.name}/${name}`;
+      all.set(key, { pool: pool.name, name, granted: {}, waiting: 0, since: 0, ...all.get(key), ...tenant });
+    }
+  }
+  return [...all.values()];
+}
+
+export async function pools(place, signal) {
+  const poolTable = new Table([
+    { name: "Pool", value: (row) => row.name },
+    { name: "Capacity", value: (row) => pairs(row.capacity) },
+    { name: "Granted", value: (row) => pairs(row.granted) },
+    { name: "Units", value: (row) => row.units },
+  ], { key: (row) => row.name, version: (row) => pairs(row.granted), empty: "No pools. Create one with `quorate pool create NAME --capacity cpu=8`." });
+  const tenantTable = new Table([
+    { name: "Pool", value: (row) => row.pool }, { name: "Tenant", value: (row) => row.name },
+    { name: "Weight", value: (row) => row.weight ?? 1, isNumber: true },
+    { name: "Guarantee", value: (row) => pairs(row.guarantee ?? {}) }, { name: "Limit", value: (row) => pairs(row.limit ?? {}) },
+    { name: "Granted", value: (row) => pairs(row.granted) }, { name: "Waiting", value: (row) => row.waiting, isNumber: true },
+    { name: "Waiting since", value: (row) => row.since, cell: (row) => time(row.since) },
+  ], { key: (row) => `${row.pool}/${row.name}`, version: (row) => `${pairs(row.granted)} ${row.waiting}`, empty: "No tenants." });
+  const allocationTable = new Table([
+    { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
+    { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },
+    { name: "Units", value: (row) => row.units }, { name: "Holder", value: (row) => row.owner },
+  ], { key: (row) => row.id, version: (row) => row.state, empty: "No allocations." });
+  place.append(el("h1", {}, "Pools"), poolTable.element, el("h2", {}, "Tenants"), tenantTable.element, el("h2", {}, "Allocations"), allocationTable.element);
+  const records = new Records(() => {
+    const [all, allocations] = [records.values("pool"), records.values("allocation")];
+    const [granted, units] = [totals(allocations, (it) => it.pool), (kind, key) => lists(records.of(kind).get(key)?.value.units)];
+    poolTable.update(all.map((pool) => ({ ...pool, granted: granted.get(pool.name)?.granted ?? {}, units: units("pool_units", pool.name) })));
+    tenantTable.update(tenants(all, allocations));
+    allocationTable.update(allocations.map((it) => ({ ...it, units: units("allocation_status", it.id) })));
+  });
+  const follow = (kinds) => records.follow({ kinds }, signal);
+  await follow([...KINDS, "allocation_status", "pool_units"]).catch(ifUnknownKind(() => follow(KINDS)));
+}

@@ -1,0 +1,144 @@
+//! The grants of this worker's partitions, and what it reports of their use. Pure.
+//!
+//! A partition that waits for its grant runs only on what the cluster has recorded as leased. The worker lowers that amount
+//! after the instances have stopped, and a revoked grant ends when it reports that it uses nothing. A report is repeated until
+//! the watch shows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_client::{
+    WatchEvent,
+    internal::{GrantView, Observed},
+};
+use quorate_core::{
+    AllocationId, Holder, Name, PartitionId, Resources, SessionId,
+    internal::lease::{Units, Use, covers, union},
+};
+use tokio::time::Instant;
+
+use crate::command::STOP_GRACE;
+
+/// The required allocations that are granted to one session.
+#[derive(Debug)]
+pub(super) struct Leases {
+    session: SessionId,
+    pools: BTreeMap<Name, GrantView>,
+    grants: BTreeMap<PartitionId, (AllocationId, Observed)>,
+    /// The grants that a cluster without leases has made. They are used without one.
+    unleased: BTreeSet<AllocationId>,
+}
+
+/// What one partition needs and does.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    /// Its demand, if it runs only with a grant.
+    pub(super) demand: Option<Resources>,
+    /// Whether any of its processes runs, or is stopping.
+    pub(super) is_running: bool,
+    /// Whether more runs than its demand accounts for.
+    pub(super) has_surplus: bool,
+}
+
+impl Leases {
+    pub(super) fn new(session: SessionId) -> Self {
+        Self { session, pools: BTreeMap::new(), grants: BTreeMap::new(), unleased: BTreeSet::new() }
+    }
+
+    /// Applies an event of a pool's watch. Returns whether a partition may have to start or stop.
+    pub(super) fn take_in(&mut self, pool: &Name, event: WatchEvent, now: Instant) -> bool {
+        let view = self.pools.entry(pool.clone()).or_default();
+        let was_loaded = view.is_loaded();
+        let Some(changed) = view.apply(event, now) else { return false };
+        let known = self.grants.len();
+        self.grants.retain(|_, (id, _)| !changed.contains(id));
+        let mut is_news = !was_loaded || self.grants.len() < known;
+        for id in changed {
+            let is_own = |it: &Observed| {
+                it.allocation.required && it.allocation.session() == Some(self.session)
+            };
+            match view.get(&id).filter(is_own).map(|it| (it.allocation.holder.clone(), it)) {
+                // After a change of pools, the former one's watch may lag.
+                Some((Holder::Partition(partition), seen))
+                    if self
+                        .grants
+                        .get(&partition)
+                        .is_none_or(|(_, it)| it.modified < seen.modified) =>
+                {
+                    self.grants.insert(partition, (id, seen));
+                    is_news = true;
+                }
+                _ => _ = self.unleased.remove(&id),
+            }
+        }
+        is_news
+    }
+
+    /// Forgets the pools that are not `wanted`, unless this worker holds a lease there. Returns those that are left.
+    pub(super) fn retain(&mut self, mut wanted: BTreeSet<Name>) -> BTreeSet<Name> {
+        wanted.extend(
+            self.grants
+                .values()
+                .filter(|(_, it)| it.status.is_lease())
+                .map(|(id, _)| id.pool.clone()),
+        );
+        self.pools.retain(|pool, _| wanted.contains(pool));
+        self.grants.retain(|_, (id, _)| wanted.contains(&id.pool));
+        self.unleased.retain(|id| wanted.contains(&id.pool));
+        wanted
+    }
+
+    /// Returns whether a partition may start what needs `demand`.
+    pub(super) fn allows(&self, partition: &PartitionId, demand: &Resources) -> bool {
+        let is_covered = |(id, it): &(AllocationId, Observed)| {
+            it.deadline.is_none()
+                && (covers(&it.status.leased, demand) || self.unleased.contains(id))
+        };
+        demand.is_empty() || self.grants.get(partition).is_some_and(is_covered)
+    }
+
+    /// Returns by when a running partition must have stopped, if it must. `pool` is the one whose grant it needs.
+    pub(super) fn deadline(
+        &self,
+        partition: &PartitionId,
+        pool: Option<&Name>,
+        now: Instant,
+    ) -> Option<Instant> {
+        match self.grants.get(partition) {
+            Some((_, seen)) => seen.deadline.filter(|_| pool.is_some() || seen.status.is_lease()),
+            None => pool
+                .filter(|it| self.pools.get(*it).is_some_and(GrantView::is_loaded))
+                .map(|_| now + STOP_GRACE),
+        }
+    }
+
+    pub(super) fn units(&self, partition: &PartitionId) -> Units {
+        self.grants.get(partition).map(|(_, it)| it.status.units.clone()).unwrap_or_default()
+    }
+
+    /// Returns the reports that the cluster lacks. `activity` is `None` while a partition's definition is unknown.
+    pub(super) fn reports(&self, activity: impl Fn(&PartitionId) -> Option<Activity>) -> Vec<Use> {
+        let leasable = self.grants.iter().filter(|(_, (id, _))| !self.unleased.contains(id));
+        let report = |(partition, (id, seen)): (_, &(AllocationId, Observed))| {
+            let (Activity { demand, is_running, has_surplus }, leased) =
+                (activity(partition)?, &seen.status.leased);
+            let amount = match demand {
+                _ if seen.deadline.is_some() => (!is_running).then(Resources::default)?,
+                Some(demand) if has_surplus => {
+                    Some(union(&demand, leased)).filter(|it| it != leased)?
+                }
+                demand => Some(demand.unwrap_or_default()).filter(|it| it != leased)?,
+            };
+            covers(&seen.allocation.amount, &amount).then(|| Use {
+                id: id.clone(),
+                basis: seen.modified,
+                amount,
+            })
+        };
+        leasable.filter_map(report).collect()
+    }
+
+    /// Notes that the cluster cannot make leases of these grants.
+    pub(super) fn refused(&mut self, uses: &[Use]) {
+        self.unleased.extend(uses.iter().map(|it| it.id.clone()));
+    }
+}
