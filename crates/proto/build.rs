@@ -44,10 +44,16 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     // In a file whose other messages were released without it.
-    for message in ["AllocationStatus", "PartitionStatus", "PoolUnits", "UnitNames"] {
+    for message in
+        ["AllocationStatus", "Link", "LinkEnd", "PartitionStatus", "PoolUnits", "UnitNames"]
+    {
         builder = builder.message_attribute(format!(".quorate.v1.{message}"), "#[non_exhaustive]");
     }
-    for oneof in [".quorate.v1.ListPageRequest.list", ".quorate.v1.ListPageResponse.list"] {
+    for oneof in [
+        ".quorate.v1.LinkReport.seen",
+        ".quorate.v1.ListPageRequest.list",
+        ".quorate.v1.ListPageResponse.list",
+    ] {
         builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;

@@ -1,5 +1,6 @@
 """What the browser tests run: a cluster, a worker with test networks, nginx, and Chromium."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -15,7 +16,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from selenium import webdriver
@@ -138,6 +139,39 @@ class Cluster:
         for process in [*reversed(self.children), self.process, *self.restarted]:
             stop(process)
         self.temporary.cleanup()
+
+
+@contextlib.contextmanager
+def reported_ring(cluster: Cluster, workers: int, unreachable: str, error: str) -> Iterator[None]:
+    """Registers workers that each send to the next three, and reports their links."""
+    names = [f"r{number:04}" for number in range(workers)]
+    sessions = {it: cluster.call("session/open", {"ttl_ms": 600_000})["session"] for it in names}
+    for name, session in sessions.items():
+        labels = {"own": name, "network:ring": "yes"}
+        cluster.call("worker/register", {"name": name, "session": session, "address": f"{name}:1", "labels": labels})
+    edges = [(name, names[(at + step) % workers]) for at, name in enumerate(names) for step in (1, 2, 3)]
+    spec = {
+        "processes": [{"id": it, "component": "stage", "requires": {"own": it}} for it in names],
+        "connections": [{"from": one, "to": other} for one, other in edges],
+        "policy": {"partitions": workers, "strategy": "round-robin"},
+    }
+    cluster.call("network/apply", {"name": "ring", "spec": spec})
+
+    def links() -> list[dict] | None:
+        found = cluster.call("store/range", {"selector": {"kind": "link", "prefix": "r"}, "limit": len(edges)})["records"]
+        return [it["value"] for it in found] if len(found) == len(edges) else None
+
+    reports: dict[str, list[dict]] = {it: [] for it in names}
+    for link in wait_for(links, "all links"):
+        one, other = link["from"]["worker"], link["to"]["worker"]
+        seen = {"broken": error} if other == unreachable else {"up": True}
+        reports[one].append({"from": one, "to": other, "epoch": link["epoch"]} | seen)
+    for name, own in reports.items():
+        cluster.call("holder/report-links", {"session": sessions[name], "reports": own})
+    yield
+    cluster.run("network", "delete", "ring")
+    for name, session in sessions.items():
+        cluster.call("worker/leave", {"name": name, "session": session})
 
 
 class Proxy:

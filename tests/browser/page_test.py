@@ -18,7 +18,7 @@ import unittest
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, start_browser, stop, wait_for
+from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, reported_ring, start_browser, stop, wait_for
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
@@ -222,6 +222,15 @@ class Plain(Views, unittest.TestCase):
         self.shows("it is pinned to worker", "#holds")
         self.shows("absent", "#cordons")
         self.cluster.run("partition", "unpin", "visits/0")
+
+    def test_w_the_matrix_shows_a_broken_link_among_many_workers(self) -> None:
+        self.page = self.pages[-1]
+        with reported_ring(self.cluster, 40, unreachable="r0039", error=MARKUP):
+            self.show("links")
+            self.shows(r"32 of \d+ workers", "#matrix")
+            self.until(lambda: self.all("#matrix td.bad[data-link='r0038->r0039']"), "a red cell")
+            self.shows("r0038 r0039 r0039:1 broken .* broken unknown 1 " + re.escape(MARKUP), "main > section > div:last-child")
+            self.assertEqual(self.all("main b, main img"), [], "markup stays text")
 
     def test_x_a_worker_dies_and_its_partitions_move(self) -> None:
         self.page = self.pages[-1]

@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Takes screenshots of a healthy, a slow and a stuck network. healthy.png is docs/guides/page.png.
+"""Takes screenshots of a healthy, a slow and a stuck network, and of the links among 1,000 workers.
+
+healthy.png is docs/guides/page.png, and links.png is docs/concepts/links.png.
 
 pictures.py --binary target/debug/quorate DIR
 """
@@ -10,7 +12,7 @@ import os
 import pathlib
 import time
 
-from harness import Cluster, start_browser, wait_for
+from harness import Cluster, reported_ring, start_browser, wait_for
 from selenium import webdriver
 
 EDGES = "web>parse mobile>parse parse>validate validate>price price>billing price>archive"
@@ -56,6 +58,12 @@ def main() -> None:
             browser.get(f"{cluster.page}#/{view}")
             time.sleep(3)
             save(browser, options.folder / f"{view or 'overview'}.png")
+        cluster.run("network", "delete", "orders")
+        with reported_ring(cluster, 1_000, unreachable="r0777", error="cannot connect: connection timed out"):
+            browser.get(f"{cluster.page}#/links")
+            time.sleep(5)
+            browser.set_window_size(1280, 1400)
+            browser.save_screenshot(str(options.folder / "links.png"))
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ use quorate_core::{
 };
 use quorate_proto::{ConvertError, convert::connection::read_with_status, v1};
 
+pub use crate::links::ReportLinks;
 use crate::{
     call::{Call, Carried, Operation, Read, Write, rpc},
     client::Client,

@@ -19,6 +19,7 @@ pub use crate::{
         view::{GrantView, Observed},
     },
     left_behind::state_warnings,
+    links::LinkKeeper,
     loads::{Observations, partition_loads, worker_loads},
     log_limit::LogLimit,
     mirror::{Mirror, Records, Update},

@@ -37,6 +37,7 @@ pub mod expiry;
 pub mod internal;
 pub mod leases;
 mod left_behind;
+mod links;
 mod loads;
 pub mod locks;
 mod log_limit;

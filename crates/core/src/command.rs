@@ -21,6 +21,7 @@ use crate::{
     key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
     lease::PoolCommand,
     level::Level,
+    link::LinkCommand,
     name::Name,
     plan::Basis,
     policy::PolicyCommand,
@@ -227,6 +228,8 @@ pub enum Command {
     Expiry(ExpiryCommand),
     /// A change of a pool, or a step of a lease.
     Pool(PoolCommand),
+    /// Reports on links between workers, or forgets their failures.
+    Link(LinkCommand),
 }
 
 /// A network whose partitions the leader splits or merges.

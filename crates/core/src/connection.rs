@@ -1,7 +1,7 @@
 //! Connections between partitions: their edges, policy and status.
 //!
 //! Each connection has two records under one id. [`Connection`] derives from the network alone, and
-//! [`ConnectionStatus`] from the owners of the two partitions and their reports. Moving a partition
+//! [`ConnectionStatus`] from the owners of the two partitions, their [`Link`](crate::Link) and their reports. Moving a partition
 //! therefore does not rewrite the edges of its connections.
 //!
 //! ```text
@@ -202,6 +202,15 @@ pub struct ConnectionStatus {
     pub retry_at_ms: u64,
     /// The last error since the connection was up. At most [`CONNECTION_ERROR_BYTES_MAX`] bytes.
     pub error: Arc<str>,
+}
+
+impl ConnectionStatus {
+    /// Returns whether it is broken because its link is, and has no retry because its sender dials on its own schedule.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn awaits_link(&self) -> bool {
+        self.state == ConnectionState::Broken && self.retry_at_ms == 0
+    }
 }
 
 /// A grant at one end of a connection.

@@ -74,6 +74,13 @@ pub mod lease {
     };
 }
 
+/// Links between workers.
+pub mod link {
+    pub use crate::link::{
+        DEAD_MS, LINKS_MAX, LinkCommand, Trust, broken, incoming, outgoing, troubled, unknown,
+    };
+}
+
 /// The gaps that large changes leave in the history.
 pub mod gaps {
     pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};
@@ -90,7 +97,8 @@ pub mod restore {
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::watch::{
-        Candidates, Deletions, Topic, WorkerFilter, for_each_subject, missed_nothing, worker_keys,
+        Candidates, Deletions, Topic, WorkerFilter, for_each_subject, missed_nothing, with_links,
+        worker_keys,
     };
 }
 

@@ -70,6 +70,7 @@ pub mod kind;
 pub mod label;
 mod lease;
 pub mod level;
+mod link;
 pub mod mutation;
 pub mod name;
 pub mod network;
@@ -131,6 +132,7 @@ pub use key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
 pub use kind::{Kind, Record, RecordId, RecordValue, TypedRecord};
 pub use lease::{AllocationStatus, PoolChange, PoolUnits, RevocationCause, TenantChange};
 pub use level::Level;
+pub use link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
 pub use name::Name;
 pub use notice::{Notice, NoticeKind};
 pub use pool::{

@@ -223,6 +223,9 @@ settings! {
     /// Whether survivors take a bounded share for five minutes when most of a large fleet is lost, and former owners get 3 s to return after an outage: 1 yes, 0 no, 2 yes unless the cluster had networks before feature level 9.
     partition_mass_loss_limit = 2, 0..=2, since Level::new(9), in "partitions";
 
+    /// Whether placement keeps connections off links between workers that stay down: 1 yes, 0 no.
+    partition_link_avoidance = 1, 0..=1, since Level::new(10), in "partitions";
+
     /// Exists only in this crate's unit tests, which show with it that the table can grow.
     #[cfg(test)]
     example_items_max = 20, 1..=100, since Level::new(9), in "resources";

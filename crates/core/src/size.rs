@@ -13,6 +13,7 @@ use crate::{
     id::SessionId,
     key::{AllocationId, Key, Kind},
     lease::{AllocationStatus, Units},
+    link::Link,
     name::Name,
     pool::{Allocation, AllocationState, Holder, Pool},
     record::{KeptReply, Member, NetworkSpec, Partition, ProcessEdge, Record, Worker},
@@ -93,6 +94,11 @@ pub(crate) fn worker(worker: &Worker) -> u64 {
 
 pub(crate) fn connection(connection: &Connection) -> u64 {
     connection.edges.iter().map(edge).sum()
+}
+
+pub(crate) fn link(link: &Link) -> u64 {
+    let ends = [&link.from, &link.to].into_iter();
+    ends.map(|end| ELEMENT_OVERHEAD + len(end.address.as_bytes()) + len(end.error.as_bytes())).sum()
 }
 
 pub(crate) fn member(member: &Member) -> u64 {

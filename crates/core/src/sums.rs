@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::{
     key::{AllocationId, Key, PartitionId},
     lease::AllocationStatus,
+    link::LinkIndex,
     name::Name,
     pool::{Allocation, Holder},
     record::{Network, Partition, Record},
@@ -128,7 +129,7 @@ impl PoolUse {
     }
 }
 
-/// All running totals, and the indexes of pools and of unsettled records.
+/// All running totals, and the indexes of pools, links and unsettled records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// The usage of each pool that has allocations.
@@ -142,6 +143,7 @@ pub(crate) struct Usage {
     /// The networks that name each pool, for pools that any network names.
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
     pub(crate) unsettled: Unsettled,
+    pub(crate) links: LinkIndex,
     /// The granted units: pool, resource and name.
     pub(crate) units: imbl::OrdSet<(Name, Name, String)>,
 }
@@ -150,6 +152,7 @@ impl Usage {
     /// Updates the totals when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         self.unsettled.note(key, before, after);
+        self.links.note(key, after);
         match before {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),

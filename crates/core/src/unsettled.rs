@@ -1,7 +1,7 @@
 //! The index of unsettled records, and the lookups of a worker's partitions, which replace scans of all partitions.
 //!
-//! A partition is settled while it is assigned and has no target. A connection status is settled unless it is broken or
-//! has failed. Invariant: the index is derived from the records and updated with every change.
+//! A partition is settled while it is assigned and has no target. A connection status is settled unless it has failed,
+//! or is broken and to be retried. Invariant: the index is derived from the records and updated with every change.
 
 use bytes::Bytes;
 
@@ -32,8 +32,8 @@ impl Unsettled {
     }
 }
 
-/// Returns the partitions that are unowned, moving or deleted, or the connection statuses that are broken or have
-/// failed, in key order.
+/// Returns the partitions that are unowned, moving or deleted, or the connection statuses that have failed or
+/// are to be retried, in key order.
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
     let keys = state.in_use.unsettled.0.range(Key { kind: T::KIND, bytes: Bytes::new() }..);
     keys.take_while(|key| key.kind == T::KIND).filter_map(|key| find(state, key))
@@ -58,6 +58,7 @@ fn is_unsettled(record: &Record) -> bool {
         Record::Partition(it) => it.state != PartitionState::Assigned || it.target.is_some(),
         Record::ConnectionStatus(it) => {
             matches!(it.state, ConnectionState::Broken | ConnectionState::Failed)
+                && !it.awaits_link()
         }
         _ => false,
     }

@@ -5,6 +5,7 @@ pub use crate::cluster::{
     fleet_views::FleetViews,
     holds::{Cause, Held, Holds, MassLoss},
     join::{Joiners, share_with},
+    links::is_outage,
     place::grant_within,
     restraints::{Restrained, Restraints, rebalance_within, relative_loads},
 };

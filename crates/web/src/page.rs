@@ -41,6 +41,7 @@ files! {
     "dom.js": SCRIPT,
     "drawing.js": SCRIPT,
     "keys.js": SCRIPT,
+    "links.js": SCRIPT,
     "lists.js": SCRIPT,
     "main.js": SCRIPT,
     "network.js": SCRIPT,

@@ -17,6 +17,7 @@ mod errors;
 mod eviction;
 mod interface;
 mod leases;
+mod links;
 mod lists;
 mod membership;
 mod monitor;

@@ -10,6 +10,8 @@ use super::{Follow, values};
 pub(crate) enum ConnectionCommand {
     /// List connections between partitions
     List(ConnectionList),
+    /// Show which workers can reach each other
+    Matrix(ConnectionMatrix),
     /// Show one connection: its state, its edges, its limits and timeouts
     #[command(after_help = SHOW_EXAMPLES)]
     Show {
@@ -44,6 +46,18 @@ pub(crate) struct ConnectionList {
     /// Follow changes
     #[command(flatten)]
     pub(crate) follow: Follow,
+}
+
+/// Shows the links between workers.
+#[derive(Debug, Args)]
+#[command(after_help = MATRIX_EXAMPLES)]
+pub(crate) struct ConnectionMatrix {
+    /// Show only the links from and to this worker, and list them all
+    #[arg(long, value_name = "NAME", value_parser = values::name)]
+    pub(crate) worker: Option<Name>,
+    /// List every link, not only the 20 worst
+    #[arg(long)]
+    pub(crate) all: bool,
 }
 
 /// What a connection is doing.
@@ -109,6 +123,15 @@ Examples:
   quorate connection list --network pipeline --output json
   quorate connection list --partition pipeline/0 --state broken,failed
   quorate connection list --watch";
+
+const MATRIX_EXAMPLES: &str = "\
+A row is a sender and a column a receiver, of the 16 workers with most trouble. A dot means that
+no connection runs between the two. JSON output has one line for every link, with both ends.
+
+Examples:
+  quorate connection matrix
+  quorate connection matrix --worker w2
+  quorate connection matrix --output json";
 
 const SHOW_EXAMPLES: &str = "\
 Examples:

@@ -42,7 +42,7 @@ pub(crate) use self::{
         Pauses,
     },
     cluster::Status,
-    connection::{ConnectionCommand, ConnectionList, ConnectionReport},
+    connection::{ConnectionCommand, ConnectionList, ConnectionMatrix, ConnectionReport},
     health::Events,
     history::History,
     import::{EtcdSource, ImportCommand, ImportEtcd},

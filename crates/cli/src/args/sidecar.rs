@@ -70,14 +70,18 @@ to standard error. It must flush each reply. By the "type" of the line:
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
   lost       stop immediately, then reply as to leaving
   map        route by these "owners" (--map, --follow)
+  dial       connect to the worker "to" at "address", keep trying, and report it with link
+  hang_up    stop dialing the worker "to"
   result     the response to your get or transaction with this "id"
   error      a line of yours was ignored; see "message"
 
-With "reports":true in started, it replies to each gained with serving or failed. It may also send:
+With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
+it gets dial and hang_up. It may also send:
 
   {"type":"serving","partition":"carts/7","epoch":"0.74"}
   {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
   {"type":"load","partition":"carts/7","load":0.8}
+  {"type":"link","to":"w2","epoch":"0.81","up":false,"error":"connection refused"}
   {"type":"get","id":1,"partition":"carts/7","epoch":"0.74","key":"k"}
   {"type":"transaction","id":2,"partition":"carts/7","epoch":"0.74","success":[...]}
 

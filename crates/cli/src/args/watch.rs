@@ -19,7 +19,7 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Show only these kinds of records, such as entry, worker, network, partition, connection,
-    /// allocation or alert
+    /// link, allocation or alert
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = values::kind)]
     pub(crate) kind: Vec<Kind>,
     /// Show only this network, its partitions and their connections
@@ -28,7 +28,7 @@ pub(crate) struct Watch {
     /// Show only this partition, such as net/0, and its connections
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
-    /// Show only this worker and the partitions that it owns or owned before the change. If --kind
+    /// Show only this worker, its links, and the partitions that it owns or owned before the change. If --kind
     /// names allocation, connection or connection_status, also those of its partitions
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
@@ -64,4 +64,4 @@ Examples:
   quorate watch --snapshot --kind network,partition
   quorate watch --from 1 --prefix config/ --output json
   quorate watch --network pipeline --previous
-  quorate watch --snapshot --worker w1 --kind partition,allocation,connection";
+  quorate watch --snapshot --worker w1 --kind partition,allocation,connection,link";

@@ -1,20 +1,31 @@
 //! `connection`: lists, inspects, resets and reports on the connections between partitions.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use anyhow::Result;
-use quorate_core::{ConnectionId, ConnectionObservation, ConnectionReport};
+use quorate_client::Code;
+use quorate_core::{
+    ConnectionId, ConnectionObservation, ConnectionReport, Key, KeyRange, Kind, Link,
+    RecordValue as _,
+};
+use quorate_json::values::record_value;
 use serde::Serialize;
 
 use super::{Context, follow};
 use crate::{
-    args::{self, ConnectionCommand, ConnectionList},
+    args::{self, ConnectionCommand, ConnectionList, ConnectionMatrix},
     failure::{Exit, Failure},
-    output::connections::{row_of, text_of},
+    output::{
+        connections::{row_of, text_of},
+        links,
+    },
 };
 
 /// Runs a `connection` subcommand.
 pub(super) async fn run(context: &Context, command: ConnectionCommand) -> Result<()> {
     match command {
         ConnectionCommand::List(args) => list(context, args).await,
+        ConnectionCommand::Matrix(args) => matrix(context, args).await,
         ConnectionCommand::Show { id } => show(context, &id).await,
         ConnectionCommand::Retry { id } => retry(context, &id).await,
         ConnectionCommand::Report(args) => report(context, args).await,
@@ -34,6 +45,48 @@ async fn list(context: &Context, args: ConnectionList) -> Result<()> {
     }
     let found = call.await.map_err(|error| context.explain(&error))?.value;
     context.output.rows(&found.iter().map(row_of).collect::<Vec<_>>())
+}
+
+async fn matrix(
+    context: &Context,
+    ConnectionMatrix { worker, all }: ConnectionMatrix,
+) -> Result<()> {
+    let client = context.client()?;
+    let mut records = match client.range(KeyRange::all(Kind::Link)).all().await {
+        Err(error) if error.code() == Code::InvalidArgument => {
+            let failure = Failure::rejected("this coordinator is of a release without links");
+            return Err(failure.hint("`quorate connection list` shows the connections").into());
+        }
+        found => found.map_err(|error| context.explain(&error))?.value,
+    };
+    if let Some(worker) = &worker {
+        records.retain(|(key, _)| {
+            key.id::<Link>().is_some_and(|id| [&id.from, &id.to].contains(&worker))
+        });
+        if client
+            .get(Key::worker(worker))
+            .await
+            .map_err(|error| context.explain(&error))?
+            .value
+            .is_none()
+        {
+            return Err(Failure::new(Exit::NotFound, format!("no worker {worker}")).into());
+        }
+    }
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    let found = records.iter().filter_map(|(key, it)| key.id::<Link>().zip(Link::of(&it.value)));
+    if context.output.is_json() {
+        for ((key, record), (_, link)) in
+            records.iter().zip(found).filter(|(_, (id, _))| !id.is_local())
+        {
+            let mut row = record_value(key, &record.value);
+            row["flapping"] = link.is_flapping(now_ms).into();
+            row["avoided"] = link.distrust(now_ms).is_some().into();
+            context.output.one("", &row)?;
+        }
+        return Ok(());
+    }
+    context.output.text(&links::matrix(&found.collect(), all || worker.is_some(), now_ms))
 }
 
 async fn show(context: &Context, id: &ConnectionId) -> Result<()> {
@@ -92,7 +145,9 @@ async fn report(context: &Context, args: args::ConnectionReport) -> Result<()> {
     let done = call.await.map_err(|error| context.explain(&error))?;
     let (reported, revision) = (done.value, done.revision().get());
     let line = match (reported.changed, reported.stale) {
-        (0, 0) => format!("connection {id} unchanged: it was already reported like this"),
+        (0, 0) => {
+            format!("connection {id} unchanged: it already shows this, or the other end disagrees")
+        }
         (0, _) => format!("connection {id} unchanged: the report is for an older epoch"),
         _ => format!("connection {id} updated at revision {revision}"),
     };

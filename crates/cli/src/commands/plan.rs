@@ -146,7 +146,7 @@ pub(super) async fn explain_partition(
         return context.output.one("", &value);
     }
     let status = reported.remark().map(|it| format!("\nStatus: {it}\n")).unwrap_or_default();
-    let text = explanation_text(&explained) + &status + &holds_text(&holds);
+    let text = explanation_text(&explained, &holds) + &status + &holds_text(&holds);
     context.output.text(&(text + &decisions::text(&decisions)))
 }
 

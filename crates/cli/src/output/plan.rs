@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, fmt::Write as _};
 use quorate_core::{
     NetworkSpec, PartitionId, ProcessEdge,
     plan::{
-        Alternative, Explanation, GranularityLimit, Layout, Move, NetworkPlan, Obstacle, Plan,
-        ProcessMove, Standing, Verdict,
+        Alternative, Explanation, GranularityLimit, Layout, Move, MoveReason, NetworkPlan,
+        Obstacle, Plan, ProcessMove, Standing, Verdict,
     },
 };
 use quorate_json::values::amounts;
@@ -19,6 +19,7 @@ use super::{
     Table,
     cluster::NetworkRow,
     graph::Places,
+    policies::HoldRow,
     quotas::size,
     records::percent,
     text,
@@ -131,7 +132,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
                 text::or_dash(one.from.as_ref().map(|name| name.as_str())),
                 one.to.to_string(),
                 one.gain.to_string(),
-                one.reason.to_string(),
+                why(one),
             ]);
         }
         write!(out, "{table}{}", more(moves.len())).expect("a String takes everything");
@@ -171,7 +172,7 @@ fn workers_text(before: &Standing, after: &Standing) -> Table {
 }
 
 /// Formats the explanation of a partition's placement as text.
-pub(crate) fn explanation_text(explained: &Explanation) -> String {
+pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> String {
     let Explanation { partition, worker, leaving, traffic, load_ppm, fair_ppm, others } = explained;
     let mut out = match worker {
         None => format!("Partition {partition} has no owner.\n"),
@@ -190,7 +191,13 @@ pub(crate) fn explanation_text(explained: &Explanation) -> String {
     if !others.is_empty() {
         let mut table = Table::new(OTHERS);
         let is_wanting = worker.is_none() || load_ppm > fair_ppm;
-        others.iter().for_each(|other| table.push(other_cells(other, is_wanting)));
+        for other in others {
+            let mut cells = other_cells(other, is_wanting);
+            if let Some(text) = holds.iter().find_map(|it| it.link_to(other.worker.as_str())) {
+                text.clone_into(&mut cells[3]);
+            }
+            table.push(cells);
+        }
         write!(out, "\n{table}").expect("a String takes everything");
     }
     out
@@ -286,12 +293,20 @@ pub(crate) fn plan_json(plan: &Plan) -> Value {
     })
 }
 
+/// A move off a link arrives as one for traffic, which always gains.
+fn why(one: &Move) -> String {
+    match one.reason {
+        MoveReason::Traffic if one.gain <= 0 => "the move takes connections off a dead link".into(),
+        _ => one.reason.to_string(),
+    }
+}
+
 fn move_json(one: &Move) -> Value {
     json!({
         "partition": one.partition.to_string(),
         "from": one.from.as_ref().map(ToString::to_string),
         "to": one.to.to_string(),
-        "reason": one.reason.to_string(),
+        "reason": why(one),
         "gain": one.gain,
         "cost": one.cost,
         "waits_for": one.waits_for.iter().map(ToString::to_string).collect::<Vec<_>>(),

@@ -22,6 +22,13 @@ pub(crate) struct HoldRow {
     text: String,
 }
 
+impl HoldRow {
+    /// Returns the text, if a link keeps the partition off this worker.
+    pub(super) fn link_to(&self, worker: &str) -> Option<&str> {
+        (self.policy == "link" && self.worker.as_deref() == Some(worker)).then_some(&self.text)
+    }
+}
+
 impl From<&Hold> for HoldRow {
     fn from(hold: &Hold) -> Self {
         Self {

@@ -6,7 +6,9 @@ use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Futures
 use quorate_core::{Filter, Kind, Name, PartitionId};
 use quorate_proto::convert::Start;
 
-use super::{OwnedPartition, OwnershipEvent, holdings::Holdings};
+use super::{
+    OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
+};
 use crate::{
     call::Call,
     client::Client,
@@ -105,10 +107,15 @@ impl Incarnation {
             return;
         }
         let (partition, session) = (id.clone(), self.session.id());
-        let call = Call::new(&self.client, ReportReady { partition: partition.clone(), session });
+        let (client, call) =
+            (self.client.clone(), ReportReady { partition: partition.clone(), session });
         self.reports.push(Box::pin(async move {
-            if let Err(error) = call.await {
-                tracing::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
+            while let Err(error) = Call::new(&client, call.clone()).await {
+                if !is_in_doubt(&error) {
+                    tracing::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
+                    return;
+                }
+                tokio::time::sleep(RETRY_AFTER).await;
             }
         }));
     }

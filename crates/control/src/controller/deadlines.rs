@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Settings, State,
-    internal::policy::{PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
+    internal::{
+        link::{LINKS_MAX, LinkCommand, troubled},
+        policy::{PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
+    },
 };
 use quorate_plan::Strategies;
 
@@ -37,7 +40,7 @@ impl Controller for Deadlines {
 
     fn follow(&mut self, state: &State, now: Now) -> bool {
         self.leads_since_ms.get_or_insert(now.elapsed_ms);
-        of_partitions(state).next().is_some()
+        of_partitions(state).next().is_some() || troubled(state).next().is_some()
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
@@ -80,8 +83,19 @@ impl Controller for Deadlines {
                     .map(|ids| act(PolicyCommand::Advance(ids.to_vec()), reason.to_owned())),
             );
         }
+        acts.extend(forget_links(state, now.unix_ms.max(state.time_ms())));
         Ok(acts)
     }
+}
+
+fn forget_links(state: &State, now_ms: u64) -> Option<Action> {
+    let due = troubled(state).filter(|(_, link)| link.may_forget(now_ms));
+    let ids: Vec<_> = due.map(|(id, _)| id).take(LINKS_MAX).collect();
+    (!ids.is_empty()).then(|| Action {
+        command: Command::Link(LinkCommand::Forget(ids)),
+        reason: "past failures of links are forgotten".to_owned(),
+        tally: ActionCount::Planned(Vec::new()),
+    })
 }
 
 fn act(command: PolicyCommand, reason: String) -> Action {

@@ -10,6 +10,7 @@ use crate::{
     id::SessionId,
     key::{AllocationId, Key, KeyRange, Kind, LoadId},
     lease::PoolCommand,
+    link::Link,
     name::Name,
     pool::Holder,
     record::{Network, Record, Session},
@@ -64,12 +65,14 @@ pub fn authorize_holdings(
 }
 
 /// Whether an account may see a record that a watch by worker matched. An owner always sees its partitions, so
-/// a worker misses no change while its roles change.
+/// a worker misses no change while its roles change. A link is visible with either of its workers.
 #[must_use]
 pub fn is_visible(state: &State, account: &AccountName, key: &Key, record: &Record) -> bool {
     let holder = record.session().and_then(|id| state.session(id)).and_then(Session::account);
+    let may_read = |key: Key| state.allows(account, [&Need::of(Right::Read, key)]).is_ok();
     holder == Some(account.as_str())
-        || state.allows(account, [&Need::of(Right::Read, key.clone())]).is_ok()
+        || may_read(key.clone())
+        || key.id::<Link>().is_some_and(|id| may_read(Key::worker(&id.to)))
 }
 
 /// Checks the permissions that a command requires because of the records it refers to.

@@ -15,6 +15,7 @@ use crate::{
     id::SessionId,
     key::{Key, KeyRange, Kind, LoadId},
     lease::PoolCommand,
+    link::LinkCommand,
     policy::PolicyCommand,
     pool::Holder,
     quota::QuotaId,
@@ -160,6 +161,8 @@ impl Command {
             Self::Etcd(command) => (command.needs(), vec![]),
             Self::Policy(command) => command.needs(),
             Self::Pool(command) => command.needs(),
+            // It affects only the links of that session's workers.
+            Self::Link(LinkCommand::Report(session, _)) => (vec![], vec![*session]),
             // The rest is what coordinators do automatically.
             Self::Evict(Eviction::Session(_))
             | Self::ExpireSession { .. }
@@ -168,6 +171,7 @@ impl Command {
             | Self::AddMember { .. }
             | Self::RetireMember { .. }
             | Self::ManageConnections { .. }
+            | Self::Link(LinkCommand::Forget(_))
             | Self::GrantAllocations { .. }
             | Self::RevokeAllocations { .. }
             | Self::EndAllocations { .. }

@@ -29,7 +29,7 @@ pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
     if to_ms >= times.from_ms {
         return Reply::Changed { changed: 0 };
     }
-    let kinds = [Kind::Allocation, Kind::ConnectionStatus, Kind::Alert];
+    let kinds = [Kind::Allocation, Kind::ConnectionStatus, Kind::Alert, Kind::Link];
     let records = kinds.into_iter().flat_map(|kind| state.records_of(kind));
     let mut changed = 0;
     for (key, versioned) in records {
@@ -78,6 +78,11 @@ impl Times {
                 let mut alert = found.as_ref().clone();
                 alert.since_ms = self.adjust_start(alert.since_ms);
                 Record::Alert(Arc::new(alert))
+            }
+            Record::Link(found) => {
+                let mut link = found.as_ref().clone();
+                link.set_back(self.to_ms);
+                Record::Link(Arc::new(link))
             }
             _ => return None,
         };

@@ -144,8 +144,7 @@ impl<'a> Draft<'a> {
         if self.state.level() < level {
             return false;
         }
-        let known = self.policies.get(&id).or_else(|| self.state.policy(&id));
-        let before = known.cloned().unwrap_or_default();
+        let before = self.recall(&id).cloned().unwrap_or_default();
         let mut after = before.clone();
         change(&mut after);
         let differs = after != before;
@@ -157,8 +156,12 @@ impl<'a> Draft<'a> {
 
     /// Returns a partition's policy record, including uncommitted changes.
     pub(super) fn policy(&self, id: &PartitionId) -> PolicyRecord {
-        let id = PolicyId::Partition(id.clone());
-        self.policies.get(&id).or_else(|| self.state.policy(&id)).cloned().unwrap_or_default()
+        self.recall(&PolicyId::Partition(id.clone())).cloned().unwrap_or_default()
+    }
+
+    /// Returns a policy record, including uncommitted changes.
+    pub(super) fn recall(&self, id: &PolicyId) -> Option<&PolicyRecord> {
+        self.policies.get(id).or_else(|| self.state.policy(id))
     }
 
     /// Returns a network's ownership options as they were before the command.

@@ -24,6 +24,7 @@ pub(crate) mod eviction;
 mod exactly_once;
 mod expiry;
 mod lease;
+mod link;
 mod member;
 mod network;
 mod ownership;
@@ -51,7 +52,7 @@ use crate::{
     key::Key,
     kind::Kind,
     lease::PoolCommand,
-    level::WITH_LARGE_DELETES,
+    level::{WITH_LARGE_DELETES, WITH_LINKS},
     policy::PolicyCommand,
     rejection::Rejection,
     reply::{Outcome, Reply},
@@ -267,8 +268,14 @@ fn evaluate(
         Command::ScaleProcesses(command) => scale::scale(&mut draft, command)?,
         Command::SetAlerts { raise, clear } => alert::set(&mut draft, raise, clear)?,
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
-        // Writes no record: `run` raises the level.
-        Command::RaiseLevel { .. } => Reply::Done,
+        // `run` raises the level.
+        Command::RaiseLevel { to } => {
+            if state.level() < WITH_LINKS && *to >= WITH_LINKS {
+                link::adopt(&mut draft);
+            }
+            Reply::Done
+        }
+        Command::Link(command) => link::run(&mut draft, command)?,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
         Command::SetAccess(change) => access::set(&mut draft, change)?,
@@ -306,7 +313,7 @@ fn has_unlimited_deletes(state: &State, command: &Command) -> bool {
 /// Returns whether the per-command change limits apply. Commands that only release what a session
 /// holds are exempt: that was limited when it was bound, and releasing must work under any later
 /// limits. So is setting the clock back, without which no deadline would expire. The expiry of
-/// entries has its own bounds.
+/// entries has its own bounds. A report on links changes only statuses that its session is charged for.
 fn is_bounded(command: &Command) -> bool {
     !matches!(
         command,
@@ -321,6 +328,7 @@ fn is_bounded(command: &Command) -> bool {
                     | PolicyCommand::Crashed(_)
             )
             | Command::Pool(PoolCommand::Report(..) | PoolCommand::Enforce(_))
+            | Command::Link(_)
             | Command::LeaveWorker { .. }
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }
@@ -329,12 +337,18 @@ fn is_bounded(command: &Command) -> bool {
 }
 
 /// Bounds the changes of one command, because a revision is never split across messages. Throughput
-/// records, statuses and described partitions are deleted with their partitions and do not count; otherwise a
-/// network could grow too large to delete. Nor does the options entry of a deleted network.
+/// records, statuses, links and described partitions are deleted with their partitions and do not count; otherwise a
+/// network could grow too large to delete. Nor do the options entry of a deleted network, and the connections
+/// that a worker's new address restarts.
 fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
     let settings = state.settings();
     let is_uncounted = |change: &&Change| match change.key.kind {
-        Kind::Throughput | Kind::Described | Kind::PartitionStatus | Kind::AllocationStatus => true,
+        Kind::Throughput
+        | Kind::Described
+        | Kind::PartitionStatus
+        | Kind::AllocationStatus
+        | Kind::Link => true,
+        Kind::ConnectionStatus => matches!(command, Command::RegisterWorker(_)),
         Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),
         _ => false,

@@ -12,6 +12,7 @@
 //!   (see `session.rs`);
 //! - networks: specs, partitions, connections and owners are consistent (see `network.rs`);
 //! - connections: statuses follow from the owners of their ends (see `connection.rs`);
+//! - links: they follow from the connections and the workers (see `link.rs`);
 //! - policy records: each belongs to a partition that exists;
 //! - statuses: each belongs to a partition that exists, and is failed only if that has no owner;
 //! - deadlines: each belongs to an entry that exists;
@@ -19,6 +20,7 @@
 
 mod allocation;
 mod connection;
+mod link;
 mod network;
 mod session;
 #[cfg(test)]
@@ -79,6 +81,7 @@ impl State {
         check_history(self, &mut report);
         network::check(self, &mut report);
         connection::check(self, &mut report);
+        link::check(self, &mut report);
         session::check(self, &mut report);
         allocation::check(self, &mut report);
         for (id, _) in crate::policy::of_partitions(self) {

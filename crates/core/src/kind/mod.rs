@@ -34,8 +34,9 @@ use crate::{
     lease::{AllocationStatus, PoolUnits},
     level::{
         Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LEASES,
-        WITH_POLICIES, WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
+        WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
     },
+    link::{Link, LinkId},
     name::Name,
     notice::{self, MakeNotice},
     place::Place,
@@ -417,6 +418,22 @@ define_kinds! {
         worker: None,
         session: None,
         size: |pool| size::units(&pool.units),
+        notice: None,
+    }
+
+    /// The path from one worker to another, as each end observes it.
+    Link(Arc<Link>) = 21 {
+        name: "link",
+        since: WITH_LINKS,
+        area: Area::Workers,
+        id: LinkId,
+        value: Link,
+        network: None,
+        worker: Some(|key, _, name| {
+            key.bytes.split(|byte| *byte == b'/').any(|end| end == name.as_str().as_bytes())
+        }),
+        session: None,
+        size: size::link,
         notice: None,
     }
 }

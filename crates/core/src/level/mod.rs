@@ -82,7 +82,8 @@ pub const LEVELS: &[(Level, &str)] = &[
         Level(10),
         "a large change leaves the history of other keys intact; owners report whether they serve their partitions, and \
          announce their stops and crashes; probation of partitions that kill their owners; leases and \
-         named units in pools, which can shrink while they are busy",
+         named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
+         while they are down",
     ),
 ];
 
@@ -140,6 +141,8 @@ pub(crate) const WITH_GAPS: Level = Level(10);
 pub(crate) const WITH_REPORTS: Level = Level(10);
 /// From this level, pools have leases and named units, and may be granted more than their capacity after they shrank.
 pub(crate) const WITH_LEASES: Level = Level(10);
+/// From this level, links exist, and a connection is up only while neither end says otherwise.
+pub(crate) const WITH_LINKS: Level = Level(10);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -4,8 +4,8 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_POLICIES, WITH_PRESENCE, WITH_QUOTAS,
-    WITH_REPORTS, WITH_THROUGHPUT,
+    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PRESENCE,
+    WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -86,6 +86,7 @@ impl Command {
             Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
             Self::Pool(_) => WITH_LEASES,
+            Self::Link(_) => WITH_LINKS,
         }
     }
 }

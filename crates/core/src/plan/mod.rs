@@ -19,7 +19,7 @@ pub use network::{
 pub use reshaping::{PartitionChange, Reshaping};
 pub use scaling::ProcessScaling;
 
-use crate::{component::label_text, key::PartitionId, name::Name};
+use crate::{component::label_text, key::PartitionId, link::LinkId, name::Name};
 
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Blocked, GranularityLimited, LaidOut, Leaving, Rejected};
@@ -94,6 +94,8 @@ pub enum MoveReason {
     Balance,
     /// The partition is closer to its traffic peers on the target.
     Traffic,
+    /// This link is down, and the move takes connections off it. On the wire, this is `Traffic`, which every client knows.
+    Link(LinkId),
 }
 
 /// The reason why a worker must give up its partitions.
@@ -117,7 +119,7 @@ impl MoveReason {
             Self::Label { .. } => 4,
             Self::Overload { .. } => 5,
             Self::Balance => 6,
-            Self::Traffic => 7,
+            Self::Traffic | Self::Link(_) => 7,
             Self::AntiAffinity { .. } => 8,
         }
     }
@@ -136,6 +138,7 @@ impl fmt::Display for MoveReason {
             Self::Overload { resource } => write!(f, "its worker has insufficient {resource}"),
             Self::Balance => f.write_str("its worker is above its fair share"),
             Self::Traffic => f.write_str("the move reduces cross-worker traffic"),
+            Self::Link(link) => write!(f, "link {link} is down"),
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Apply records the facts, and the leader derives its holds from them. The records are of the internal kind
 //! [`Kind::Policy`], so they take no revision and appear in no watch.
 //!
-//! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker and a
-//! session. A name that never returns is forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
+//! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker, a
+//! session and a connection. A name that never returns is forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
 
 mod facts;
 
@@ -20,9 +20,10 @@ use crate::{
     definition::OwnershipOptions,
     extensible::{Since, extensible},
     id::SessionId,
-    key::{Key, Kind, PartitionId},
+    key::{ConnectionId, Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::{WITH_POLICIES, WITH_REPORTS},
+    level::{WITH_LINKS, WITH_POLICIES, WITH_REPORTS},
+    link::ConnectionFaults,
     name::Name,
     record::{Partition, PartitionState, Record, Versioned, Worker, WorkerState},
     state::State,
@@ -53,6 +54,8 @@ pub enum PolicyId {
     Worker(Name),
     /// A live session.
     Session(SessionId),
+    /// A connection, while it has a status.
+    Connection(ConnectionId),
 }
 
 /// A worker that stopped, was lost or was drained while it owned a partition.
@@ -96,6 +99,8 @@ extensible! {
         12 => loads: Loads, since WITH_REPORTS;
         /// Of a session: whether its worker has announced that it stops.
         13 => is_stopping: bool, since WITH_REPORTS;
+        /// Of a connection: which ends have reported it as broken.
+        14 => faults: ConnectionFaults, since WITH_LINKS;
     }
 }
 
@@ -373,9 +378,11 @@ impl State {
         self.policies.write(Key::of::<PolicyRecord>(id), record.map(versioned));
     }
 
-    /// Deletes the records of sessions, which a restore has ended.
+    /// Deletes the records of sessions and connections, which a restore has ended.
     pub(crate) fn forget_session_policies(&mut self) {
-        let ids = all(self).map(|(id, _)| id).filter(|id| matches!(id, PolicyId::Session(_)));
+        let ids = all(self)
+            .map(|(id, _)| id)
+            .filter(|id| matches!(id, PolicyId::Session(_) | PolicyId::Connection(_)));
         for id in ids.collect::<Vec<_>>() {
             self.set_policy(&id, PolicyRecord::default());
         }
@@ -404,6 +411,7 @@ impl RecordId for PolicyId {
             ("session", id) => {
                 SessionId::from_key(&bytes.slice_ref(id.as_bytes())).map(Self::Session)
             }
+            ("connection", id) => ConnectionId::parse(id).map(Self::Connection),
             ("upgraded", "") => Some(Self::Upgraded),
             _ => None,
         }
@@ -413,6 +421,7 @@ impl RecordId for PolicyId {
         match self {
             Self::Partition(id) => format!("partition:{id}").into(),
             Self::Cordon(name) => format!("cordon:{name}").into(),
+            Self::Connection(id) => format!("connection:{id}").into(),
             Self::Upgraded => "upgraded:".into(),
             Self::Worker(name) => format!("worker:{name}").into(),
             Self::Session(id) => [&b"session:"[..], &id.to_key()].concat().into(),

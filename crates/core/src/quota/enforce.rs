@@ -209,6 +209,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Expiry(ExpiryCommand::Expire)
         | Command::Evict(_)
         | Command::Policy(_)
+        | Command::Link(_)
         | Command::Pool(
             PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
         )

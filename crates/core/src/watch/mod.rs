@@ -17,7 +17,7 @@ mod topic;
 
 pub use self::{
     deletions::{Deletions, missed_nothing},
-    related::{WorkerFilter, worker_keys},
+    related::{WorkerFilter, with_links, worker_keys},
     topic::{Candidates, Topic, for_each_subject},
 };
 pub(crate) use self::{

@@ -12,6 +12,8 @@ use crate::{
     filter::Filter,
     id::Revision,
     key::{Key, KeyRange, Kind, PartitionId},
+    level::{Level, WITH_LINKS},
+    link::{Link, incoming, outgoing},
     name::Name,
     pool::Holder,
     record::{Partition, PartitionState, Record},
@@ -97,13 +99,28 @@ impl WorkerFilter {
     }
 }
 
+/// Adds links to a filter by worker that names both workers and connections, since they have the addresses of its peers.
+/// `known` is the subscriber's feature level.
+#[must_use]
+pub fn with_links(mut filter: Filter, known: Level) -> Filter {
+    let names = |kind| filter.kinds.contains(&kind);
+    let has_peers =
+        names(Kind::Worker) && (names(Kind::Connection) || names(Kind::ConnectionStatus));
+    if filter.worker.is_some() && known >= WITH_LINKS && has_peers && !names(Kind::Link) {
+        filter.kinds.push(Kind::Link);
+    }
+    filter
+}
+
 /// Returns keys that include all records of a worker, so that its snapshot scans no others.
 #[must_use]
 pub fn worker_keys(state: &State, worker: &Name, related: Option<&WorkerFilter>) -> BTreeSet<Key> {
     let held = state.worker(worker).and_then(|it| state.bound_to(it.session?));
     let expected = state.targets.range((worker.clone(), Key::entry(""))..);
     let expected = expected.take_while(|(target, _)| target == worker).map(|(_, key)| key);
-    let mut keys = BTreeSet::from([Key::worker(worker)]);
+    let links = outgoing(state, worker).chain(incoming(state, worker));
+    let links = links.map(|(id, _)| Key::of::<Link>(&id));
+    let mut keys: BTreeSet<_> = links.chain([Key::worker(worker)]).collect();
     for key in held.into_iter().flatten().chain(expected).filter(|it| it.kind == Kind::Partition) {
         if let Some(id) = related.and_then(|_| key.as_partition()) {
             keys.extend(keys_of(state, &id));

@@ -165,6 +165,8 @@ pub fn for_each_subject(
     let Change { key, current, previous, .. } = change;
     if key.kind == Kind::Worker || key.kind.place().is_some() {
         key.text().split("->").for_each(&mut *visit);
+    } else if key.kind == Kind::Link {
+        key.text().split('/').for_each(&mut *visit);
     }
     let mut visit_workers = |partition: &Partition| {
         let owner = partition.owner.iter().map(|owner| &owner.worker);

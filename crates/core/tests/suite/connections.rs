@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use proptest::{collection::vec, prelude::*, strategy::ValueTree, test_runner::TestRunner};
 use quorate_core::{
-    ApplyNetwork, Command, ConnectionId, ConnectionPolicy, ConnectionState, Key, Kind, Level, Load,
-    LoadId, NetworkSpec, PartitionPolicy, Process, ProcessEdge, Record, Stamp, State, apply,
-    fixtures::name,
+    ApplyNetwork, Command, ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport,
+    ConnectionState, ConnectionStatus, Key, Kind, Level, Link, LinkReport, Load, LoadId,
+    NetworkSpec, PartitionPolicy, Process, ProcessEdge, Record, RecordValue, RegisterWorker, Stamp,
+    State, Worker, apply, fixtures::name, internal::link::LinkCommand,
 };
 
 use crate::{
@@ -54,6 +55,12 @@ enum Act {
     Network(u8),
     /// Loads of all connections that there may be.
     Loads(u64),
+    /// A report on one of the links, by its sender or its receiver, as up or broken.
+    Link(usize, bool, bool),
+    /// A report on a connection by its sender, which `SessionAct` does not make.
+    Sender(u8, bool),
+    /// A new address of one of the workers.
+    Address(usize, u8),
 }
 
 fn any_act() -> impl Strategy<Value = Act> {
@@ -63,6 +70,56 @@ fn any_act() -> impl Strategy<Value = Act> {
         1 => any::<u8>().prop_map(Act::Network),
         2 => (0..3_u64).prop_map(Act::Loads),
     ]
+}
+
+fn link_act() -> impl Strategy<Value = Act> {
+    prop_oneof![
+        6 => any_act(),
+        2 => (0..9_usize, any::<bool>(), any::<bool>()).prop_map(|(at, sends, up)| Act::Link(at, sends, up)),
+        3 => (0..9_u8, any::<bool>()).prop_map(|(which, up)| Act::Sender(which, up)),
+        1 => (0..3_usize, 0..2_u8).prop_map(|(at, port)| Act::Address(at, port)),
+    ]
+}
+
+fn nth<T: RecordValue>(state: &State, at: usize) -> Option<(T::Id, &T)> {
+    state.all::<T>().nth(at.checked_rem(state.all::<T>().count())?)
+}
+
+/// Returns the command of an act about links, if the state has what it is about.
+fn link_command(state: &State, act: &Act) -> Option<Command> {
+    let seen = |up| {
+        if up { ConnectionObservation::Up } else { ConnectionObservation::Broken("cut".into()) }
+    };
+    Some(match *act {
+        Act::Link(at, sends, up) => {
+            let (id, link) = nth::<Link>(state, at)?;
+            let session = if sends { link.from.session } else { link.to.session };
+            Command::Link(LinkCommand::Report(
+                session,
+                vec![LinkReport::new(id, link.epoch, seen(up))],
+            ))
+        }
+        Act::Sender(at, up) => {
+            let (id, ConnectionStatus { from, to, .. }) =
+                nth::<ConnectionStatus>(state, at.into())?;
+            let report =
+                ConnectionReport { id, from_epoch: from.epoch, to_epoch: to.epoch, seen: seen(up) };
+            Command::ReportConnections { session: from.session, reports: vec![report] }
+        }
+        Act::Address(at, port) => {
+            let (name, Worker { session, capacity, labels, .. }) = nth::<Worker>(state, at)?;
+            let (capacity, labels, address) =
+                (capacity.clone(), labels.clone(), format!("host:{port}"));
+            Command::RegisterWorker(RegisterWorker {
+                name,
+                session: (*session)?,
+                address,
+                capacity,
+                labels,
+            })
+        }
+        _ => return None,
+    })
 }
 
 /// Runs a history in which everything is connected at first; every state is checked.
@@ -82,6 +139,9 @@ fn run(acts: &[(u64, Act)], mut after: impl FnMut(&State, &State)) {
             }
             Act::Network(edges) => network(&state, *edges),
             Act::Loads(load_ppm) => loads(*load_ppm),
+            _ => link_command(&state, act).unwrap_or_else(|| {
+                sessions::command(&state, &SessionAct::AssignAll, sessions::nth(&state, 0))
+            }),
         };
         let before = state.clone();
         apply(&mut state, Stamp { time_ms, term: TERM }, &command);
@@ -90,7 +150,7 @@ fn run(acts: &[(u64, Act)], mut after: impl FnMut(&State, &State)) {
     }
 }
 
-fn statuses(state: &State) -> BTreeMap<Key, quorate_core::ConnectionStatus> {
+fn statuses(state: &State) -> BTreeMap<Key, ConnectionStatus> {
     let all = state.records_of(Kind::ConnectionStatus);
     let all = all.filter_map(|(key, record)| match &record.value {
         Record::ConnectionStatus(status) => Some((key.clone(), status.as_ref().clone())),
@@ -101,6 +161,17 @@ fn statuses(state: &State) -> BTreeMap<Key, quorate_core::ConnectionStatus> {
 
 proptest! {
     #![proptest_config(crate::cases(96))]
+
+    /// `run` checks the invariants of links.
+    #[test]
+    fn both_kinds_of_report_mix(acts in vec((0..9_000_u64, link_act()), 1..120)) {
+        run(&acts, |_, after| {
+            for (id, status) in after.all::<ConnectionStatus>().filter(|(_, it)| it.state != ConnectionState::Up) {
+                let is_new = status.state == ConnectionState::Connecting && status.attempts == 0;
+                assert!(is_new || !status.error.is_empty(), "{id} does not say why: {status:?}");
+            }
+        });
+    }
 
     #[test]
     fn connections_follow_and_change_as_they_may(acts in vec((0..40_u64, any_act()), 1..80)) {
@@ -121,6 +192,8 @@ proptest! {
                     (was.state, now.state),
                     (Connecting, Up | Broken) | (Up, Broken) | (Broken, Up | Connecting | Failed)
                         | (Failed, Connecting | Up)
+                        // The other end disputes the error.
+                        | (Broken | Failed, Broken)
                 );
                 assert!(allowed, "{was:?} to {now:?}");
                 assert!(was.since_ms <= now.since_ms);

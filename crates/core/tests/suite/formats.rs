@@ -13,6 +13,7 @@ mod eviction;
 mod expiry;
 mod leases;
 mod level_9;
+mod links;
 mod policy;
 mod pools;
 mod quota;
@@ -453,6 +454,7 @@ fn stored_bytes_stay_the_same() {
     expiry::add(&mut golden);
     reports::add(&mut golden);
     leases::add(&mut golden);
+    links::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

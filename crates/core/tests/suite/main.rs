@@ -17,6 +17,7 @@ mod large_deletes;
 mod leases;
 mod level;
 mod limits;
+mod links;
 mod notice;
 mod pools;
 mod properties;

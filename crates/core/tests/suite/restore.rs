@@ -18,7 +18,9 @@ const RESTORED: Identity = Identity { cluster_id: ClusterId(99), restore_epoch: 
 fn left_of(key: &Key, record: Versioned<Record>, time_ms: u64) -> Option<Versioned<Record>> {
     let of = key.id::<Load>();
     let value = match &record.value {
-        Record::Session(_) | Record::Member(_) | Record::ConnectionStatus(_) => return None,
+        Record::Session(_) | Record::Member(_) | Record::ConnectionStatus(_) | Record::Link(_) => {
+            return None;
+        }
         Record::Load(_) if matches!(of, Some(LoadId::Allocation(_))) => return None,
         Record::Entry(entry) if entry.session.is_some() => return None,
         Record::Partition(partition) if partition.state == PartitionState::Deleted => return None,

@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 94] = [
+const METHODS: [&str; 95] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -94,6 +94,7 @@ const METHODS: [&str; 94] = [
     "/quorate.v1.OwnershipService/Loads",
     "/quorate.v1.HolderService/Declare",
     "/quorate.v1.HolderService/Report",
+    "/quorate.v1.HolderService/ReportLinks",
     "/quorate.v1.HolderService/Stop",
     "/quorate.v1.HolderService/Crashed",
     "/quorate.v1.ListService/Page",

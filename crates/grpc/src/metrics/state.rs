@@ -20,8 +20,8 @@ use quorate_control::{
     coordinator::Coordinator,
 };
 use quorate_core::{
-    Connection, ConnectionState, ConnectionStatus, Name, Network, OwnerState, Partition,
-    PartitionState, PartitionStatus, Resources, Revision, State, Worker, WorkerState,
+    Connection, ConnectionState, ConnectionStatus, Link, LinkState, Name, Network, OwnerState,
+    Partition, PartitionState, PartitionStatus, Resources, Revision, State, Worker, WorkerState,
 };
 use quorate_replica::{
     config::Metrics as Limits,
@@ -206,6 +206,7 @@ fn store(state: &State) -> Vec<MetricFamily> {
 struct ActionCount {
     networks: BTreeMap<String, PerNetwork>,
     workers: BTreeMap<WorkerState, u64>,
+    links: BTreeMap<LinkState, u64>,
     demand: Resources,
     /// The declared needs times the reported loads.
     observed: Resources,
@@ -284,6 +285,9 @@ impl ActionCount {
             counts.entry(None).and_modify(|pending| *pending = pending.saturating_sub(1));
             *counts.entry(Some(status.state)).or_default() += 1;
         }
+        for (_, link) in state.all::<Link>().filter(|(id, _)| !id.is_local()) {
+            *self.links.entry(link.state()).or_default() += 1;
+        }
     }
 
     fn workers(&mut self, state: &State) {
@@ -353,6 +357,7 @@ impl ActionCount {
         [
             gauges("quorate_partitions", "Partitions by network and state.", partitions),
             self.statuses(),
+            self.links(),
             gauges("quorate_workers", "Workers by state.", workers.to_vec()),
             gauges(
                 "quorate_partition_load",
@@ -366,6 +371,14 @@ impl ActionCount {
             ),
             gauges("quorate_connection_status", "Connections by network and state.", connections),
         ].into_iter().chain(self.resource_families()).collect()
+    }
+
+    fn links(&self) -> MetricFamily {
+        let samples = LinkState::ALL.map(|state| {
+            let count = self.links.get(&state).copied().unwrap_or(0);
+            gauge_sample(&[("state", state.as_str())], float(count))
+        });
+        gauges("quorate_links", "Links between two workers, by state.", samples.to_vec())
     }
 
     fn statuses(&self) -> MetricFamily {

@@ -1,8 +1,8 @@
 //! `HolderService`: what holders report about themselves.
 
 use quorate_core::{
-    Command, PartitionId,
-    internal::{policy::PolicyCommand, status::Report},
+    Command, LinkReport, PartitionId,
+    internal::{link::LinkCommand, policy::PolicyCommand, status::Report},
 };
 use quorate_proto::{
     ConvertError,
@@ -29,7 +29,7 @@ impl HolderService for Holders {
     async fn declare(&self, request: Request<v1::DeclareRequest>) -> Applied {
         let (request, caller) = self.0.open(request);
         let command = PolicyCommand::Declare(required_session(request.session, "session")?);
-        self.commit(command, request.context, caller).await
+        self.commit(Command::Policy(command), request.context, caller).await
     }
 
     async fn report(&self, request: Request<v1::ReportPartitionsRequest>) -> Applied {
@@ -37,7 +37,17 @@ impl HolderService for Holders {
         let session = required_session(request.session, "session")?;
         let reports = request.reports.into_iter().enumerate().map(|(at, it)| report(at, it));
         let command = PolicyCommand::Report(session, reports.collect::<Result<_, _>>()?);
-        self.commit(command, request.context, caller).await
+        self.commit(Command::Policy(command), request.context, caller).await
+    }
+
+    async fn report_links(&self, request: Request<v1::ReportLinksRequest>) -> Applied {
+        let (request, caller) = self.0.open(request);
+        let session = required_session(request.session, "session")?;
+        let reports = request.reports.into_iter().enumerate().map(|(at, it)| {
+            LinkReport::try_from(it).map_err(|error| error.within(&format!("reports[{at}]")))
+        });
+        let command = LinkCommand::Report(session, reports.collect::<Result<_, _>>()?);
+        self.commit(Command::Link(command), request.context, caller).await
     }
 
     async fn stop(&self, request: Request<v1::StopRequest>) -> Applied {
@@ -47,24 +57,23 @@ impl HolderService for Holders {
             session: required_session(request.session, "session")?,
             warms_up: request.warm_up,
         };
-        self.commit(command, request.context, caller).await
+        self.commit(Command::Policy(command), request.context, caller).await
     }
 
     async fn crashed(&self, request: Request<v1::CrashedRequest>) -> Applied {
         let (request, caller) = self.0.open(request);
         let command = PolicyCommand::Crashed(required_session(request.session, "session")?);
-        self.commit(command, request.context, caller).await
+        self.commit(Command::Policy(command), request.context, caller).await
     }
 }
 
 impl Holders {
     async fn commit(
         &self,
-        command: PolicyCommand,
+        command: Command,
         context: Option<v1::WriteContext>,
         caller: Caller,
     ) -> Applied {
-        let command = Command::Policy(command);
         let sender = Sender::new(context, &command, caller)?;
         let mut response = v1::HolderResponse::default();
         response.header = Some(self.0.commit(command, &sender).await?.0.into());

@@ -11,7 +11,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture, stream};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
-use quorate_core::internal::watch::WorkerFilter;
+use quorate_core::internal::watch::{WorkerFilter, with_links};
 use quorate_proto::{
     convert::WatchSpec,
     decoded::PATH,
@@ -66,7 +66,7 @@ impl WatchServer {
         let mut spec = WatchSpec::try_from(message)?;
         // Only kinds that the caller itself has named count.
         let related = WorkerFilter::of(&spec.filter);
-        spec.filter = spec.filter.at_level(known);
+        spec.filter = with_links(spec.filter, known).at_level(known);
         let interval = interval(spec.progress_interval);
         let watcher = hub.permit(identity, &spec.filter, deadline).await?;
         let permit = hub.admit()?;

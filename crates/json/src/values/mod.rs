@@ -3,6 +3,7 @@
 mod access;
 mod alert;
 mod connection;
+mod link;
 mod network;
 mod partition;
 mod pool;
@@ -57,6 +58,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "cause": status.cause.map(|it| it.as_str()),
         }),
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
+        TypedRecord::Link(id, link) => id.map_or(Value::Null, |id| link::value(&id, link)),
         TypedRecord::Member(_, member) => json!({
             "id": text,
             "peer": member.peer,

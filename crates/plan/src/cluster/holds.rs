@@ -16,6 +16,8 @@ use quorate_core::{
     },
 };
 
+use super::links::AvoidedLinks;
+
 /// From this number of crashes, a partition is kept apart from other suspects.
 pub(super) const SUSPECT_CRASHES: u32 = 2;
 /// The pause before a partition goes back to a worker that has failed with it. Each further failure doubles it.
@@ -84,6 +86,8 @@ pub struct Holds {
     pub(super) closed: BTreeSet<Name>,
     /// Those of them that cannot load.
     pub(super) failing: BTreeSet<Name>,
+    /// The links that connections are kept off.
+    pub(super) links: AvoidedLinks,
     /// When the decisions may next change although the state does not.
     pub next_ms: Option<u64>,
 }
@@ -99,6 +103,7 @@ impl Holds {
         for network in waiting.chunk_by(|a, b| a.0.network == b.0.network) {
             holds.find_restarts(state, network, now_ms);
         }
+        holds.links = AvoidedLinks::of(state, now_ms);
         holds.find_failures(state, now_ms);
         holds.find_crash_loops(state, now_ms);
         if is_enabled(state, setting_table(state).partition_mass_loss_limit) {

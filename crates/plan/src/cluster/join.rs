@@ -99,7 +99,9 @@ pub(super) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
     let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
         names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
     };
-    let (due, expected) = (numbers(&joiners.due), numbers(&joiners.expected));
+    // This view lacks the connections to other fleets, so workers with avoided links are left to the balancer.
+    let blamed: BTreeSet<u32> = view.ties.avoided.blame.keys().copied().collect();
+    let (due, expected) = (&numbers(&joiners.due) - &blamed, &numbers(&joiners.expected) - &blamed);
     let is_joiner = |worker| due.contains(&worker) || expected.contains(&worker);
     draft.return_home(is_joiner);
     draft.spread(is_joiner);
@@ -112,7 +114,7 @@ pub(super) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
     let takers = due.union(&expected).copied().filter(is_short).collect();
     let mut cache = CandidateCache::default();
     take(&mut draft, &mut cache, takers, thresholds.stop);
-    let unstable = numbers(&joiners.unstable);
+    let unstable = &numbers(&joiners.unstable) | &blamed;
     for &joiner in &due {
         if draft.usage.load(joiner) > thresholds.excess
             && even.as_ref().is_none_or(|even| count(&draft, joiner) > *even.end())

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Objectives, by priority: respect labels, anti-affinity groups, capacities and partition limits;
-//! spread the shards of a process over workers, and groups over zones; return partitions to former owners; keep workers' loads near their fair shares; co-locate partitions
+//! keep connections off dead links; spread the shards of a process over workers, and groups over zones; return partitions to former owners; keep workers' loads near their fair shares; co-locate partitions
 //! with heavy traffic; minimize moves.
 //!
 //! Invariants: the same view and policy give the same plan on every machine; every prefix of a
@@ -21,6 +21,7 @@ mod basis;
 mod budget;
 mod census;
 pub(crate) mod describe;
+mod detour;
 mod explain;
 pub(crate) mod fleet_views;
 mod fleets;
@@ -30,6 +31,7 @@ mod groups;
 mod holdings;
 pub(crate) mod holds;
 pub(crate) mod join;
+pub(crate) mod links;
 mod losses;
 mod no_fit;
 mod observed;

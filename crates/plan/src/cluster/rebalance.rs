@@ -1,8 +1,8 @@
 //! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
-//! unowned and evacuated -> labels -> anti-affinity -> overload -> return -> spread -> balance -> traffic
-//! \------------------------ mandatory -----------------------/    \------------- optional -------------/
+//! unowned and evacuated -> labels -> anti-affinity -> overload -> return -> links -> spread -> balance -> traffic
+//! \------------------------ mandatory -----------------------/    \----------------- optional ------------------/
 //! ```
 //!
 //! Each phase makes one move at a time, and each move respects the workers' capacities, so every
@@ -26,7 +26,9 @@ use quorate_core::{
 use super::{
     balance, basis,
     budget::Budget,
+    detour::detour,
     holds::Cause,
+    links::Cuts,
     no_fit::NoFitCache,
     order,
     policy::{BalancePolicy, MoveScope},
@@ -76,6 +78,7 @@ pub(super) fn rebalance_with(
     if policy.moves == MoveScope::Worthwhile {
         draft.return_home(|_| true);
         is_out_of_budget = draft.open_budgets(in_flight);
+        detour(&mut draft);
         draft.spread(|_| true);
         balance::balance(&mut draft);
         let all = if draft.moves.is_empty() { before.traffic } else { draft.usage.all_traffic() };
@@ -244,7 +247,10 @@ impl<'a> Draft<'a> {
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
         let tie = view.ties.of.get(&partition);
         let (probation, avoid) = (tie.and_then(|it| it.probation), number(avoid));
-        let claims = tie.into_iter().flat_map(|it| &it.claims).copied();
+        let is_pinned = tie.is_some_and(|it| it.is_pinned);
+        let is_reachable =
+            |it: &u32| is_pinned || self.usage.cuts(partition, *it) == Cuts::default();
+        let claims = tie.into_iter().flat_map(|it| &it.claims).copied().filter(is_reachable);
         let preferred = probation.into_iter().chain(number(target));
         let preferred = preferred.chain(claims.filter(|it| Some(*it) != avoid));
         let mut preferred = preferred.filter(|it| view.aversion(partition, *it) == 0);

@@ -21,13 +21,15 @@ pub struct Restraints<'a> {
     pub in_flight: &'a [Name],
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
+    /// Whether reports on links may be outdated, so that nothing should move because of one.
+    pub doubts_links: bool,
 }
 
 impl<'a> Restraints<'a> {
-    /// Takes the fields in their order.
+    /// Takes the first fields in their order.
     #[must_use]
     pub fn new(excluded: &'a BTreeSet<Name>, in_flight: &'a [Name], now_ms: u64) -> Self {
-        Self { excluded, in_flight, now_ms }
+        Self { excluded, in_flight, now_ms, doubts_links: false }
     }
 }
 
@@ -43,6 +45,8 @@ pub struct Restrained {
     pub is_waiting: bool,
     /// Whether some worker gets no partitions for now: it is kept for probation, or cannot load.
     pub has_closed_workers: bool,
+    /// Whether some link is avoided. That changes with time.
+    pub avoids_links: bool,
 }
 
 /// Like [`rebalance`](super::rebalance), for a view that was kept up to date with `state`.
@@ -54,6 +58,7 @@ pub fn rebalance_within(
     restraints: Restraints<'_>,
 ) -> Restrained {
     view.tie(state, &Holds::of(state, restraints.now_ms));
+    view.ties.avoided.repairs &= !restraints.doubts_links;
     let known = restraints.excluded.iter().filter_map(|name| view.worker(name));
     let active: Vec<u32> =
         known.filter(|it| view.is_active(*it) && !view.ties.closed.contains(it)).collect();
@@ -64,7 +69,8 @@ pub fn rebalance_within(
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
     let (is_waiting, has_closed_workers) =
         (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
-    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers }
+    let avoids_links = !view.ties.avoided.blame.is_empty();
+    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, avoids_links }
 }
 
 /// Returns the load of each active worker, in parts per million of its fleet's fair share. Idle fleets are omitted.

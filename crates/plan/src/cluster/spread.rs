@@ -1,17 +1,19 @@
 //! Spreads what should not fail together: suspects of a crash loop and the shards of a process over workers, and
-//! anti-affinity groups over zones, then racks. Before that, it keeps partitions from workers where they would fail.
+//! anti-affinity groups over zones, then racks. Before that, it keeps partitions from workers where they would fail,
+//! or whose links are down.
 //!
 //! This ranks above balance and traffic and below every hard constraint. Invariant: no optional move increases a
 //! partition's crowding, so spreading and balancing cannot undo each other.
 
 use quorate_core::plan::MoveReason;
 
-use super::{rebalance::Draft, topology::DOMAIN_LEVELS, usage::Usage};
+use super::{links::Cuts, rebalance::Draft, topology::DOMAIN_LEVELS, usage::Usage};
 
 /// How many others a partition would fail together with on some worker. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Crowding {
     aversion: usize,
+    cuts: Cuts,
     suspects: usize,
     siblings: usize,
     nearby: [usize; DOMAIN_LEVELS],
@@ -23,6 +25,7 @@ impl Usage<'_> {
         let suspects = view.suspicion(partition).zip(self.suspects.get(&worker));
         Crowding {
             aversion: view.aversion(partition, worker),
+            cuts: self.cuts(partition, worker),
             suspects: suspects
                 .map_or(0, |(own, all)| all - own * usize::from(home == Some(worker))),
             siblings: self.spread.siblings(&view.groups, partition, worker),
@@ -34,18 +37,23 @@ impl Usage<'_> {
     pub(super) fn is_crowded(&self, partition: u32, crowding: Crowding) -> bool {
         let least = self.spread.unavoidable(self.view, (partition, self.of(partition)));
         let is_uneven = crowding.nearby.iter().zip(least).any(|(count, least)| *count > least);
-        crowding.aversion > 0 || crowding.suspects > 0 || crowding.siblings > 0 || is_uneven
+        crowding.aversion > 0
+            || crowding.cuts != Cuts::default()
+            || crowding.suspects > 0
+            || crowding.siblings > 0
+            || is_uneven
     }
 
-    /// Returns whether a move would increase a partition's crowding.
+    /// Returns whether a move would increase a partition's crowding, or use an avoided link.
     pub(super) fn crowds(&self, partition: u32, from: u32, to: u32) -> bool {
-        self.crowding(partition, to) > self.crowding(partition, from)
+        let there = self.crowding(partition, to);
+        there.cuts != Cuts::default() || there > self.crowding(partition, from)
     }
 
     /// Like `crowds`, for the return to a former owner, which mere suspicion does not prevent.
     pub(super) fn crowds_at_home(&self, partition: u32, from: u32, to: u32) -> bool {
         let crowding = |worker| Crowding { suspects: 0, ..self.crowding(partition, worker) };
-        crowding(to) > crowding(from)
+        self.cuts(partition, to) != Cuts::default() || crowding(to) > crowding(from)
     }
 }
 
@@ -64,8 +72,12 @@ impl Draft<'_> {
                 continue;
             }
             let takers = self.by_load().filter(|to| takers(*to) && usage.fits(partition, *to));
-            let best = takers.min_by_key(|to| usage.crowding(partition, *to));
-            if let Some(to) = best.filter(|to| usage.crowding(partition, *to) < here) {
+            // Fewer cuts alone are no reason: `detour` decides when a link is worth a move.
+            let takers = takers.filter(|to| usage.cuts(partition, *to) == Cuts::default());
+            let crowding = |to: u32| Crowding { cuts: here.cuts, ..usage.crowding(partition, to) };
+            if let Some(to) =
+                takers.min_by_key(|to| crowding(*to)).filter(|to| crowding(*to) < here)
+            {
                 self.shift_within_budget(partition, to, MoveReason::Balance);
             }
         }

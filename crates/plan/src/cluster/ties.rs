@@ -18,6 +18,7 @@ use quorate_core::{
 
 use super::{
     holds::{Cause, Holds, SUSPECT_CRASHES},
+    links::Avoided,
     rebalance::{Draft, mul_ppm},
     view::ClusterView,
 };
@@ -51,6 +52,7 @@ pub(super) struct Ties {
     pub(super) strict: BTreeSet<u32>,
     /// The fleets that expect workers back, and so make no optional moves.
     pub(super) waiting: BTreeSet<usize>,
+    pub(super) avoided: Avoided,
 }
 
 /// What is known of a worker's ability to load.
@@ -111,7 +113,7 @@ impl ClusterView {
         holds: &Holds,
         records: impl IntoIterator<Item = (PartitionId, &'a PolicyRecord)>,
     ) {
-        let mut ties = Ties::default();
+        let mut ties = Ties { avoided: Avoided::new(self, &holds.links), ..Ties::default() };
         let mut awaited = BTreeMap::new();
         for (id, record) in records {
             let Some(partition) = self.partition(&id) else { continue };

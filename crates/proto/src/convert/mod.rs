@@ -12,6 +12,7 @@ pub mod connection;
 pub mod header;
 pub mod key;
 mod lease;
+mod link;
 pub mod network;
 pub mod plan;
 pub mod pool;

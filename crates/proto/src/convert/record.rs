@@ -13,7 +13,7 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, access, connection, decode_enum, each, key::required_key, name,
+    ConvertError, Within, access, connection, decode_enum, each, key::required_key, link, name,
     name_or_empty, optional_name, pool, required,
 };
 use crate::v1;
@@ -126,6 +126,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         }),
         TypedRecord::AllocationStatus(_, status) => Value::AllocationStatus(status.into()),
         TypedRecord::PoolUnits(_, pool) => Value::PoolUnits(pool.into()),
+        TypedRecord::Link(id, it) => id.map_or_else(none, |id| Value::Link(link::message(&id, it))),
         TypedRecord::Member(_, member) => Value::Member(v1::MemberRecord {
             peer_address: member.peer.clone(),
             client_address: member.client.clone(),
@@ -194,6 +195,7 @@ fn read_value(
             Record::AllocationStatus(Arc::new(it.try_into().within("allocation_status")?))
         }
         Value::PoolUnits(it) => Record::PoolUnits(Arc::new(it.try_into().within("pool_units")?)),
+        Value::Link(it) => Record::Link(Arc::new(link::read(key, it).within("link")?)),
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,
             client: member.client_address,

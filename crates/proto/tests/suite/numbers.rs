@@ -1,8 +1,8 @@
 //! What is converted by its number or name has the same one on the wire.
 
 use quorate_core::{
-    ApplyOutcome, ConnectionState, Kind, OwnerState, PartitionState, Severity, WorkerState,
-    internal::KINDS, plan::ProcessReason,
+    ApplyOutcome, ConnectionState, Kind, LinkState, OwnerState, PartitionState, Severity,
+    WorkerState, internal::KINDS, plan::ProcessReason,
 };
 use quorate_proto::{Reason, v1};
 
@@ -33,6 +33,7 @@ fn states_have_their_numbers() {
         WorkerState as WorkerState = "WORKER_STATE",
         PartitionState as PartitionState = "PARTITION_STATE",
         OwnerState as OwnerState = "OWNER_STATE",
+        LinkState as LinkState = "LINK_STATE",
         Severity as AlertSeverity = "ALERT_SEVERITY",
         ApplyOutcome as ApplyOutcome = "APPLY_OUTCOME",
         ProcessReason as ProcessReason = "PROCESS_REASON",

@@ -141,6 +141,7 @@ fn is_control(command: &Command) -> bool {
             | Command::MovePartitions { .. }
             | Command::ReleaseAllocation { .. }
             | Command::ReportConnections { .. }
+            | Command::Link(_)
             | Command::SetAlerts { .. }
             | Command::SetAccess(_)
             | Command::SetQuota(_)

@@ -4,6 +4,7 @@ import { Access, covers } from "./access.js";
 import { call, follow, hasToken, onContact, otherPages, retry, setPages, signOut } from "./api.js";
 import { el, update } from "./dom.js";
 import { keys } from "./keys.js";
+import { links } from "./links.js";
 import { history, lockScopes, locks, sessions, workers } from "./lists.js";
 import { pools } from "./pools.js";
 import { network } from "./network.js";
@@ -16,6 +17,7 @@ const VIEWS = [
   ["", "Overview", overview, () => true],
   ["networks", "Networks", networks, (access) => access.scopes("networks").length > 0],
   ["workers", "Workers", workers, (access) => access.readsAll("workers")],
+  ["links", "Links", links, (access) => access.readsAll("workers")],
   ["pools", "Pools", pools, (access) => access.readsAll("pools")],
   ["keys", "Keys", keys, (access) => access.scopes("keys").length > 0],
   ["sessions", "Sessions", sessions, (access) => access.readsAll("members")],
@@ -79,8 +81,8 @@ function findCoordinators() {
 }
 
 onContact((problem) => {
-  const links = otherPages().flatMap((page) => [" ", el("a", { href: page }, new URL(page).host)]);
-  update(state, [problem ? el("span", {}, `Connection lost, retrying: ${problem}`, links) : el("span", {}, "live")]);
+  const others = otherPages().flatMap((page) => [" ", el("a", { href: page }, new URL(page).host)]);
+  update(state, [problem ? el("span", {}, `Connection lost, retrying: ${problem}`, others) : el("span", {}, "live")]);
   state.classList.toggle("lost", problem !== undefined);
 });
 // The link's own target would change the route.

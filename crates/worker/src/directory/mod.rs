@@ -60,6 +60,8 @@ pub(crate) enum Feed {
     Workers,
     /// The partitions of a network and their connections.
     Network(Name),
+    /// The statuses of a network's connections. Only a cluster without links needs reports on them.
+    Statuses(Name),
     /// The record of a network and its options, as of one revision. Each snapshot is complete.
     Definition(Name),
 }
@@ -70,7 +72,11 @@ impl Feed {
         match self {
             Self::Workers => Filter { kinds: vec![Kind::Worker], ..Filter::default() },
             Self::Network(name) => {
-                let kinds = vec![Kind::Partition, Kind::Connection, Kind::ConnectionStatus];
+                let kinds = vec![Kind::Partition, Kind::Connection];
+                Filter { kinds, network: Some(name.clone()), ..Filter::default() }
+            }
+            Self::Statuses(name) => {
+                let kinds = vec![Kind::ConnectionStatus];
                 Filter { kinds, network: Some(name.clone()), ..Filter::default() }
             }
             Self::Definition(name) => {
@@ -89,7 +95,9 @@ impl Feed {
     pub(crate) fn is_of(&self, name: &Name) -> bool {
         match self {
             Self::Workers => false,
-            Self::Network(network) | Self::Definition(network) => network == name,
+            Self::Network(network) | Self::Statuses(network) | Self::Definition(network) => {
+                network == name
+            }
         }
     }
 }
@@ -139,7 +147,7 @@ impl Directory {
 
     fn record(&mut self, feed: &Feed, key: &Key, current: Option<&Record>) {
         match feed {
-            Feed::Network(name) | Feed::Definition(name) => {
+            Feed::Network(name) | Feed::Statuses(name) | Feed::Definition(name) => {
                 self.networks.entry(name.clone()).or_default().record(key, current);
             }
             Feed::Workers => {

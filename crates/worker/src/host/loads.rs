@@ -12,7 +12,7 @@ use crate::{
     shared_flow::SharedFlow,
 };
 
-/// Maximum number of processes in one throughput report, unless a single partition has more.
+/// Maximum number of loads in one report, and of processes in a throughput report unless a single partition has more.
 const REPORTED_MAX: usize = 1_000;
 
 /// The periodic reporter of loads and throughput.
@@ -53,8 +53,9 @@ impl Loads {
         let own = LoadId::Worker(self.own.worker.clone());
         loads.push((own, ppm(all_us, took_us.saturating_mul(cores))));
         // Sent separately: coordinators of an older release reject connection loads.
-        for loads in [loads, self.connection_loads()].into_iter().filter(|it| !it.is_empty()) {
-            let report = self.client.report_loads(self.own.session, loads);
+        for loads in [loads, self.connection_loads()].iter().flat_map(|it| it.chunks(REPORTED_MAX))
+        {
+            let report = self.client.report_loads(self.own.session, loads.to_vec());
             tokio::spawn(async move {
                 if let Err(error) = report.await {
                     tracing::debug!(%error, "cannot report loads");

@@ -147,6 +147,11 @@ impl Peers {
         self.states.all.lock().get(peer).cloned()
     }
 
+    /// Returns the address at which a peer is dialed.
+    pub(crate) fn address(&self, peer: &PeerId) -> Option<&String> {
+        self.tasks.get(peer).map(|(address, _)| address)
+    }
+
     pub(crate) fn health(&self) -> LinkHealth {
         LinkHealth(self.states.clone())
     }

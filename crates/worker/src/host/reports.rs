@@ -1,86 +1,128 @@
-//! Reports the state of this worker's outgoing connections to the cluster.
+//! Reports the state of this worker's links to the cluster. One below feature level 10 has no links, and gets a report for
+//! each outgoing connection instead.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::{collections::BTreeMap, time::Duration};
+
+use quorate_client::{
+    Client,
+    internal::{LinkKeeper, LogLimit, when_some},
 };
-
-use quorate_client::Client;
 use quorate_core::{
-    CONNECTION_ERROR_BYTES_MAX, ConnectionId, ConnectionObservation, ConnectionReport,
-    ConnectionState, ConnectionStatus, SessionId,
+    ConnectionObservation, ConnectionReport, ConnectionState, Link, LinkId, internal::link::broken,
 };
-use tokio::{sync::Notify, time::sleep};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::peers::{LinkState, Peers};
-use crate::{directory::Directory, flow::PeerId};
+use crate::{directory::Directory, flow::PeerId, link::Inbound};
 
-/// The minimum interval between two reports.
+/// The minimum interval between two reports on connections.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The most connections in one report.
+const CONNECTIONS_MAX: usize = 1_000;
 
-/// The rate-limited reporter of connection states.
+/// The reporter of one session.
 #[derive(Debug)]
 pub(super) struct Reports {
     client: Client,
-    session: SessionId,
-    /// The stored status against which each connection was last reported.
-    reported: BTreeMap<ConnectionId, Arc<ConnectionStatus>>,
-    /// Whether a report is in flight, or the pause after it is running.
-    is_busy: Arc<AtomicBool>,
-    done: Arc<Notify>,
+    own: PeerId,
+    keeper: LinkKeeper,
+    inbound: Inbound,
+    /// A report on connections, and the pause after it. Ends with its error.
+    sending: Option<AbortOnDropHandle<Option<quorate_client::Error>>>,
+    log: LogLimit,
 }
 
 impl Reports {
-    pub(super) fn new(client: Client, session: SessionId) -> Self {
-        let (is_busy, done) = (Arc::default(), Arc::default());
-        Self { client, session, reported: BTreeMap::new(), is_busy, done }
+    pub(super) fn new(client: Client, own: PeerId, inbound: Inbound) -> Self {
+        let keeper = LinkKeeper::start(&client, &own.worker, own.session);
+        Self { client, own, keeper, inbound, sending: None, log: LogLimit::default() }
     }
 
-    /// Waits until the previous report and the pause after it are over.
-    pub(super) async fn is_due(&self) {
-        self.done.notified().await;
-    }
-
-    /// Reports every connection whose observed state differs from its stored status.
-    pub(super) fn send(&mut self, directory: &Directory, own: &PeerId, peers: &Peers) {
-        if self.is_busy.load(Ordering::Acquire) {
-            return;
-        }
-        let mut reports = Vec::new();
-        for outbound in directory.outbound(own) {
-            // A connection within this worker needs no link.
-            let here = (outbound.peer == *own).then_some(LinkState::Up);
-            let Some(seen) = here.or_else(|| peers.state(&outbound.peer)) else { continue };
-            let status = outbound.status;
-            // Do not repeat a report that left this same status unchanged.
-            let is_reported =
-                self.reported.get(&outbound.id).is_some_and(|it| Arc::ptr_eq(it, &status));
-            if is_reported || !is_news(status.state, &seen) {
-                continue;
+    /// Waits until there may be something to report. Returns whether the cluster's links have changed. Cancel safe.
+    pub(super) async fn changed(&mut self) -> bool {
+        tokio::select! {
+            () = self.keeper.changed() => return true,
+            () = self.inbound.changed() => {}
+            sent = when_some(self.sending.as_mut()) => {
+                self.sending = None;
+                if let Ok(Some(error)) = sent && self.log.is_due() {
+                    tracing::warn!(%error, "cannot report on connections; retrying");
+                }
             }
-            self.reported.insert(outbound.id.clone(), status.clone());
-            let (from_epoch, to_epoch) = (status.from.epoch, status.to.epoch);
-            let seen = observation(seen);
-            reports.push(ConnectionReport { id: outbound.id, from_epoch, to_epoch, seen });
         }
+        false
+    }
+
+    /// Returns whether reports depend on the statuses of connections.
+    pub(super) fn needs_statuses(&self) -> bool {
+        self.keeper.is_unsupported()
+    }
+
+    /// Returns the peers that the cluster has links to, with their addresses. Some have no connections any more: dialing
+    /// shows when they are reachable again.
+    pub(super) fn peers(&self) -> BTreeMap<PeerId, String> {
+        let outgoing = self.keeper.links().into_iter().filter(|(id, _)| id.to != self.own.worker);
+        let peer = |(id, link): (LinkId, std::sync::Arc<Link>)| {
+            (PeerId { worker: id.to, session: link.to.session }, link.to.address.clone())
+        };
+        outgoing.map(peer).collect()
+    }
+
+    /// Reports what differs from the cluster's records.
+    pub(super) fn send(&mut self, directory: &Directory, peers: &Peers) {
+        for (id, link) in self.keeper.links() {
+            if let Some(seen) = self.observe(&id, &link, peers) {
+                self.keeper.observe(&id, Some(link.epoch), observation(&seen));
+            }
+        }
+        if self.needs_statuses() && self.sending.is_none() {
+            self.send_connections(directory, peers);
+        }
+    }
+
+    fn observe(&self, id: &LinkId, link: &Link, peers: &Peers) -> Option<LinkState> {
+        if id.is_local() {
+            Some(LinkState::Up)
+        } else if id.from == self.own.worker {
+            let peer = PeerId { worker: id.to.clone(), session: link.to.session };
+            peers.state(&peer).filter(|_| peers.address(&peer) == Some(&link.to.address))
+        } else if !link.from.is_direct() {
+            // A sender of an earlier release also hangs up when it has nothing to send.
+            None
+        } else if self.inbound.is_open(link.from.session) {
+            Some(LinkState::Up)
+        } else {
+            link.to.is_direct().then(|| LinkState::Broken("the sender is not connected".into()))
+        }
+    }
+
+    fn send_connections(&mut self, directory: &Directory, peers: &Peers) {
+        let reports = directory.outbound(&self.own).into_iter().filter_map(|outbound| {
+            // A connection within this worker needs no link.
+            let here = (outbound.peer == self.own).then_some(LinkState::Up);
+            let (seen, status) = (here.or_else(|| peers.state(&outbound.peer))?, outbound.status);
+            let (from_epoch, to_epoch) = (status.from.epoch, status.to.epoch);
+            let report = ConnectionReport {
+                id: outbound.id,
+                from_epoch,
+                to_epoch,
+                seen: observation(&seen),
+            };
+            is_news(status.state, &seen).then_some(report)
+        });
+        let reports: Vec<_> = reports.take(CONNECTIONS_MAX).collect();
         if reports.is_empty() {
             return;
         }
-        self.is_busy.store(true, Ordering::Release);
-        let report = self.client.report_connections(self.session, reports);
-        let (is_busy, done) = (self.is_busy.clone(), self.done.clone());
-        tokio::spawn(async move {
-            if let Err(error) = report.await {
-                tracing::debug!(%error, "cannot report connections");
-            }
-            sleep(PAUSE).await;
-            is_busy.store(false, Ordering::Release);
-            done.notify_one();
-        });
+        let report = self.client.report_connections(self.own.session, reports);
+        self.sending = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            let reported = report.await;
+            // Below feature level 6, no report changes a connection that has failed.
+            let is_futile = reported.as_ref().is_ok_and(|it| it.value.changed == 0);
+            sleep(if is_futile { 25 * PAUSE } else { PAUSE }).await;
+            reported.err()
+        })));
     }
 }
 
@@ -93,14 +135,9 @@ fn is_news(known: ConnectionState, seen: &LinkState) -> bool {
     }
 }
 
-fn observation(seen: LinkState) -> ConnectionObservation {
+fn observation(seen: &LinkState) -> ConnectionObservation {
     match seen {
         LinkState::Up => ConnectionObservation::Up,
-        LinkState::Broken(why) => {
-            let why: String = why.chars().filter(|it| !it.is_control()).collect();
-            let end = (0..=CONNECTION_ERROR_BYTES_MAX.min(why.len())).rev();
-            let end = end.into_iter().find(|at| why.is_char_boundary(*at)).unwrap_or(0);
-            ConnectionObservation::Broken(why[..end].to_owned())
-        }
+        LinkState::Broken(why) => broken(why),
     }
 }

@@ -7,6 +7,7 @@
 mod authorize;
 mod connect;
 mod connection;
+mod inbound;
 mod serve;
 mod wire;
 
@@ -19,6 +20,7 @@ use quorate_tls_core::Certificates;
 pub(crate) use self::{
     authorize::Authorizer,
     connect::{CallError, connect},
+    inbound::Inbound,
     serve::LinkServer,
 };
 use crate::{

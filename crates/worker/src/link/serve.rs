@@ -17,8 +17,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming, async_trait, transport::Server};
 
 use super::{
-    CONNECTION_WINDOW_BYTES, GREETING_TIMEOUT, HANDSHAKES_MAX, Identity, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, OpenLink, STREAM_WINDOW_BYTES, STREAMS_MAX, TICKET,
+    CONNECTION_WINDOW_BYTES, GREETING_TIMEOUT, HANDSHAKES_MAX, Identity, Inbound,
+    KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, OpenLink, STREAM_WINDOW_BYTES, STREAMS_MAX, TICKET,
     authorize::{Authorizer, Permit},
     connection::{Connection, Remote},
 };
@@ -31,6 +31,7 @@ pub(crate) struct LinkServer {
     pub(crate) identity: Identity,
     /// `None` if links have no TLS, so that senders cannot be authenticated.
     pub(crate) authorizer: Option<Authorizer>,
+    pub(crate) inbound: Inbound,
 }
 
 impl LinkServer {
@@ -115,15 +116,17 @@ impl LinkService for LinkServer {
         let first = timeout(GREETING_TIMEOUT, incoming.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no greeting"))??;
         let greeting = first.and_then(|frame| frame.greeting);
-        self.check(&greeting.ok_or_else(|| Status::invalid_argument("greeting: required"))?)?;
+        let greeting = greeting.ok_or_else(|| Status::invalid_argument("greeting: required"))?;
+        self.check(&greeting)?;
+        let counted = greeting.session.map(|it| self.inbound.open(it.into()));
 
         let greeting = Some(self.identity.greeting(None));
         let hello = v1::LinkFrame { greeting, ..v1::LinkFrame::default() };
         let link = OpenLink::new(self.flow.clone(), None);
-        let frames = stream::unfold(Some((link, permit, incoming)), |state| async {
-            let (link, permit, mut incoming) = state?;
+        let frames = stream::unfold(Some((link, permit, incoming, counted)), |state| async {
+            let (link, permit, mut incoming, counted) = state?;
             match next(&link, permit.as_ref(), &mut incoming).await {
-                Ok(Some(frame)) => Some((Ok(frame), Some((link, permit, incoming)))),
+                Ok(Some(frame)) => Some((Ok(frame), Some((link, permit, incoming, counted)))),
                 Ok(None) => None,
                 Err(status) => Some((Err(status), None)),
             }

@@ -60,6 +60,6 @@ async fn a_worker_that_neither_accepts_links_nor_releases_is_reported() {
         "worker mute has not stopped its processes (a)",
     )
     .await;
-    rig.alerts("link_failing/net/log", "process a").await;
+    rig.alerts("link_failing/mute", "is down: ").await;
     rig.cluster.end().await;
 }

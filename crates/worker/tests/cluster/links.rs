@@ -1,5 +1,6 @@
-//! Links at the level of HTTP/2 frames.
+//! Links: what both ends report, and their HTTP/2 frames.
 
+use quorate_core::{ConnectionState, KeyRange, Kind, Link, LinkState, RecordValue as _};
 use quorate_testkit::internal::until;
 use quorate_worker::Components;
 use tokio::{
@@ -7,7 +8,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::Cluster;
+use crate::{Cluster, requests::Answer};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -20,6 +21,29 @@ const END_HEADERS: u8 = 4;
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
     let (length, stream) = (payload.len().try_into().unwrap(), u8::from(kind <= HEADERS));
     [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
+}
+
+#[tokio::test]
+async fn both_ends_report_a_link_and_its_connections_follow() {
+    let mut cluster = Cluster::start().await;
+    for (worker, component) in [("w1", "first"), ("w2", "second")] {
+        cluster.worker(worker, Components::default().process(component, || Answer));
+    }
+    cluster.apply("net", &[("a", "first"), ("b", "second")], &[("a", "b")]).await;
+    until("both ends report", async || {
+        let links = cluster.client.range(KeyRange::all(Kind::Link)).all().await.unwrap().value;
+        let link = links
+            .iter()
+            .find(|(key, _)| key.text() == "w1/w2")
+            .and_then(|(_, it)| Link::of(&it.value));
+        link.is_some_and(|it| {
+            [&it.from, &it.to].iter().all(|end| end.is_direct() && end.state == LinkState::Up)
+        })
+    })
+    .await;
+    let connections = cluster.client.list_connections(None).await.unwrap().value;
+    assert_eq!(connections[0].status.as_ref().unwrap().state, ConnectionState::Up);
+    cluster.end().await;
 }
 
 /// A worker that was paused finds everything that was sent meanwhile in its socket, a frame for each message.

@@ -20,7 +20,7 @@ impl Process for Increment {
 }
 
 /// Answers with what it gets.
-struct Answer;
+pub(crate) struct Answer;
 
 impl Process for Answer {
     async fn handle(&mut self, message: &Message, output: &mut Output) -> Result<(), Failure> {

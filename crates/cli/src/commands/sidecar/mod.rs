@@ -11,6 +11,7 @@
 //! The sidecar ends with its program. Restarting both is left to the service manager.
 
 mod join;
+mod links;
 mod program;
 mod protocol;
 mod store;
@@ -33,6 +34,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use self::{
+    links::Links,
     program::{Activity, Program},
     protocol::{Event, Reply, Request, parse_epoch, partition_id},
     store::{Call, Store},
@@ -87,6 +89,8 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         lock,
         joining: None,
         worker: None,
+        wants_links: false,
+        links: None,
         probe: if args.follow { Probe::Off } else { Probe::Starting(Instant::now()) },
         errors: 0,
         is_stopping: false,
@@ -105,6 +109,8 @@ struct Sidecar<'a> {
     lock: Option<Arc<RunLock>>,
     joining: Option<LocalBoxFuture<'a, Result<Worker, quorate::Error>>>,
     worker: Option<Worker>,
+    wants_links: bool,
+    links: Option<Links>,
     probe: Probe,
     /// Malformed lines since the last tick.
     errors: u32,
@@ -150,13 +156,15 @@ impl Sidecar<'_> {
                 },
                 joined = when_some(self.joining.as_mut()) => {
                     self.joining = None;
-                    self.worker = Some(joined.map_err(|error| explain(self.context, error))?);
+                    let worker = self.worker.insert(joined.map_err(|error| explain(self.context, error))?);
+                    self.links = self.wants_links.then(|| Links::new(self.client, &worker.name));
                 }
                 advanced = when_some(self.worker.as_mut().map(Worker::advance)) => {
                     advanced.map_err(|error| self.context.explain(&error))?;
                 }
                 result = self.store.next(), if takes_results => self.program.send(&result),
                 () = when_some(self.map.as_mut().map(OwnerMap::changed)) => {}
+                () = when_some(self.links.as_mut().map(Links::changed)) => {}
                 _ = tick.tick() => if let Err(failure) = self.tick() {
                     return Ok(End::Overdue(failure));
                 },
@@ -219,10 +227,14 @@ impl Sidecar<'_> {
             })?,
             None => self.program.extend(idle_deadline(self.args.ttl)),
         }
-        // Changes of the map are coalesced while the program is behind.
+        // Changes of the map and the links are coalesced while the program is behind.
         let owners = self.map.as_mut().filter(|_| self.program.is_flushed()).map(OwnerMap::take);
         if let Some(owners) = owners.filter(|it| !it.is_empty()) {
             self.program.send(&Event::map(owners));
+        }
+        if let Some(links) = self.links.as_mut().filter(|_| self.program.is_flushed()) {
+            let session = self.worker.as_ref().and_then(|it| it.holder.session());
+            links.events(session.map(|it| it.id())).iter().for_each(|it| self.program.send(it));
         }
         Ok(())
     }
@@ -283,8 +295,9 @@ impl Sidecar<'_> {
                 | Reply::Failed { .. }
         );
         match (reply, self.probe, &mut self.worker) {
-            (Reply::Started { address, reports }, Probe::Starting(_), _) => {
+            (Reply::Started { address, reports, links }, Probe::Starting(_), _) => {
                 let address = address.ok_or("missing field `address`")?;
+                self.wants_links = links.unwrap_or(false);
                 let (reports, lock) = (reports.unwrap_or(false), self.lock.clone());
                 self.joining =
                     Some(Box::pin(join::worker(self.client, args, address, reports, lock)));
@@ -296,6 +309,12 @@ impl Sidecar<'_> {
             (Reply::Pong {}, ..) => return Err("`pong` must follow `ping`".to_owned()),
             (Reply::Get(request), ..) => self.request(Call::Get, request, bytes),
             (Reply::Transaction(request), ..) => self.request(Call::Transaction, request, bytes),
+            (Reply::Link(line), ..) => {
+                self.links
+                    .as_ref()
+                    .ok_or("`link` needs \"links\":true in `started`, and a `dial`")?
+                    .observe(line)?;
+            }
             (_, _, None) => return Err("this program has no partitions".to_owned()),
             (Reply::Ready { partition }, _, Some(worker)) => {
                 worker.holder.lifecycle.prepared(&id(&partition)?, now);

@@ -30,6 +30,14 @@ pub(super) enum Event {
     Map {
         owners: Vec<Owner>,
     },
+    Dial {
+        to: String,
+        address: String,
+        epoch: String,
+    },
+    HangUp {
+        to: String,
+    },
     Result {
         id: Value,
         #[serde(flatten)]
@@ -112,15 +120,26 @@ impl Event {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Reply {
-    Started { address: Option<String>, reports: Option<bool> },
+    Started { address: Option<String>, reports: Option<bool>, links: Option<bool> },
     Pong {},
     Ready { partition: String },
     Released { partition: String, epoch: String },
     Load { partition: String, load: f64 },
     Serving { partition: String, epoch: String },
     Failed { partition: String, epoch: Option<String>, error: String },
+    Link(LinkLine),
     Get(Request),
     Transaction(Request),
+}
+
+/// What the program observes of the link to or from another worker.
+#[derive(Debug, Deserialize)]
+pub(super) struct LinkLine {
+    pub(super) from: Option<String>,
+    pub(super) to: Option<String>,
+    pub(super) epoch: Option<String>,
+    pub(super) up: bool,
+    pub(super) error: Option<String>,
 }
 
 /// A request to the store. Its fields are checked later, so that a mistake gets a `result`.

@@ -35,6 +35,7 @@ pub(super) fn idle_deadline(ttl: Duration) -> Duration {
 /// Dropping it frees the partitions, so the program must have released them or be dead.
 pub(super) struct Worker {
     pub(super) holder: Holder,
+    pub(super) name: Name,
     mode: Mode,
     ttl: Duration,
     /// The latest deadline that was given without a session.
@@ -63,6 +64,7 @@ impl Worker {
         Self {
             loads: options.loads.clone(),
             holder: Holder::new(ownership, options),
+            name: name.clone(),
             mode,
             ttl,
             idle_until: idle_deadline(ttl),

@@ -4,6 +4,7 @@
 
 mod counter;
 mod crashes;
+mod links;
 mod rig;
 mod store;
 

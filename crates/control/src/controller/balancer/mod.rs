@@ -7,7 +7,7 @@
 //!
 //! A plan is computed on one state and rejected if its basis has changed since; it is then
 //! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
-//! until workers, partitions, connections, settings or loads change.
+//! until workers, partitions, connections, links, settings or loads change.
 //!
 //! Joining workers are handled by `JoinBalancer`, and get no partitions here until they are due.
 
@@ -42,6 +42,9 @@ use crate::{
 /// Maximum number of moves retried one by one after a limit rejects the whole batch.
 const SINGLE_RETRIES_MAX: usize = 8;
 
+/// How long a new leader waits for the reports on links that an outage has delayed.
+const REPORTS_MS: u64 = 5_000;
+
 /// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
@@ -51,6 +54,8 @@ pub(super) struct Balancer {
     policies: u64,
     /// `None` before the first reconcile pass.
     ledger: Option<Ledger>,
+    /// When this coordinator began to lead, on its monotonic clock.
+    leads_since_ms: Option<u64>,
     joins: Joins,
     timeline: Timeline,
     /// The moves of the last plan.
@@ -71,7 +76,8 @@ impl Controller for Balancer {
         Self { timeline: self.timeline, ..Self::default() }
     }
 
-    fn follow(&mut self, state: &State, _: Now) -> bool {
+    fn follow(&mut self, state: &State, now: Now) -> bool {
+        self.leads_since_ms.get_or_insert(now.elapsed_ms);
         self.timeline.sample(state, state.settings().balance_cooldown_ms);
         self.settled = self
             .settled
@@ -87,8 +93,9 @@ impl Controller for Balancer {
         self.joins.follow(state, now.unix_ms);
         let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
         unstable.append(&mut expected);
+        let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORTS_MS);
         let MovePlan { moves, why, basis, held, is_provisional, .. } =
-            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable)?;
+            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable, is_new)?;
         self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());
         self.policies = policy::digest(state);
         if let Some(held) = held.filter(|_| moves.is_empty()) {
@@ -150,6 +157,7 @@ fn is_unchanged(state: &State, since: Revision) -> bool {
             Kind::Worker
                 | Kind::Partition
                 | Kind::Connection
+                | Kind::Link
                 | Kind::Setting
                 | Kind::Load
                 | Kind::Throughput

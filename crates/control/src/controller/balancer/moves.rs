@@ -68,14 +68,17 @@ fn describe_move(plan: &Plan, one: &Move) -> String {
         format!("{name}{}", load.unwrap_or_default())
     };
     let from = one.from.as_ref().map(worker).unwrap_or_default();
-    format!("{} from {from} to {}", one.partition, worker(&one.to))
+    let link = matches!(one.reason, MoveReason::Link(_)).then(|| format!(" since {}", one.reason));
+    format!("{} from {from} to {}{}", one.partition, worker(&one.to), link.unwrap_or_default())
 }
 
 /// Maps the planner's reason to a cause. Returns `None` if the partition has no owner.
 fn cause(reason: &MoveReason) -> Option<MoveCause> {
     Some(match reason {
         MoveReason::Evacuate(_) => MoveCause::Evacuate,
-        MoveReason::Label { .. } | MoveReason::AntiAffinity { .. } => MoveCause::Placement,
+        MoveReason::Label { .. } | MoveReason::AntiAffinity { .. } | MoveReason::Link(_) => {
+            MoveCause::Placement
+        }
         MoveReason::Overload { .. } => MoveCause::Overload,
         MoveReason::Balance => MoveCause::Balance,
         MoveReason::Traffic => MoveCause::Traffic,
@@ -84,7 +87,7 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
 }
 
 /// Plans the moves at `now_ms` (Unix milliseconds), updating the ledger `known` from an earlier
-/// state. The `excluded` workers get no partitions.
+/// state. The `excluded` workers get no partitions. With `doubts_links`, nothing moves because of a link.
 ///
 /// # Errors
 /// Fails if nothing can move because a fleet's maximum number of moves is in flight.
@@ -94,6 +97,7 @@ pub(super) fn plan(
     timeline: &Timeline,
     now_ms: u64,
     excluded: &BTreeSet<Name>,
+    doubts_links: bool,
 ) -> Result<MovePlan, HoldReason> {
     let ledger = match Ledger::follow(known.take(), state) {
         Ok(ledger) => known.insert(ledger),
@@ -105,7 +109,8 @@ pub(super) fn plan(
     let cooling_down = ledger.rest(state, timeline, now_ms);
     let is_uneven = cooling_down > 0 && ledger.relieve(state, timeline, now_ms);
     let in_flight = ledger.in_flight(state, now_ms);
-    let restraints = Restraints::new(excluded, &in_flight, now_ms);
+    let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
+    restraints.doubts_links = doubts_links;
     let planned =
         rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
     let plan = MovePlan::of(&planned.plan);
@@ -118,7 +123,8 @@ pub(super) fn plan(
         (is_uneven, HoldReason::Cooldown),
     ];
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
-    let is_provisional = held.is_some() || cooling_down > 0 || !in_flight.is_empty();
+    let is_provisional =
+        held.is_some() || cooling_down > 0 || !in_flight.is_empty() || planned.avoids_links;
     Ok(MovePlan { cooling_down, held, is_provisional, ..plan })
 }
 

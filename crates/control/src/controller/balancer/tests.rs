@@ -25,7 +25,7 @@ const NOW: u64 = 100_000_000;
 
 /// What is planned on a state of which nothing is known yet.
 fn plan(state: &State, now_ms: u64) -> Result<MovePlan, HoldReason> {
-    moves::plan(&mut None, state, &Default::default(), now_ms, &Default::default())
+    moves::plan(&mut None, state, &Default::default(), now_ms, &Default::default(), false)
 }
 
 fn id(index: u32) -> PartitionId {
@@ -161,7 +161,8 @@ fn key_traffic_does_not_change_the_cooldown() {
         follower = follower.reset(&state);
     }
     let moves = |balancer: &Balancer, now_ms| {
-        let plan = moves::plan(&mut None, &state, &balancer.timeline, now_ms, &Default::default());
+        let plan =
+            moves::plan(&mut None, &state, &balancer.timeline, now_ms, &Default::default(), false);
         plan.unwrap().moves.len()
     };
     assert_eq!((moves(&follower, then - 1), moves(&follower, then)), (0, 1));

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    ConnectionAction, ConnectionId, ConnectionState, ConnectionStep, Key, Kind, Record, Revision,
-    State,
+    ConnectionAction, ConnectionId, ConnectionPolicy, ConnectionState, ConnectionStep, Key, Kind,
+    Record, Revision, SessionId, State,
 };
 
 use crate::controller::changes::{self, Changed};
@@ -33,6 +33,8 @@ struct Waiting {
     due: ConnectionAction,
     /// Delay from first observing the status until the deadline.
     after_ms: u64,
+    /// If it waits for its link: the sessions of the ends. One step then fails all that are due on that link.
+    link: Option<(SessionId, SessionId)>,
 }
 
 impl Timers {
@@ -87,9 +89,11 @@ impl Timers {
     /// status changes.
     pub(super) fn due(&self, now_ms: u64, max: usize) -> Vec<ConnectionStep> {
         let due = self.queue.iter().take_while(|(at_ms, _)| *at_ms <= now_ms).take(max);
+        let mut links = BTreeSet::new();
         let step = |(_, id): &(u64, ConnectionId)| {
-            let Waiting { modified, due, .. } = *self.waiting.get(id)?;
-            Some(ConnectionStep { id: id.clone(), modified, due })
+            let Waiting { modified, due, link, .. } = *self.waiting.get(id)?;
+            let is_first = link.is_none_or(|ends| links.insert((ends, id.network.clone())));
+            is_first.then(|| ConnectionStep { id: id.clone(), modified, due })
         };
         due.filter_map(step).collect()
     }
@@ -107,13 +111,25 @@ fn waiting(state: &State, id: &ConnectionId, now_ms: u64) -> Option<Waiting> {
             return None;
         }
         ConnectionState::Connecting => (ConnectionAction::TimeOut, policy.connect_timeout_ms),
+        ConnectionState::Broken if status.awaits_link() => {
+            (ConnectionAction::Retry, all_backoffs_ms(policy))
+        }
         ConnectionState::Broken => {
             (ConnectionAction::Retry, status.retry_at_ms.saturating_sub(status.since_ms))
         }
         _ => return None,
     };
     let at_ms = now_ms.saturating_add(after_ms);
-    Some(Waiting { at_ms, modified: record.modified, due, after_ms })
+    let link = status.awaits_link().then_some((status.from.session, status.to.session));
+    Some(Waiting { at_ms, modified: record.modified, due, after_ms, link })
+}
+
+/// Returns how long it takes to use up all retries if each fails at once.
+fn all_backoffs_ms(policy: &ConnectionPolicy) -> u64 {
+    let grown = |ms: &u64| Some((ms.saturating_mul(policy.backoff_factor_percent) / 100).max(*ms));
+    let backoffs =
+        std::iter::successors(Some(policy.backoff_ms), grown).zip(0..=policy.attempts_max);
+    backoffs.map(|(ms, _)| ms.min(policy.backoff_ms_max)).sum()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 mod agent;
 mod crashes;
 mod kills;
+mod links;
 mod oracle;
 mod policies;
 mod reports;

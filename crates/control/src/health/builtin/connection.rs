@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{
-    ConnectionId, ConnectionState, ConnectionStatus, Key, Partition, PartitionId, Severity,
-    internal::unsettled,
+    ConnectionId, ConnectionState, ConnectionStatus, Key, Link, LinkId, LinkState, Partition,
+    PartitionId, RecordValue as _, Severity, State, internal::unsettled,
 };
 
 use super::age::Ages;
@@ -22,6 +22,7 @@ pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
         let message = match state.connection_status(&id) {
             None => unowned_end(&id, &without).map(|end| format!("partition {end} has no owner")),
             Some(status) => match status.state {
+                _ if is_link_down(state, &id) => None,
                 ConnectionState::Failed => {
                     Some(format!("failed after {} retries: {}", status.attempts, status.error))
                 }
@@ -39,6 +40,15 @@ pub(super) fn unusable(context: &HealthContext, ages: &mut Ages) -> Findings {
         }
     }
     findings
+}
+
+/// Returns whether a connection's link is down and its sender keeps dialing. `link_failing` reports that, once.
+fn is_link_down(state: &State, id: &ConnectionId) -> bool {
+    let [from, to] = id.ends().map(|it| Some(state.partition(&it)?.owner.as_ref()?.worker.clone()));
+    let record =
+        from.zip(to).and_then(|(from, to)| state.get(&Key::of::<Link>(&LinkId::new(from, to))));
+    let link = record.and_then(|it| Link::of(&it.value));
+    link.is_some_and(|it| it.state() == LinkState::Broken && it.from.is_direct())
 }
 
 /// Returns an end of the connection that is in `without`, the set of long-unowned partitions.

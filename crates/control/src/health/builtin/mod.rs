@@ -25,7 +25,8 @@
 //! | `source_failing` | a source cannot be opened or read, its command died, its offset is corrupt, or it has `shards` |
 //! | `source_lagging` | a source [falls further and further behind](docs/dataflow/messages.md#lag) |
 //! | `deployment_stalled` | a [pending change](docs/dataflow/messages.md#changing-a-running-network) makes no progress, or was rejected when it was due |
-//! | `link_failing` | a link between workers stays down or keeps breaking, or messages wait for a process that runs nowhere |
+//! | `link_failing` | a worker's [links](docs/concepts/connections.md#alerts) stay down or keep breaking, or messages wait for a process that runs nowhere |
+//! | `link_unknown` | neither end [reports](docs/concepts/connections.md#alerts) on a link that carries connections |
 //! | `partition_releasing` | a worker does not give up a partition |
 //! | `dead_letters_growing` | a message failed in the last minute |
 //! | `dead_letter_overflow` | failed messages were discarded; stays until `--retry` or `--drop` |
@@ -40,6 +41,7 @@
 mod age;
 mod connection;
 mod history;
+mod link;
 mod machine;
 mod members;
 mod ownership;

@@ -12,7 +12,7 @@ use quorate_core::{
     internal::{deployment::pending_key, unsettled},
 };
 
-use super::age::Ages;
+use super::{age::Ages, link};
 use crate::{
     health::check::{Finding, Findings, HealthCheck, HealthContext, Pace},
     network::deployment,
@@ -22,7 +22,7 @@ use crate::{
 const REPORTED: [&str; 9] = [
     "process_stuck",
     "source_failing",
-    "link_failing",
+    LINK,
     "dead_letters_growing",
     "input_skipped",
     "output_dropped",
@@ -31,6 +31,8 @@ const REPORTED: [&str; 9] = [
     LAGGING,
 ];
 const LAGGING: &str = "source_lagging";
+const LINK: &str = "link_failing";
+const UNKNOWN_LINK: &str = "link_unknown";
 const OVERFLOW: &str = "dead_letter_overflow";
 /// Twice a worker's default `move_max`.
 const RELEASING_MS_MAX: u64 = 10_000;
@@ -42,7 +44,7 @@ const PER_NETWORK_MAX: usize = 100;
 pub(super) fn checks() -> impl Iterator<Item = Arc<dyn HealthCheck>> {
     REPORTED
         .into_iter()
-        .chain([OVERFLOW])
+        .chain([OVERFLOW, UNKNOWN_LINK])
         .map(|name| -> Arc<dyn HealthCheck> { Arc::new(Reported(name)) })
 }
 
@@ -59,18 +61,24 @@ impl HealthCheck for Reported {
     }
 
     async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
-        Ok(if self.0 == OVERFLOW {
-            overflows(context.state())
-        } else {
-            reported(context.state(), self.0)
+        let state = context.state();
+        Ok(match self.0 {
+            OVERFLOW => overflows(state),
+            UNKNOWN_LINK => link::unreported(context),
+            LINK => {
+                let is_news = |worker: &str| !link::explains(state, worker, context.now_ms());
+                link::failing(context).into_iter().chain(reported(state, LINK, is_news)).collect()
+            }
+            check => reported(state, check, |_| true),
         })
     }
 }
 
-fn reported(state: &State, check: &str) -> Findings {
+/// Returns the problems of one kind that the `wanted` workers report.
+fn reported(state: &State, check: &str, wanted: impl Fn(&str) -> bool) -> Findings {
     let hot_keys = if check == LAGGING { entries(state, "status/hot_key") } else { Vec::new() };
     let finding = |(network, suffix, mut cause): (String, String, String)| {
-        let (process, worker) = suffix.split_once('/')?;
+        let (process, worker) = suffix.split_once('/').filter(|(_, worker)| wanted(worker))?;
         if let Some((_, at, key)) = hot_keys.iter().find(|(of, ..)| *of == network) {
             let at = at.split('/').next()?;
             cause += &format!("; most messages that wait for process {at} have {key}");

@@ -301,6 +301,7 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
             (Key::of::<DescribedPartitions>(&id), Record::Described(Arc::new(described)))
         }),
         lease_record(),
+        link_record(),
         (name(), pool()).prop_map(|(id, it)| (Key::pool(&id), Record::Pool(Arc::new(it)))),
         (allocation_id(), allocation())
             .prop_map(|(id, it)| (Key::allocation(&id), Record::Allocation(Arc::new(it)))),
@@ -333,6 +334,28 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
             }
         ),
     ]
+}
+
+fn link_record() -> impl Strategy<Value = (Key, Record)> {
+    use quorate_core::{Link, LinkEnd, LinkId, LinkState};
+    let end = || {
+        let fields = (session(), ".{0,12}", select(LinkState::ALL.to_vec()), ".{0,12}");
+        (fields, any::<(u64, bool, u32)>()).prop_map(|(fields, more)| {
+            let mut end = LinkEnd::default();
+            (end.session, end.address, end.state, end.error) = fields;
+            (end.since_ms, end.is_by_connection, end.broken_connections) = more;
+            end
+        })
+    };
+    let numbers = any::<(u32, u64, u32, u64, Option<u64>)>();
+    (name(), name(), (end(), end()), revision(), numbers).prop_map(
+        |(from, to, ends, revision, numbers)| {
+            let mut link = Link::default();
+            ((link.from, link.to), link.epoch.revision) = (ends, revision);
+            (link.connections, link.since_ms, link.breaks, link.down_ms, link.dead_ms) = numbers;
+            (Key::of::<Link>(&LinkId::new(from, to)), Record::Link(Arc::new(link)))
+        },
+    )
 }
 
 fn partition_status() -> impl Strategy<Value = PartitionStatus> {

@@ -39,7 +39,7 @@ use crate::{
     denial::{Denials, is_denial},
     directory::{Directory, Feed, Placements, WatchedNews, follow, replaced_by},
     flow::{PeerId, ProcessId, ProcessName, RunId},
-    link::{Authorizer, Identity, LinkServer},
+    link::{Authorizer, Identity, Inbound, LinkServer},
     metrics::WorkerMetrics,
     problems::{ProblemKind, Problems, publish},
     process::Watchdog,
@@ -123,14 +123,7 @@ impl Incarnation {
             message_bytes_max,
             client: client.clone(),
         };
-        let authorizer =
-            (!incoming.1.is_plain()).then(|| Authorizer::start(client.clone(), session));
-        let server = LinkServer { flow: flow.clone(), identity: identity.clone(), authorizer };
-        let server = tokio::spawn(async move {
-            if let Err(error) = server.serve(incoming, std::future::pending()).await {
-                tracing::error!(%error, "the worker is no longer reachable");
-            }
-        });
+        let (server, inbound) = serve_links((&flow, &identity, session), incoming);
         let problems = Problems::default();
         let publisher = tokio::spawn(publish(problems.clone(), client.clone(), own.clone()));
         let suspensions =
@@ -138,6 +131,7 @@ impl Incarnation {
         let mut incarnation = Self {
             loads: Loads::new(client.clone(), own.clone(), flow.clone(), limits.load_interval),
             suspensions,
+            reports: Reports::new(client.clone(), own.clone(), inbound),
             own,
             client: client.clone(),
             limits,
@@ -160,13 +154,12 @@ impl Incarnation {
             unknown: BTreeSet::new(),
             waiting: BTreeSet::new(),
             peers: Peers::new(flow, identity),
-            grants: Grants::new(client.clone(), session),
-            reports: Reports::new(client, session),
+            grants: Grants::new(client, session),
             watches: BTreeMap::new(),
             watched: mpsc::channel(EVENTS_MAX),
             drained: mpsc::channel(EVENTS_MAX),
             metrics,
-            _server: AbortOnDropHandle::new(server),
+            _server: server,
             _publisher: AbortOnDropHandle::new(publisher),
         };
         incarnation.watch(Feed::Workers);
@@ -222,8 +215,8 @@ impl Incarnation {
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
                 news = self.grants.changed() => self.on_grant_news(news, emit).await,
                 Some(drained) = self.drained.1.recv() => self.release(drained, ownership, emit).await,
-                () = self.peers.changed() => self.reports.send(&self.directory, &self.own, &self.peers),
-                () = self.reports.is_due() => self.reports.send(&self.directory, &self.own, &self.peers),
+                () = self.peers.changed() => self.reports.send(&self.directory, &self.peers),
+                has_new_links = self.reports.changed() => self.on_link_news(has_new_links),
                 _ = loads.tick() => self.loads.report(&mut self.running),
                 _ = checks.tick() => self.check(emit).await,
                 _ = clock.tick() => self.metrics.set_time(),
@@ -299,13 +292,14 @@ impl Incarnation {
         }
         match feed {
             Feed::Network(network) | Feed::Definition(network) => self.sync(network, emit).await,
+            Feed::Statuses(_) => {}
             Feed::Workers => {
                 let are_current = self.directory.workers_are_current();
                 self.surroundings.workers_are_current.store(are_current, Ordering::Relaxed);
                 self.connect_peers();
             }
         }
-        self.reports.send(&self.directory, &self.own, &self.peers);
+        self.reports.send(&self.directory, &self.peers);
     }
 
     /// Stops the processes of a drained partition, and releases it.
@@ -543,7 +537,7 @@ impl Incarnation {
         self.stop(sources, &mut |_| {}).await;
     }
 
-    /// Maintains links to the workers that own the receivers of local processes.
+    /// Maintains links to the workers that own the receivers of local processes, and to those that the cluster names.
     fn connect_peers(&mut self) {
         let mut wanted = BTreeMap::new();
         for name in self.running.keys() {
@@ -556,7 +550,19 @@ impl Incarnation {
                 }
             }
         }
+        wanted.append(&mut self.reports.peers());
         self.peers.set(wanted);
+        let needs_statuses = self.reports.needs_statuses();
+        self.watches.retain(|feed, _| needs_statuses || !matches!(feed, Feed::Statuses(_)));
+        let networks = self.placements.keys().filter(|_| needs_statuses).cloned();
+        networks.collect::<Vec<_>>().into_iter().for_each(|it| self.watch(Feed::Statuses(it)));
+    }
+
+    fn on_link_news(&mut self, has_new_links: bool) {
+        if has_new_links {
+            self.connect_peers();
+        }
+        self.reports.send(&self.directory, &self.peers);
     }
 
     fn watch(&mut self, feed: Feed) {
@@ -580,6 +586,23 @@ impl Incarnation {
         let ended = self.grants.finish(|_| true).await;
         self.stopped(ended, emit);
     }
+}
+
+/// Accepts the links of other workers and of callers.
+fn serve_links(
+    (flow, identity, session): (&SharedFlow, &Identity, SessionId),
+    incoming: (TcpListener, Acceptor),
+) -> (AbortOnDropHandle<()>, Inbound) {
+    let authorizer =
+        (!incoming.1.is_plain()).then(|| Authorizer::start(identity.client.clone(), session));
+    let (flow, identity, inbound) = (flow.clone(), identity.clone(), Inbound::default());
+    let server = LinkServer { flow, identity, authorizer, inbound: inbound.clone() };
+    let server = tokio::spawn(async move {
+        if let Err(error) = server.serve(incoming, std::future::pending()).await {
+            tracing::error!(%error, "the worker is no longer reachable");
+        }
+    });
+    (AbortOnDropHandle::new(server), inbound)
 }
 
 /// Fetches the cluster id. Retries, since an outage or pause right after registering must not end

@@ -271,6 +271,7 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "holder/declare" { "session": foreign }
         Owner "holder/report" { "session": foreign, "reports": [failed] }
         Operators "holder/report" { "session": own, "reports": [failed] }
+        Owner "holder/report-links" { "session": foreign }
         Operators "holder/stop" { "worker": "wb", "session": own }
         Owner "holder/stop" { "worker": "wb", "session": foreign }
         Operators "holder/crashed" { "session": foreign }

@@ -90,8 +90,8 @@ proptest! {
             take(&mut state, &mut sessions, &mut now, step);
             let mut fresh = None;
             known.iter_mut().for_each(Ledger::forget_hints);
-            let planned = moves::plan(&mut known, &state, &Default::default(), now, &Default::default());
-            prop_assert_eq!(planned, moves::plan(&mut fresh, &state, &Default::default(), now, &Default::default()));
+            let planned = moves::plan(&mut known, &state, &Default::default(), now, &Default::default(), false);
+            prop_assert_eq!(planned, moves::plan(&mut fresh, &state, &Default::default(), now, &Default::default(), false));
             let view = |ledger: Option<&mut Ledger>| format!("{:?}", ledger.map(Ledger::view));
             prop_assert_eq!(view(known.as_mut()), view(fresh.as_mut()));
         }

@@ -1,0 +1,134 @@
+//! Health checks for links between workers. A finding is about a worker, so one cause raises one alert.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use quorate_core::{
+    Link, LinkId, LinkState, Name, Severity, State,
+    internal::link::{DEAD_MS, outgoing, troubled, unknown},
+};
+use quorate_plan::internal::is_outage;
+
+use crate::health::check::{Finding, Findings, HealthContext};
+
+/// With more workers than this to report, there is one finding for all.
+const FINDINGS_MAX: usize = 5;
+/// The subject of that finding, which is no worker's name.
+const MANY: &str = "(many)";
+
+type Found<'a> = (LinkId, &'a Link);
+
+/// Finds the workers whose links stay down or keep breaking.
+pub(super) fn failing(context: &HealthContext) -> Findings {
+    let (state, now_ms) = (context.state(), context.now_ms().max(context.state().time_ms()));
+    // Links that have only just broken count too, so that a finding has its final subject from the start.
+    let unsteady = troubled(state).filter(|(id, it)| !id.is_local() && it.is_unsteady(now_ms));
+    let mut groups = by_culprit(unsteady.collect());
+    groups.retain(|(_, links)| links.iter().any(|(_, it)| it.is_failing(now_ms)));
+    let counts = |it: &Link| it.is_failing(now_ms) || it.state() == LinkState::Broken;
+    groups.iter_mut().for_each(|(_, links)| links.retain(|(_, it)| counts(it)));
+    let example = |links: &[Found<'_>]| {
+        let worst =
+            links.iter().max_by_key(|(id, it)| (it.is_failing(now_ms), it.state(), Reverse(id)));
+        worst.map(|it| describe(it, now_ms)).unwrap_or_default()
+    };
+    let is_outage = groups.len() > 1 && is_outage(state);
+    if is_outage || groups.len() > FINDINGS_MAX {
+        let links: Vec<_> = groups.into_iter().flat_map(|(_, links)| links).collect();
+        let held = if is_outage { ", so no partition moves because of them" } else { "" };
+        return [finding(
+            MANY,
+            &links,
+            format!("{} links fail together{held}; {}", links.len(), example(&links)),
+        )]
+        .into();
+    }
+    let findings = groups.iter().map(|(worker, links)| {
+        let to = links.iter().filter(|(id, _)| id.to == *worker).count();
+        let scope = match (to, links.len() - to) {
+            (1, 0) | (0, 1) => String::new(),
+            (to, 0) => format!("{to} workers cannot reach worker {worker}; "),
+            (0, from) => format!("worker {worker} cannot reach {from} workers; "),
+            (to, from) => {
+                format!("links of worker {worker} fail, {to} inbound and {from} outbound; ")
+            }
+        };
+        finding(worker.as_str(), links, scope + &example(links))
+    });
+    findings.collect()
+}
+
+/// Groups links by the worker that has most of those that remain, preferring receivers.
+fn by_culprit(mut links: Vec<Found<'_>>) -> Vec<(Name, Vec<Found<'_>>)> {
+    let mut groups = Vec::new();
+    while !links.is_empty() {
+        let mut counts = BTreeMap::<&Name, (usize, usize)>::new();
+        for (id, _) in &links {
+            counts.entry(&id.from).or_default().0 += 1;
+            let (all, inbound) = counts.entry(&id.to).or_default();
+            (*all, *inbound) = (*all + 1, *inbound + 1);
+        }
+        let Some((worker, _)) = counts.into_iter().rev().max_by_key(|(_, count)| *count) else {
+            break;
+        };
+        // The last group takes the rest, which bounds the work.
+        let (worker, is_last) = (worker.clone(), groups.len() == 4 * FINDINGS_MAX);
+        let own = links
+            .extract_if(.., |(id, _)| is_last || id.from == worker || id.to == worker)
+            .collect();
+        groups.push((worker, own));
+    }
+    groups
+}
+
+fn describe((id, link): &Found<'_>, now_ms: u64) -> String {
+    let address = &link.to.address;
+    match link.error() {
+        // Without the error, the message is the same while the link is up for a moment.
+        _ if link.is_flapping(now_ms) => {
+            format!("link {id} ({address}) keeps breaking: {} times", link.breaks)
+        }
+        Some(error) => format!("link {id} ({address}) is down: {error}"),
+        None => format!("link {id} ({address}) was down until just now"),
+    }
+}
+
+/// Finds the senders that say nothing about links that carry connections.
+pub(super) fn unreported(context: &HealthContext) -> Findings {
+    let mut by_sender = BTreeMap::<Name, Vec<Found<'_>>>::new();
+    let is_old = |it: &Link| context.now_ms().saturating_sub(it.since_ms) >= DEAD_MS;
+    for (id, link) in unknown(context.state()).filter(|(id, it)| !id.is_local() && is_old(it)) {
+        by_sender.entry(id.from.clone()).or_default().push((id, link));
+    }
+    let message = |links: &[Found<'_>]| {
+        let more =
+            if links.len() > 1 { format!(" and {} more", links.len() - 1) } else { String::new() };
+        format!(
+            "neither end has reported on link {}{more}, so a failure there would go unnoticed; custom workers \
+             and programs under the sidecar must report on their links",
+            links[0].0
+        )
+    };
+    if by_sender.len() > FINDINGS_MAX {
+        let links: Vec<_> = by_sender.into_values().flatten().collect();
+        return [finding(MANY, &links, message(&links))].into();
+    }
+    by_sender
+        .iter()
+        .map(|(worker, links)| finding(worker.as_str(), links, message(links)))
+        .collect()
+}
+
+fn finding(subject: &str, links: &[Found<'_>], message: String) -> (String, Finding) {
+    (
+        subject.to_owned(),
+        Finding { value: links.len() as u64, ..Finding::new(Severity::Warning, message) },
+    )
+}
+
+/// Returns whether [`failing`] covers what a worker says about processes that it cannot reach.
+pub(super) fn explains(state: &State, worker: &str, now_ms: u64) -> bool {
+    let is_cause = |(_, it): Found<'_>| {
+        it.is_unsteady(now_ms) && (it.connections > 0 || it.state() == LinkState::Broken)
+    };
+    Name::new(worker).is_ok_and(|name| outgoing(state, &name).any(is_cause))
+}

@@ -1,0 +1,234 @@
+//! The links that one command changes, and the commands about links.
+//!
+//! Invariant: a link is written once per command, by [`Links::write`], which keeps no link that nothing needs.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
+
+use super::{connection, draft::Draft, session, worker::worker};
+use crate::{
+    connection::{ConnectionObservation, ConnectionState, ConnectionStatus},
+    id::SessionId,
+    key::{ConnectionId, Key, KeyRange, Kind},
+    kind::RecordValue as _,
+    link::{LINKS_MAX, Link, LinkCommand, LinkEnd, LinkId, LinkReport, LinkState, Side},
+    name::Name,
+    record::Record,
+    rejection::{Reason, Rejection},
+    reply::Reply,
+    state::State,
+    unsettled::owned_by,
+};
+
+/// The links that a command has touched.
+#[derive(Default)]
+pub(super) struct Links(BTreeMap<LinkId, Link>);
+
+impl Links {
+    /// Returns a link, which is new if the draft has none.
+    pub(super) fn get(&mut self, draft: &Draft<'_>, id: &LinkId) -> &mut Link {
+        match self.0.entry(id.clone()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(slot) => slot.insert(
+                stored(draft, id).cloned().or_else(|| fresh(draft, id)).unwrap_or_default(),
+            ),
+        }
+    }
+
+    /// Counts one more connection on a link.
+    pub(super) fn connect(&mut self, draft: &Draft<'_>, id: &LinkId) -> &Link {
+        let link = self.get(draft, id);
+        if link.connections == 0 && link.state() == LinkState::Unknown {
+            link.since_ms = draft.state().time_ms();
+        }
+        link.connections += 1;
+        link
+    }
+
+    /// Stores the links. Resets those with a new address, and deletes those whose sessions or uses have ended.
+    pub(super) fn write(self, draft: &mut Draft<'_>) {
+        let mut readdressed = BTreeMap::new();
+        for (id, mut link) in self.0 {
+            let key = Key::of::<Link>(&id);
+            let sessions = |it: &Link| (it.from.session, it.to.session);
+            let Some(fresh) = fresh(draft, &id).filter(|it| sessions(it) == sessions(&link)) else {
+                draft.delete(&key);
+                continue;
+            };
+            if (&fresh.from.address, &fresh.to.address) != (&link.from.address, &link.to.address) {
+                link = Link { connections: link.connections, ..fresh };
+                readdressed.insert(id.clone(), link.clone());
+            }
+            settle(draft, &id, &mut link);
+            if link.connections == 0 && link.state() != LinkState::Broken && link.dead_ms.is_none()
+            {
+                draft.delete(&key);
+            } else if stored(draft, &id) != Some(&link) {
+                draft.put(&key, Record::Link(Arc::new(link)));
+            }
+        }
+        for (_, id, status) in carried(draft.state(), &readdressed) {
+            connection::restart(draft, &id, status);
+        }
+    }
+}
+
+fn stored<'a>(draft: &'a Draft<'_>, id: &LinkId) -> Option<&'a Link> {
+    Link::of(&draft.get(&Key::of::<Link>(id))?.value)
+}
+
+/// Returns a link without connections or observations, if both workers are alive.
+fn fresh(draft: &Draft<'_>, id: &LinkId) -> Option<Link> {
+    let end = |name: &Name| {
+        let worker = worker(draft, name)?;
+        Some(LinkEnd {
+            session: worker.session?,
+            address: worker.address.clone(),
+            ..LinkEnd::default()
+        })
+    };
+    let (epoch, since_ms) = (draft.epoch(), draft.state().time_ms());
+    Some(Link { from: end(&id.from)?, to: end(&id.to)?, epoch, since_ms, ..Link::default() })
+}
+
+/// Drops the observations that nothing supports any more.
+fn settle(draft: &Draft<'_>, id: &LinkId, link: &mut Link) {
+    let now_ms = draft.state().time_ms();
+    let is_unobserved = link.connections == 0 && !link.from.is_direct();
+    for side in Side::BOTH {
+        let end = link.end(side);
+        if is_unobserved {
+            link.observe(side, None, now_ms);
+        } else if end.is_by_connection
+            && end.state == LinkState::Broken
+            && end.broken_connections == 0
+        {
+            let one = BTreeMap::from([(id.clone(), link.clone())]);
+            let is_up = carried(draft.state(), &one).iter().any(|(_, id, _)| {
+                connection::status(draft, id).is_some_and(|it| it.state == ConnectionState::Up)
+            });
+            link.observe(side, is_up.then_some(&ConnectionObservation::Up), now_ms);
+        }
+    }
+}
+
+/// Returns the statuses of the connections on some links, each with its link. Reads those of their senders.
+pub(super) fn carried<'a, 'b>(
+    state: &'a State,
+    links: &'b BTreeMap<LinkId, Link>,
+) -> Vec<(&'b Link, ConnectionId, &'a ConnectionStatus)> {
+    let mut by_sender = BTreeMap::<&Name, BTreeMap<SessionId, BTreeMap<&Name, &Link>>>::new();
+    for (id, link) in links {
+        by_sender
+            .entry(&id.from)
+            .or_default()
+            .entry(link.to.session)
+            .or_default()
+            .insert(&id.to, link);
+    }
+    let mut found = Vec::new();
+    for (sender, by_session) in by_sender {
+        for (key, ..) in owned_by(state, sender) {
+            let range =
+                KeyRange::Prefix(Kind::ConnectionStatus, [&key.bytes, &b"->"[..]].concat().into());
+            let records = state.records.range(range.first()..);
+            found.extend(records.take_while(|(key, _)| range.contains(key)).filter_map(
+                |(key, record)| {
+                    let status = ConnectionStatus::of(&record.value)?;
+                    let (by_name, id) = (by_session.get(&status.to.session)?, key.as_connection()?);
+                    // Several workers may share a session.
+                    let [_, to] = id.ends();
+                    Some((*by_name.get(&state.partition(&to)?.owner.as_ref()?.worker)?, id, status))
+                },
+            ));
+        }
+    }
+    found
+}
+
+/// Returns the link that carries a connection, if both its partitions have owners.
+pub(super) fn carrier(state: &State, id: &ConnectionId) -> Option<LinkId> {
+    let [from, to] =
+        id.ends().map(|end| Some(state.partition(&end)?.owner.as_ref()?.worker.clone()));
+    Some(LinkId::new(from?, to?))
+}
+
+/// Creates the links of the connections that exist when the feature level is raised.
+pub(super) fn adopt(draft: &mut Draft<'_>) {
+    let (state, mut links) = (draft.state(), Links::default());
+    for (id, status) in state.all::<ConnectionStatus>() {
+        let Some(id) = carrier(state, &id) else { continue };
+        let link = links.get(draft, &id);
+        link.connections += 1;
+        // Its workers do not repeat a report that the status already shows.
+        if status.state == ConnectionState::Up {
+            link.from.is_by_connection = true;
+            link.observe(Side::Sender, Some(&ConnectionObservation::Up), state.time_ms());
+        }
+    }
+    links.write(draft);
+}
+
+pub(super) fn run(draft: &mut Draft<'_>, command: &LinkCommand) -> Result<Reply, Rejection> {
+    match command {
+        LinkCommand::Report(session, reports) => report(draft, *session, reports),
+        LinkCommand::Forget(ids) => {
+            let (now_ms, mut links) = (draft.state().time_ms(), Links::default());
+            for id in
+                ids.iter().filter(|id| stored(draft, id).is_some_and(|it| it.may_forget(now_ms)))
+            {
+                links.get(draft, id).forget();
+            }
+            Ok(finish(draft, links))
+        }
+    }
+}
+
+fn report(
+    draft: &mut Draft<'_>,
+    session: SessionId,
+    reports: &[LinkReport],
+) -> Result<Reply, Rejection> {
+    if reports.len() > LINKS_MAX {
+        let rule = format!("at most {LINKS_MAX}, not {}", reports.len());
+        return Err(Rejection::invalid("reports", rule));
+    }
+    session::require(draft, session)?;
+    let (now_ms, mut links) = (draft.state().time_ms(), Links::default());
+    for (at, LinkReport { id, epoch, seen }) in reports.iter().enumerate() {
+        connection::validate(at, seen)?;
+        if stored(draft, id).is_none_or(|it| it.epoch != *epoch) {
+            continue;
+        }
+        let link = links.get(draft, id);
+        let Some(side) = Side::BOTH.into_iter().find(|side| link.end(*side).session == session)
+        else {
+            let message = format!("session {session} holds no end of link {id}");
+            let rejection = Rejection::new(Reason::PreconditionFailed, message);
+            return Err(Rejection { field: format!("reports[{at}]"), ..rejection });
+        };
+        link.observe(side, Some(seen), now_ms);
+        (link.end(side).is_by_connection, link.end(side).broken_connections) = (false, 0);
+    }
+    // All that a status derives from.
+    let verdict = |it: &Link| {
+        let faults = (it.from.broken_connections, it.to.broken_connections);
+        (it.direct().map(|end| end.state), it.from.is_direct(), faults)
+    };
+    let decided =
+        links.0.iter().filter(|(id, it)| stored(draft, id).map(verdict) != Some(verdict(it)));
+    let decided = decided.map(|(id, link)| (id.clone(), link.clone())).collect();
+    for (link, id, status) in carried(draft.state(), &decided) {
+        connection::follow_link(draft, &id, status, link);
+    }
+    Ok(finish(draft, links))
+}
+
+/// Writes the links, and counts those that have changed.
+fn finish(draft: &mut Draft<'_>, links: Links) -> Reply {
+    let before = draft.changes().len();
+    links.write(draft);
+    Reply::Changed { changed: u32::try_from(draft.changes().len() - before).unwrap_or(u32::MAX) }
+}
