@@ -29,12 +29,12 @@ mod signals;
 mod source_tests;
 mod txn;
 
-use std::{io, process::ExitCode, time::Duration};
+use std::{env, io, process::ExitCode, thread, time::Duration};
 
 use anyhow::{Context as _, Result};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::args::Cli;
+use crate::args::{Cli, Command};
 
 /// How long the runtime's remaining tasks may delay the exit.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,7 +62,8 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    let runtime = runtime().context("cannot start the runtime")?;
+    let runtime =
+        runtime(matches!(cli.command, Command::Serve(_))).context("cannot start the runtime")?;
     let result = runtime.block_on(commands::run(cli));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
@@ -70,9 +71,12 @@ fn run(cli: Cli) -> Result<ExitCode> {
 
 /// Builds a multi-threaded runtime. Without the LIFO slot, woken tasks run in FIFO order: when a
 /// log entry is applied, all responses for a connection are queued before the connection's task
-/// runs, and go out in one write.
-fn runtime() -> io::Result<Runtime> {
+/// runs, and go out in one write. A coordinator leaves one core to its consensus thread.
+fn runtime(is_coordinator: bool) -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
+    if is_coordinator && env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(thread::available_parallelism().map_or(2, usize::from).max(2) - 1);
+    }
     #[cfg(tokio_unstable)]
     builder.disable_lifo_slot();
     builder.enable_all().build()

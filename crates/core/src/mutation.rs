@@ -117,19 +117,20 @@ impl fmt::Display for Mutation {
     }
 }
 
-/// A deliberate bug of the client library. Not part of the released API.
+/// A deliberate bug, of the client library or a coordinator, that is not part of the released API.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientMutation {
+pub enum InternalMutation {
     LeaseFromResponse,
     ResendInNewSession,
     ResumeSkipsRevision,
     ActsAfterRelease,
+    ProbeStampedLate,
 }
 
-impl ClientMutation {
+impl InternalMutation {
     /// Each mutation with its name on the command line, and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 4] = [
+    pub const ALL: [(Self, &'static str, &'static str); 5] = [
         (
             Self::LeaseFromResponse,
             "lease-from-response",
@@ -149,6 +150,11 @@ impl ClientMutation {
             Self::ActsAfterRelease,
             "acts-after-release",
             "a client lets a worker act for a partition that it has released",
+        ),
+        (
+            Self::ProbeStampedLate,
+            "probe-stamped-late",
+            "the response to a probe confirms the reads that arrived after the probe was sent",
         ),
     ];
 
@@ -176,9 +182,9 @@ pub const fn planted(_: Mutation) -> bool {
 mod on {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use super::{ClientMutation, Mutation};
+    use super::{InternalMutation, Mutation};
 
-    /// The active mutation's number, or 0 if none is active. Those of the client count down from the top.
+    /// The active mutation's number, or 0 if none is active. Internal ones count down from the top.
     static PLANTED: AtomicU8 = AtomicU8::new(0);
 
     fn number(mutation: Mutation) -> u8 {
@@ -196,7 +202,7 @@ mod on {
         PLANTED.load(Ordering::Relaxed) == number(mutation)
     }
 
-    impl ClientMutation {
+    impl InternalMutation {
         /// Makes this the only active mutation in the whole process.
         pub fn plant(self) {
             PLANTED.store(u8::MAX - self as u8, Ordering::Relaxed);

@@ -33,6 +33,7 @@ use crate::{
         peer::{Introspection, Learned, PeerService, Serving},
         readmission::Readmission,
         removal::Removal,
+        roles::Inner,
     },
     initial_settings, log,
     presence::Lifecycle,
@@ -145,6 +146,7 @@ impl Replica {
         let learned = Learned {
             announced: Arc::default(),
             notices: Arc::default(),
+            interested: Arc::default(),
             confirmed: Arc::new(Confirmed::new(config.node.id, storage.clone())),
         };
         let peer = Arc::new(PeerService::new(
@@ -278,17 +280,18 @@ impl Replica {
             me,
             confirmed: self.learned.confirmed.clone(),
             acknowledgements: self.acknowledgements.clone(),
+            interested: self.learned.interested.clone(),
             idle_max: 2 * self.config.raft.call_max(),
         });
         let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;
-        let raft = Raft::new(me.get(), Arc::new(timing), network, started.log, started.machine)
-            .await
-            .map_err(|error| StartError::Consensus(error.to_string()))?;
+        let raft = Inner::new(me.get(), Arc::new(timing), network, started.log, started.machine);
+        let raft = raft.await.map_err(|error| StartError::Consensus(error.to_string()))?;
+        let (raft, ended) = Raft::new(raft);
         // The replica joins once: a second value would be of the same member.
         drop(self.raft.set(raft.clone()));
 
         self.tasks.spawn(consensus::watch_failures(
-            raft.clone(),
+            ended,
             self.storage.fatal(),
             self.fatal.clone(),
             self.stop.clone(),
@@ -538,7 +541,7 @@ impl Replica {
 
     /// Returns the Raft handle, for fault injection.
     #[cfg(feature = "mutations")]
-    pub fn raft(&self) -> &Raft {
+    pub fn raft(&self) -> &Inner {
         self.raft.get().expect("it has joined")
     }
 

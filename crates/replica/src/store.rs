@@ -392,6 +392,8 @@ impl Store {
             if current >= wanted {
                 return Ok(view);
             }
+            drop(view);
+            self.expect_commits();
             match tokio::time::timeout_at(deadline, applied.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(Unanswered::Stopped { fate: Fate::NotApplied }),
@@ -516,14 +518,31 @@ impl Store {
     /// Waits until the locally known leader differs from `known`, and returns it. Inner `None`:
     /// there is no leader. Outer `None`: this coordinator has stopped.
     pub async fn next_leader(&self, known: Option<MemberId>) -> Option<Option<MemberId>> {
-        let mut metrics = self.parts.raft.server_metrics();
-        loop {
-            let leader = metrics.borrow_watched().current_leader.map(MemberId);
+        let mut roles = self.parts.raft.roles();
+        while roles.next().await {
+            let leader = self.parts.raft.metrics().borrow_watched().current_leader.map(MemberId);
             if leader != known {
                 return Some(leader);
             }
-            metrics.changed().await.ok()?;
         }
+        None
+    }
+
+    /// Waits until [`Store::leads`] may have a term. Unlike [`Store::applied`], it does not wake a follower for each entry.
+    /// Returns false if this coordinator has stopped.
+    pub async fn may_lead(&self) -> bool {
+        let mut roles = self.parts.raft.roles();
+        while !self.parts.raft.is_leader() {
+            if !roles.next().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Notes that somebody waits here for new entries, so that the leader does not delay their commit positions.
+    pub fn expect_commits(&self) {
+        self.parts.reads.expect_commits();
     }
 
     /// Returns a receiver that is true while this coordinator is in contact with a leader. It turns

@@ -66,7 +66,7 @@ async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
         network.hold(others[0], old, until(1_000));
         network.hold(others[1], old, until(1_020));
         for _ in 0..2 {
-            assert!(!write(&cluster, old, 1, 30 * MS).await);
+            assert!(!write(&cluster, old, 1, 20 * MS).await && !read(&cluster, old, 10 * MS).await);
         }
         others.iter().for_each(|id| network.hold(old, *id, until(5_000)));
         sleep_until(began + 850 * MS).await;

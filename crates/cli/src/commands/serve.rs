@@ -1,13 +1,23 @@
 //! `serve`: one coordinator in this process.
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, thread, time::Duration};
 
-use anyhow::Result;
-use quorate_node::{Node, config, storage::Fatal};
-use tokio::signal::unix::{SignalKind, signal};
+use anyhow::{Context as _, Result};
+use quorate_node::{
+    Node, StartError,
+    config::{self, Listeners, ServerConfig},
+    internal,
+    storage::Fatal,
+};
+use tokio::{
+    runtime::{Builder, Handle},
+    signal::unix::{SignalKind, signal},
+    sync::{oneshot, watch},
+};
 
 use super::config::load;
 use crate::{
+    RUNTIME_SHUTDOWN_TIMEOUT,
     args::{LogFormat, Serve},
     build_profile, descriptors,
     failure::{Exit, Failure},
@@ -23,7 +33,28 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 const REJOIN: &str = "quorate member rejoin --config FILE";
 
 /// Runs a coordinator until shutdown is requested or a fatal error occurs.
+///
+/// Consensus has a thread of its own: calls cannot delay a heartbeat, and its tasks wake each other without a system call.
 pub(super) async fn run(args: Serve) -> Result<()> {
+    let (services, (done, result)) = (Handle::current(), oneshot::channel());
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    thread::Builder::new().name("quorate-raft".into()).spawn(move || {
+        let services =
+            if std::env::var_os("ONE").is_some() { runtime.handle().clone() } else { services };
+        let served = runtime.block_on(serve(args, services));
+        runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+        drop(done.send(served));
+    })?;
+    result.await.context("the consensus thread panicked")?
+}
+
+async fn start(server: ServerConfig, services: Handle) -> Result<Node, StartError> {
+    server.validate().map_err(|error| StartError::Config(error.to_string()))?;
+    let sockets = Listeners::bind(&server.config.listen).await?.into();
+    internal::serve(server, sockets, services, watch::Sender::default()).await
+}
+
+async fn serve(args: Serve, services: Handle) -> Result<()> {
     let mut server = load(&args.config)?;
     let config = &mut server.config;
     let options = options_of(&args.config, args.data_dir.as_deref());
@@ -50,7 +81,7 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     let is_secured = server.security.files().is_some();
     let dir = config.node.data_dir.display().to_string();
     let node = tokio::select! {
-        started = Node::serve(server) => started.map_err(|error| {
+        started = start(server, services) => started.map_err(|error| {
             let error = error.to_string().replace(REJOIN, &rejoin);
             Failure::rejected(format!("this coordinator cannot start: {error}"))
                 .hint(format!("its data directory is {dir}"))

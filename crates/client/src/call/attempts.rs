@@ -20,7 +20,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_core::{Revision, mutation::ClientMutation};
+use quorate_core::{Revision, mutation::InternalMutation};
 use quorate_proto::{
     ConvertError, Reason,
     convert::{Consistency, Header},
@@ -204,7 +204,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         }
         match (error.kind(), dedup_error) {
             (_, Some(DedupError::SessionEnded))
-                if ClientMutation::ResendInNewSession.is_planted() =>
+                if InternalMutation::ResendInNewSession.is_planted() =>
             {
                 Next::RetryInNewSession
             }

@@ -17,7 +17,7 @@ use std::{
 
 use quorate_core::{
     Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record,
-    mutation::ClientMutation,
+    mutation::InternalMutation,
 };
 use quorate_proto::convert::WatchEvent;
 
@@ -94,7 +94,7 @@ impl Holdings {
     /// Records that the caller has stopped a partition. Returns true if a release must be sent to
     /// the cluster.
     pub(super) fn stopped(&mut self, partition: &OwnedPartition) -> bool {
-        if !ClientMutation::ActsAfterRelease.is_planted() {
+        if !InternalMutation::ActsAfterRelease.is_planted() {
             partition.revoke();
         }
         let Some(holding) = self.partitions.get_mut(partition.id()) else { return false };

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::channel::mpsc;
 use parking_lot::Mutex;
-use quorate_core::{SessionId, mutation::ClientMutation};
+use quorate_core::{SessionId, mutation::InternalMutation};
 use quorate_platform::task::inherit;
 use quorate_proto::{
     ConvertError, Reason,
@@ -253,7 +253,7 @@ impl Task {
                 table.sessions.remove(&lease.id());
                 continue;
             }
-            let counts_from_response = ClientMutation::LeaseFromResponse.is_planted();
+            let counts_from_response = InternalMutation::LeaseFromResponse.is_planted();
             lease.extend(if counts_from_response { lease.now() } else { t0 });
             if let Some(kept) = table.sessions.get_mut(&lease.id()) {
                 kept.due = now + kept.interval;

@@ -4,7 +4,7 @@
 //! records of two snapshots without a [`WatchEvent::Resync`] between them. A connection that starts
 //! at [`Cursor::start`] skips nothing.
 
-use quorate_core::{Revision, mutation::ClientMutation};
+use quorate_core::{Revision, mutation::InternalMutation};
 use quorate_proto::{
     ConvertError,
     convert::{ResumeToken, Start, WatchEvent},
@@ -65,7 +65,7 @@ impl Cursor {
     /// Records a lost connection, which invalidates a partly delivered snapshot.
     pub(crate) fn lost(&mut self) {
         if let Start::Resume(token) = &mut self.start
-            && ClientMutation::ResumeSkipsRevision.is_planted()
+            && InternalMutation::ResumeSkipsRevision.is_planted()
         {
             token.revision = token.revision.next();
         }

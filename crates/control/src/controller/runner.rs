@@ -222,6 +222,9 @@ impl<C: Controller> Runner<C> {
                 true => tokio::task::yield_now().await,
                 false => sleep(rest).await,
             }
+            if self.term.is_none() && !self.coordinator.store().may_lead().await {
+                return;
+            }
             if let Next::Wait(due) = next {
                 let changed = timeout(due.unwrap_or(Duration::MAX), applied.changed()).await;
                 if matches!(changed, Ok(Err(_))) {

@@ -19,11 +19,15 @@ pub(super) async fn run(coordinator: Coordinator, stop: CancellationToken) {
     };
     loop {
         applied.mark_unchanged();
-        log.follow(&coordinator.view().state, coordinator.store().leads().is_some());
+        let leads = coordinator.store().leads().is_some();
+        log.follow(&coordinator.view().state, leads);
+        let next = async {
+            (leads || coordinator.store().may_lead().await) && applied.changed().await.is_ok()
+        };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            changed = applied.changed() => if changed.is_err() { return },
+            is_running = next => if !is_running { return },
         }
     }
 }

@@ -19,6 +19,7 @@ pub mod audit;
 pub mod call;
 pub mod caller;
 mod cluster;
+mod coalescing;
 mod connections;
 mod definition;
 mod deploy;

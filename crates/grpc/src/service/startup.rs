@@ -21,6 +21,7 @@ use quorate_control::coordinator::Coordinator;
 use quorate_platform::task::inherit;
 use quorate_replica::{config::Limits, outcome::Freshness, transport::content_type};
 use tokio::{
+    io::AsyncWrite,
     sync::Semaphore,
     time::{Instant, sleep, timeout_at},
 };
@@ -28,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{body::Body, service::Routes};
 use tower::{Service, service_fn};
 
-use super::{Context, etcd_connection::EtcdConnection};
+use super::{Context, coalescing::Coalescing, etcd_connection::EtcdConnection};
 use crate::rpc::deadline;
 
 /// Maximum number of waiting calls. Their callers are not authenticated yet.
@@ -96,10 +97,10 @@ impl Startup {
         self.joined.cancelled().await;
     }
 
-    /// Adapts a new connection to etcd's clients, if they are served.
-    pub fn adapt<S>(&self, connection: S) -> EtcdConnection<S> {
+    /// Adapts a new connection to h2, and to etcd's clients if they are served.
+    pub fn adapt<S: AsyncWrite + Unpin>(&self, connection: S) -> Coalescing<EtcdConnection<S>> {
         let ready = self.serves_etcd.then(|| self.ready.clone().cancelled_owned().boxed());
-        EtcdConnection::new(connection, ready)
+        Coalescing::new(EtcdConnection::new(connection, ready))
     }
 
     /// Returns the service for all stages. `forming` gets the calls that cannot be served yet, and

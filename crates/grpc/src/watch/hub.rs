@@ -23,7 +23,7 @@ use quorate_replica::watch::{
     group::Groups,
     index::{Index, Interest, Listener},
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{Code, Status};
 
@@ -52,6 +52,8 @@ pub(super) struct Hub {
     pub(super) groups: Groups,
     index: Index,
     ticks: watch::Sender<Tick>,
+    /// Wakes the pacer, which does not follow the state while no stream does.
+    subscribed: Notify,
     open: AtomicUsize,
 }
 
@@ -89,8 +91,9 @@ impl Watches {
             Pacer { applied: coordinator.applied(), contact: coordinator.in_contact(), shutdown };
         let index = Index::new(coordinator.view().state.revision());
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
-        let open = AtomicUsize::new(0);
-        let hub = Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, open });
+        let (open, subscribed) = Default::default();
+        let hub =
+            Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, subscribed, open });
         let pacing = pacer.run(Arc::clone(&hub));
         tasks.spawn(inherit(hub.coordinator.store().critical("watches", &stop, pacing)));
         Self(hub)
@@ -153,7 +156,10 @@ impl Hub {
 
     /// Creates the notifications of one stream.
     pub(super) fn ticks(self: &Arc<Self>) -> Ticks {
-        Ticks { hub: Arc::clone(self), all: self.ticks.subscribe(), own: Arc::default() }
+        let all = self.ticks.subscribe();
+        self.index.dispatch(&self.coordinator.view().state);
+        self.subscribed.notify_one();
+        Ticks { hub: Arc::clone(self), all, own: Arc::default() }
     }
 
     /// Returns the status with which a stream ends.
@@ -204,6 +210,10 @@ impl Pacer {
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
         let woken = hub.notify((!in_contact).then_some(Ended::NoContact));
+        let is_followed = hub.ticks.receiver_count() > 0;
+        if is_followed {
+            hub.coordinator.store().expect_commits();
+        }
         let pace = PACE_PER_STREAM.saturating_mul(u32::try_from(woken).unwrap_or(u32::MAX));
         if pace >= PACE_MIN {
             tokio::select! {
@@ -215,7 +225,8 @@ impl Pacer {
         tokio::select! {
             biased;
             () = self.shutdown.cancelled() => false,
-            changed = self.applied.changed() => changed.is_ok(),
+            changed = self.applied.changed(), if is_followed => changed.is_ok(),
+            () = hub.subscribed.notified(), if !is_followed => true,
             changed = self.contact.changed() => changed.is_ok(),
         }
     }

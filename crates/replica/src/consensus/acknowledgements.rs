@@ -68,6 +68,11 @@ impl Acknowledgements {
         self.latest.send_modify(|latest| latest.resigned = term.get());
     }
 
+    /// Returns whether this member has stepped down in `term` or later.
+    pub(super) fn has_resigned(&self, term: Term) -> bool {
+        self.latest.borrow().resigned >= term.get()
+    }
+
     #[cfg(test)]
     pub(super) fn of(&self, member: MemberId) -> Stamp {
         self.latest.borrow().by_member[&member.get()]

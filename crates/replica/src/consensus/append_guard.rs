@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     acknowledgements::{Acknowledgements, Stamp},
+    commit_delay::{self, Interested},
     pace::{self, Pace},
     wire,
 };
@@ -41,6 +42,7 @@ type Response = Result<AppendResult<TypeConfig>, PeerError>;
 pub(super) struct Follower {
     id: MemberId,
     acknowledgements: Arc<Acknowledgements>,
+    interested: Arc<Interested>,
     /// The deadline of an empty request.
     idle_max: Duration,
     pace: Mutex<Pace>,
@@ -78,9 +80,16 @@ impl Follower {
     pub(super) fn new(
         id: MemberId,
         acknowledgements: Arc<Acknowledgements>,
+        interested: Arc<Interested>,
         idle_max: Duration,
     ) -> Self {
-        Self { id, acknowledgements, idle_max, pace: Mutex::new(Pace::new(idle_max / 8)) }
+        Self {
+            id,
+            acknowledgements,
+            interested,
+            idle_max,
+            pace: Mutex::new(Pace::new(idle_max / 8)),
+        }
     }
 }
 
@@ -108,6 +117,8 @@ impl AppendGuard {
             shared.state.lock().idles = idles;
             ready(!idles)
         });
+        let source =
+            commit_delay::delay(source, self.0.follower.id, self.0.follower.interested.clone());
         let next = |(shared, mut source, rest): (Arc<Shared>, BoxStream<'static, _>, _)| async move {
             shared.window_open().await;
             let mut request = match rest {
@@ -264,8 +275,12 @@ mod tests {
     fn guarded(
         source: impl Stream<Item = Request> + Send + 'static,
     ) -> (AppendGuard, BoxStream<'static, Request>) {
-        let guard =
-            AppendGuard::new(Arc::new(Follower::new(MemberId(2), Arc::default(), IDLE_MAX)));
+        let guard = AppendGuard::new(Arc::new(Follower::new(
+            MemberId(2),
+            Arc::default(),
+            Arc::default(),
+            IDLE_MAX,
+        )));
         let requests = guard.requests(source);
         (guard, requests)
     }

@@ -70,11 +70,11 @@ impl ClockKeeper {
     }
 
     async fn keep(&mut self) {
-        let mut server = self.members.raft.server_metrics();
+        let mut roles = self.members.raft.roles();
         let mut leads = false;
         let mut compare_at = Instant::now();
         loop {
-            let leads_now = server.borrow_watched().state.is_leader();
+            let leads_now = self.members.raft.is_leader();
             if leads_now && !leads {
                 self.start().await;
                 compare_at = Instant::now() + COMPARE_EVERY;
@@ -84,7 +84,7 @@ impl ClockKeeper {
             leads = leads_now;
             tokio::select! {
                 biased;
-                changed = server.changed() => if changed.is_err() { return },
+                is_running = roles.next() => if !is_running { return },
                 () = sleep_until(compare_at), if leads => {
                     self.compare().await;
                     compare_at = Instant::now() + COMPARE_EVERY;

@@ -25,7 +25,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, RoleChanges, acknowledgements::Acknowledgements, leading_term};
+use super::{Raft, acknowledgements::Acknowledgements, leading_term};
 use crate::{
     log,
     tasks::Tasks,
@@ -276,7 +276,7 @@ async fn monitor(
     stop: &CancellationToken,
     notify: impl Fn(Option<MemberId>, bool) -> bool,
 ) {
-    let mut roles = RoleChanges::new(raft);
+    let mut roles = raft.roles();
     let mut answers = acknowledgements.subscribe();
     let (mut last_good, mut lapses_at) = (None, None::<Instant>);
     let mut had_contact = false;

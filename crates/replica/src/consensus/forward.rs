@@ -16,7 +16,6 @@ use std::{
 };
 
 use futures::StreamExt;
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{ClusterId, LogIndex, MemberId, Outcome, Term, codec};
 use quorate_proto::v1::{self, forwarded_reply::Result as Wire};
 use tokio::sync::{mpsc, oneshot};
@@ -26,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Raft,
     lanes::FORWARDED_MAX,
+    leader_of,
     peer_errors::from_wire,
     queue::{Answer, Batch, Permit, fail, retry_after},
 };
@@ -164,10 +164,9 @@ impl LinkTask {
 
     /// Waits until another member has led for `LAST_ANSWERS_MAX`.
     async fn replaced(raft: Raft, leader: MemberId) {
-        let mut metrics = raft.server_metrics();
-        let is_other = |id: Option<u64>| id.is_some_and(|id| id != leader.get());
-        while !is_other(metrics.borrow_and_update().current_leader) {
-            if metrics.changed().await.is_err() {
+        let mut roles = raft.roles();
+        while leader_of(&raft).is_none_or(|(id, _)| id == leader) {
+            if !roles.next().await {
                 return;
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, RoleChanges, confirmed::Confirmed, ticker::Ticker};
+use super::{Raft, confirmed::Confirmed, ticker::Ticker};
 
 /// Sends a heartbeat on every tick while this coordinator leads, until `stop`. Heartbeats carry the
 /// positions that the members have acknowledged.
@@ -17,7 +17,7 @@ pub(crate) async fn keep(
     ticker: Ticker,
     stop: CancellationToken,
 ) {
-    let mut roles = RoleChanges::new(&raft);
+    let mut roles = raft.roles();
     let beating = async {
         while roles.next().await {
             while raft.is_leader() {

@@ -12,7 +12,7 @@ use quorate_core::MemberId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{RoleChanges, membership::Members};
+use super::membership::Members;
 use crate::{
     log,
     transport::{Lane, PeerError},
@@ -29,7 +29,7 @@ type Failing = BTreeMap<MemberId, (Instant, bool)>;
 /// Runs until `stop`.
 pub(crate) async fn keep(members: Members, stop: CancellationToken) {
     let keeping = async {
-        let (mut roles, mut failing) = (RoleChanges::new(&members.raft), Failing::new());
+        let (mut roles, mut failing) = (members.raft.roles(), Failing::new());
         loop {
             tokio::select! {
                 biased;

@@ -34,8 +34,8 @@
 //!
 //! A leader may have been deposed without knowing it, so its state alone proves nothing. Reads use
 //! a read index instead (`reads`). The leader takes a log position in its own term that covers all
-//! committed entries, and confirms its leadership with a round of heartbeats. The reader, on any
-//! member, waits until that position is applied locally. Reads that wait together share one round.
+//! committed entries, and confirms its leadership with a round of empty appends (`probes`). The reader, on any
+//! member, waits until that position is applied locally. Reads that wait together share one round, and rounds overlap.
 //!
 //! Only responses to requests *sent after the round began* count. They show that a quorum still
 //! followed this leader after the read arrived, so no newer leader had committed before the read.
@@ -81,11 +81,11 @@
 //!
 //! | modules | layer |
 //! | --- | --- |
-//! | `raft_config`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
+//! | `raft_config`, `roles`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
 //! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
-//! | `pace`, `append_guard`, `install`, `network` | replication |
+//! | `pace`, `commit_delay`, `append_guard`, `install`, `network` | replication |
 //! | `heartbeat`, `stall`, `compaction` | heartbeats and the size of the log |
-//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `reads`, `key_expiry` | writes and reads |
+//! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
 //! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
 //! | `peer`, `readmission` | the peer service, and when it may start |
@@ -93,6 +93,7 @@
 pub(crate) mod acknowledgements;
 mod append_guard;
 pub(crate) mod clock_keeper;
+pub(crate) mod commit_delay;
 pub(crate) mod compaction;
 pub(crate) mod confirmed;
 pub(crate) mod contact;
@@ -110,6 +111,7 @@ mod notices;
 mod pace;
 pub(crate) mod peer;
 pub(crate) mod peer_errors;
+mod probes;
 pub(crate) mod proposer;
 mod queue;
 mod raft_config;
@@ -118,6 +120,8 @@ pub(crate) mod readmission;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod responses;
+pub(crate) mod roles;
+mod rounds;
 pub(crate) mod stall;
 pub(crate) mod step_down;
 pub(crate) mod succession;
@@ -128,13 +132,9 @@ mod wire;
 
 pub(crate) use failures::watch_failures;
 pub(crate) use raft_config::raft_config;
+pub(crate) use roles::Raft;
 
-use openraft::{metrics::RaftServerMetrics, type_config::alias::WatchReceiverOf};
 use quorate_core::{MemberId, Term};
-use quorate_storage::{StateMachine, TypeConfig};
-
-/// The openraft handle, instantiated with our types.
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Returns the term in which this coordinator leads, according to openraft's metrics.
 pub(crate) fn leading_term(raft: &Raft) -> Option<Term> {
@@ -170,46 +170,6 @@ pub(crate) async fn own_log_durable(raft: &Raft) {
     });
     // An error means that consensus has ended.
     drop(durable.await);
-}
-
-/// Notifies of changes of role, vote, leader and membership.
-pub(crate) struct RoleChanges {
-    raft: Raft,
-    server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    /// Whether a change was seen but not yet reported.
-    is_pending: bool,
-}
-
-impl RoleChanges {
-    pub(crate) fn new(raft: &Raft) -> Self {
-        Self { raft: raft.clone(), server: raft.server_metrics(), is_pending: true }
-    }
-
-    /// Waits for the next change, and until all of openraft's metrics show it, since they are
-    /// published one after another. The first call reports the current state. Returns false if
-    /// consensus has stopped. Cancel safe.
-    pub(crate) async fn next(&mut self) -> bool {
-        use openraft::async_runtime::watch::WatchReceiver;
-
-        if !self.is_pending && self.server.changed().await.is_err() {
-            return false;
-        }
-        self.is_pending = true;
-        let mut metrics = self.raft.metrics();
-        loop {
-            {
-                let (all, server) = (metrics.borrow_and_update(), self.server.borrow_and_update());
-                let is_same = (all.state, all.vote) == (server.state, server.vote);
-                if is_same && all.membership_config == server.membership_config {
-                    self.is_pending = false;
-                    return true;
-                }
-            }
-            if metrics.changed().await.is_err() {
-                return false;
-            }
-        }
-    }
 }
 
 /// Returns the leader known to openraft, and its peer address.

@@ -23,6 +23,7 @@ use quorate_storage::{Checkpoint, MemberAddress, Snapshot, TypeConfig, Vote};
 use super::{
     acknowledgements::Acknowledgements,
     append_guard::{AppendGuard, Follower},
+    commit_delay::Interested,
     confirmed::Confirmed,
     install, wire,
 };
@@ -37,6 +38,7 @@ pub(crate) struct NetworkParts {
     pub(crate) me: MemberId,
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) acknowledgements: Arc<Acknowledgements>,
+    pub(crate) interested: Arc<Interested>,
     /// How long a stream of appends may make no progress.
     pub(crate) idle_max: Duration,
 }
@@ -55,7 +57,12 @@ impl NetworkFactory {
             v1::PeerHeader { cluster_id: parts.cluster.get(), from: parts.me.get(), to: target };
         let [peer, voting] =
             [lane, Lane::Control].map(|lane| parts.transport.peer(to, &address.peer, lane));
-        let follower = Arc::new(Follower::new(to, parts.acknowledgements.clone(), parts.idle_max));
+        let follower = Arc::new(Follower::new(
+            to,
+            parts.acknowledgements.clone(),
+            parts.interested.clone(),
+            parts.idle_max,
+        ));
         Network { parts, header, lane, peer, voting, follower }
     }
 }

@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Raft,
+    commit_delay::Interested,
     confirmed::Confirmed,
     contact::{LeaderLiveness, LeaderStream},
     forwarded, install,
@@ -109,6 +110,8 @@ pub(crate) struct Learned {
     pub(crate) confirmed: Arc<Confirmed>,
     /// The memberships that they report.
     pub(crate) notices: Arc<Notices>,
+    /// Which of them wait for commits.
+    pub(crate) interested: Arc<Interested>,
 }
 
 /// The handler of all requests from peers.
@@ -338,8 +341,9 @@ impl Peer for PeerService {
         mut requests: BoxStream<'static, v1::ProposeRequest>,
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
         self.serving()?;
-        let greeting = requests.next().await;
-        let serving = self.checked(greeting.and_then(|request| request.header))?;
+        let header = requests.next().await.and_then(|greeting| greeting.header);
+        let (serving, interested) = (self.checked(header)?, self.learned.interested.clone());
+        let requests = requests.inspect(move |_| interested.note(sender(header))).boxed();
         Ok(forwarded::serve(requests, serving.proposer.clone(), &self.tasks, self.stop.clone()))
     }
 
@@ -348,6 +352,7 @@ impl Peer for PeerService {
         request: v1::ReadIndexRequest,
     ) -> Result<v1::ReadIndexResponse, PeerError> {
         let serving = self.checked(request.header)?;
+        self.learned.interested.note(sender(request.header));
         let index = serving.reads.index_as_leader().await;
         let result = match index {
             Ok(index) => ReadAnswer::Index(index.get()),

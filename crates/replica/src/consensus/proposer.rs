@@ -16,10 +16,7 @@
 
 use std::sync::Arc;
 
-use openraft::{
-    async_runtime::watch::WatchReceiver as _, errors::ClientWriteError, impls::ProgressResponder,
-    raft::ClientWriteResult,
-};
+use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientWriteResult};
 use parking_lot::Mutex;
 use quorate_core::{Command, Level, MemberId};
 use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig, disk::Space};
@@ -197,12 +194,11 @@ impl Dispatcher {
 
     /// Returns when openraft has stopped.
     async fn run(&self) {
-        let mut server = self.raft.server_metrics();
+        let mut roles = self.raft.roles();
         loop {
             while self.queue.waiting() == 0 {
                 self.queue.changed.notified().await;
             }
-            drop(server.borrow_and_update());
             let leads = self.raft.is_leader();
             let dispatched = if leads { self.propose_next().await } else { self.forward_next() };
             // Commands that arrive while a window is full go into the next batch.
@@ -212,7 +208,7 @@ impl Dispatcher {
                 () = self.queue.changed.notified() => {}
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
                 () = self.contact.lost(), if leads => self.queue.refuse(&no_quorum()),
-                changed = server.changed() => if changed.is_err() { return },
+                is_running = roles.next() => if !is_running { return },
             }
         }
     }
@@ -303,11 +299,12 @@ impl Drop for Dispatcher {
 
 /// Waits until a new leader's clock has started, or this coordinator no longer leads.
 async fn clock_started(raft: &Raft, clock: &LeaderClock) {
-    let (mut start, mut server) = (clock.subscribe(), raft.server_metrics());
-    while start.borrow_and_update().is_none() && server.borrow_watched().state.is_leader() {
+    let (mut start, mut roles) = (clock.subscribe(), raft.roles());
+    while start.borrow_and_update().is_none() && raft.is_leader() {
         let changed = tokio::select! {
+            biased;
             changed = start.changed() => changed.is_ok(),
-            changed = server.changed() => changed.is_ok(),
+            is_running = roles.next() => is_running,
         };
         if !changed {
             return;

@@ -64,14 +64,13 @@ impl Reachability {
     /// Waits for a leader other than `known`. Periods without a leader are skipped, so an
     /// unreachable one stays rejected as a candidate.
     async fn next_leader(&self, known: Option<&(MemberId, String)>) -> Option<(MemberId, String)> {
-        let mut server = self.members.raft.server_metrics();
-        loop {
-            drop(server.borrow_and_update());
+        let mut roles = self.members.raft.roles();
+        while roles.next().await {
             if let Some(next) = leader_of(&self.members.raft).filter(|it| Some(it) != known) {
                 return Some(next);
             }
-            server.changed().await.ok()?;
         }
+        None
     }
 
     async fn watch<T>(&self, leader: MemberId, address: &str) -> T {

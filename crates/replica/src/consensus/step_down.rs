@@ -17,7 +17,7 @@ use quorate_storage::{LogId, Vote};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Raft, RoleChanges,
+    Raft,
     acknowledgements::{Acknowledgements, Stamp, reached_by_quorum},
     durable_index, leading_term,
     ticker::Ticker,
@@ -103,7 +103,7 @@ impl Limits {
 impl StepDown {
     /// Runs until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let mut roles = RoleChanges::new(&self.raft);
+        let mut roles = self.raft.roles();
         let supervising = async {
             while roles.next().await {
                 if let Some(term) = leading_term(&self.raft)

@@ -103,25 +103,29 @@ impl Succession {
     /// Waits until the followed leader appears to have failed or lost leadership. `None`: consensus
     /// has stopped.
     async fn lost(&self) -> Option<Followed> {
-        let mut server = self.members.raft.server_metrics();
+        let mut roles = self.members.raft.roles();
         let call_timeout = self.silence_max / 2;
         let mut answered_at = Instant::now();
         loop {
-            let leads = server.borrow_and_update().state.is_leader();
-            let followed = self.followed();
+            let leads = self.members.raft.is_leader();
             let heard_at = || self.heard.last().map_or(answered_at, |at| at.max(answered_at));
-            let is_in_doubt = tokio::select! {
+            let (followed, is_in_doubt) = tokio::select! {
                 biased;
-                changed = server.changed() => {
-                    changed.ok()?;
+                is_running = roles.next() => {
+                    is_running.then_some(())?;
                     if leads {
                         answered_at = Instant::now();
                     }
                     continue;
                 }
-                () = self.heard.doubted() => if followed.is_some() { return followed } else { false },
-                () = self.heard.stream_ended() => self.is_silent_for(NEXT_STREAM_MAX).await,
-                () = sleep_until(heard_at() + call_timeout), if !leads => heard_at().elapsed() >= call_timeout,
+                () = self.heard.doubted() => match self.followed() {
+                    None => continue,
+                    followed => return followed,
+                },
+                () = self.heard.stream_ended() => (self.followed(), self.is_silent_for(NEXT_STREAM_MAX).await),
+                () = sleep_until(heard_at() + call_timeout), if !leads => {
+                    (self.followed(), heard_at().elapsed() >= call_timeout)
+                }
             };
             if is_in_doubt {
                 let asked_at = Instant::now();

@@ -232,7 +232,7 @@ impl Replica {
     fn start_reads(&self, raft: Raft, cluster: ClusterId) -> Reads {
         let (transport, round_max) =
             (self.environment.transport.clone(), self.config.raft.call_max());
-        let (acknowledgements, stop) = (&self.acknowledgements, self.stop.clone());
+        let (acknowledgements, stop) = (self.acknowledgements.clone(), self.stop.clone());
         reads::start(raft, acknowledgements, transport, cluster, round_max, &self.tasks, stop)
     }
 

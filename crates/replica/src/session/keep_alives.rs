@@ -9,7 +9,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{MemberId, SessionId};
 use quorate_proto::v1::{self, forwarded_keep_alives_response::Result as Wire};
 use tokio::{
@@ -194,12 +193,8 @@ fn answer(all: Vec<Waiting>, kept: &KeepAliveOutcome) -> Vec<Waiting> {
 
 /// Waits until this coordinator no longer considers `leader` the leader.
 async fn leads_no_more(raft: &Raft, leader: MemberId) {
-    let mut metrics = raft.server_metrics();
-    while metrics.borrow_watched().current_leader == Some(leader.get()) {
-        if metrics.changed().await.is_err() {
-            return;
-        }
-    }
+    let mut roles = raft.roles();
+    while roles.next().await && leader_of(raft).is_some_and(|(id, _)| id == leader) {}
 }
 
 #[cfg(test)]

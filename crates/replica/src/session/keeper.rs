@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     consensus::{
-        RoleChanges, leader_of, leading_term,
+        leader_of, leading_term,
         peer::SessionKeeper,
         peer_errors::not_leader,
         proposer::{self, Answer},
@@ -214,7 +214,7 @@ impl Keeper {
     /// Checks the deadlines when one is near or the state has changed, at most once per [`EVERY`].
     async fn run(self) {
         let parts = &self.shared.parts;
-        let (mut applied, mut roles) = (parts.published.subscribe(), RoleChanges::new(&parts.raft));
+        let (mut applied, mut roles) = (parts.published.subscribe(), parts.raft.roles());
         let (mut pause, mut planned) = (PauseGuard::default(), Instant::now());
         let checking = async {
             loop {

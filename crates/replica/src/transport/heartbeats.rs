@@ -17,11 +17,11 @@ use tonic::{Request, Status, Streaming, metadata::MetadataValue, transport::Chan
 /// The metadata key that marks a stream of heartbeats.
 pub(super) const MARK: &str = "quorate-heartbeats";
 
-/// The heartbeat sender for one peer, which caches the stream between heartbeats.
+/// The heartbeat sender for one peer, which caches its streams between heartbeats.
 #[derive(Default)]
 pub(super) struct Heartbeats {
-    /// Taken while a heartbeat is in flight: one that is cancelled ends the stream.
-    idle: Mutex<Option<Stream>>,
+    /// One is taken for each heartbeat in flight, and ends if that is cancelled.
+    idle: Mutex<Vec<Stream>>,
     is_unsupported: AtomicBool,
 }
 
@@ -40,14 +40,14 @@ impl Heartbeats {
         if self.is_unsupported.load(Ordering::Relaxed) {
             return Ok(client.heartbeat(request).await?.into_inner());
         }
-        let idle = self.idle.lock().take();
+        let idle = self.idle.lock().pop();
         // An ended stream does not mean that the peer is down: it may have restarted. Open a new
         // one.
         if let Some(mut stream) = idle
             && stream.requests.unbounded_send(request.clone()).is_ok()
             && let Some(Ok(response)) = stream.responses.next().await
         {
-            *self.idle.lock() = Some(stream);
+            self.idle.lock().push(stream);
             return Ok(response);
         }
         let ended = || Status::unavailable("the stream of heartbeats ended");
@@ -59,7 +59,7 @@ impl Heartbeats {
         let is_supported = metadata.contains_key(MARK);
         self.is_unsupported.store(!is_supported, Ordering::Relaxed);
         let response = responses.next().await.ok_or_else(ended)??;
-        *self.idle.lock() = is_supported.then_some(Stream { requests, responses });
+        self.idle.lock().extend(is_supported.then_some(Stream { requests, responses }));
         Ok(response)
     }
 }

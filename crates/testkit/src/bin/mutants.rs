@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Parser;
-use quorate_core::mutation::{ClientMutation, Mutation, plant};
+use quorate_core::mutation::{InternalMutation, Mutation, plant};
 use quorate_testkit::simulation::{Report, Simulation, run_apart};
 
 /// Plants known faults, and simulates until an invariant finds each.
@@ -77,14 +77,15 @@ struct Mutant {
 
 #[derive(Debug, Clone, Copy)]
 enum Bug {
-    Coordinator(Mutation),
-    Client(ClientMutation),
+    Public(Mutation),
+    Internal(InternalMutation),
 }
 
 fn mutants() -> impl Iterator<Item = Mutant> {
-    let coordinators = Mutation::ALL.map(|it| (Bug::Coordinator(it), it.name(), it.broken()));
-    let clients = ClientMutation::ALL.map(|(it, name, broken)| (Bug::Client(it), name, broken));
-    coordinators.into_iter().chain(clients).map(|(bug, name, broken)| Mutant { name, broken, bug })
+    let public = Mutation::ALL.map(|it| (Bug::Public(it), it.name(), it.broken()));
+    let internal =
+        InternalMutation::ALL.map(|(it, name, broken)| (Bug::Internal(it), name, broken));
+    public.into_iter().chain(internal).map(|(bug, name, broken)| Mutant { name, broken, bug })
 }
 
 fn mutant(name: &str) -> Result<Mutant, String> {
@@ -109,8 +110,8 @@ fn main() -> ExitCode {
     let mut rows = Vec::new();
     for mutant @ Mutant { name, bug, .. } in &arguments.only {
         match bug {
-            Bug::Coordinator(mutation) => plant(Some(*mutation)),
-            Bug::Client(mutation) => mutation.plant(),
+            Bug::Public(mutation) => plant(Some(*mutation)),
+            Bug::Internal(mutation) => mutation.plant(),
         }
         let found = simulate_some(&arguments, arguments.seeds);
         plant(None);

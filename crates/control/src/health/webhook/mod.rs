@@ -80,8 +80,9 @@ async fn follow(coordinator: Coordinator, mut follower: AlertQueuer) {
     let mut applied = coordinator.applied();
     loop {
         applied.mark_unchanged();
-        follower.follow(&coordinator.view().state, coordinator.store().leads().is_some());
-        if applied.changed().await.is_err() {
+        let leads = coordinator.store().leads().is_some();
+        follower.follow(&coordinator.view().state, leads);
+        if !(leads || coordinator.store().may_lead().await) || applied.changed().await.is_err() {
             return;
         }
     }
