@@ -5,7 +5,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 14] = [
+const EXTENSIBLE: [&str; 15] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
@@ -17,6 +17,7 @@ const EXTENSIBLE: [&str; 14] = [
     "quorate/v1/pool.proto",
     "quorate/v1/quota.proto",
     "quorate/v1/readmission.proto",
+    "quorate/v1/replica.proto",
     "quorate/v1/roster.proto",
     "quorate/v1/seed.proto",
     "quorate/v1/sender.proto",
@@ -44,9 +45,16 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     // In a file whose other messages were released without it.
-    for message in
-        ["AllocationStatus", "Link", "LinkEnd", "PartitionStatus", "PoolUnits", "UnitNames"]
-    {
+    for message in [
+        "AllocationStatus",
+        "Link",
+        "LinkEnd",
+        "PartitionStatus",
+        "PoolUnits",
+        "Replicas",
+        "Standby",
+        "UnitNames",
+    ] {
         builder = builder.message_attribute(format!(".quorate.v1.{message}"), "#[non_exhaustive]");
     }
     for oneof in [

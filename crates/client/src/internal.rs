@@ -24,13 +24,15 @@ pub use crate::{
     log_limit::LogLimit,
     mirror::{Mirror, Records, Update},
     ownership::{
+        event::{Following, following, incoming_counts},
         holder::{Holder, HolderOptions},
         lifecycle::{Directive, Lifecycle, Step},
         outbox::Loads,
-        partition::{fenced_transaction, owner_read_revision},
+        partition::{fenced_transaction, owner_read_revision, shard_counts},
         run_lock::{RunLock, with_run_lock},
         take_deleted,
     },
+    replicas::{preview_loss, resize},
 };
 use crate::{
     client::Client,

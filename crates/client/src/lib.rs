@@ -51,6 +51,7 @@ pub mod policies;
 pub mod pools;
 pub mod quotas;
 pub mod records;
+mod replicas;
 pub mod reshape;
 #[doc(hidden)]
 pub mod roster;

@@ -25,7 +25,7 @@ pub struct Filter {
     pub network: Option<Name>,
     /// Only this partition and the connections that touch it.
     pub partition: Option<PartitionId>,
-    /// Only this worker's own record, its links, and the partitions that it owns or warms up for, before or after
+    /// Only this worker's own record, its links and replicas, and the partitions that it owns or warms up for, before or after
     /// the change. A change stream adds the allocations, connections and connection statuses of
     /// those partitions, as far as `kinds` names them, and the links if it names workers and connections.
     pub worker: Option<Name>,

@@ -63,7 +63,9 @@ pub const KINDS: [crate::Kind; crate::kind::KINDS.len()] = crate::kind::KINDS;
 
 /// What owners report about their partitions.
 pub mod status {
-    pub use crate::status::{ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition};
+    pub use crate::status::{
+        Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition,
+    };
 }
 
 /// Leases and named units of pools.
@@ -78,6 +80,16 @@ pub mod lease {
 pub mod link {
     pub use crate::link::{
         DEAD_MS, LINKS_MAX, LinkCommand, Trust, broken, incoming, outgoing, troubled, unknown,
+    };
+}
+
+/// Standbys, and shard sets that grow.
+pub mod replicas {
+    pub use crate::apply::ownership::last_copy;
+    pub use crate::replicas::{
+        ReplicaStep, STANDBYS_MAX, is_replicated, keeps_standbys, of_partition, promotable,
+        resize::{RESIZABLE_LABEL, SHARDS_MAX, lineage, process_id, shard_number},
+        standby, standbys_of,
     };
 }
 
@@ -115,10 +127,10 @@ pub mod policy {
     pub use crate::{
         definition::ownership::{HOLD_MS_MAX, ownership_options},
         policy::{
-            FAILED_SESSIONS_MAX, Lifetime, Loads, MEMORY_MS, MISSED_MS, PROBATION_CRASHES,
-            PolicyCommand, PolicyRecord, PolicyStep, Standing, WARM_UP_LABEL, cordons, digest, due,
-            failing_workers, is_cordoned, is_enabled, is_stopping, is_warming_up, lifetime,
-            of_partition, of_partitions, of_partitions_where,
+            FAILED_SESSIONS_MAX, Lifetime, Loads, MEMORY_MS, MISSED_MS, MOTION_MS_MAX, Motion,
+            PROBATION_CRASHES, PolicyCommand, PolicyRecord, PolicyStep, Standing, WARM_UP_LABEL,
+            cordons, digest, due, failing_workers, is_cordoned, is_enabled, is_stopping,
+            is_warming_up, lifetime, of_partition, of_partitions, of_partitions_where,
         },
         served::{
             NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,

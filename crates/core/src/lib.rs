@@ -82,6 +82,7 @@ pub mod pool;
 mod quota;
 pub mod record;
 pub mod rejection;
+mod replicas;
 pub mod reply;
 mod requests;
 pub mod requirement;
@@ -144,6 +145,7 @@ pub use record::{
     Versioned, Window, Worker, WorkerState,
 };
 pub use rejection::{Reason, Rejection};
+pub use replicas::{Replicas, Standby};
 pub use reply::{ApplyOutcome, KeyedRecord, OperationReply, Outcome, Reply, TransactionReply};
 pub use requirement::Requirement;
 pub use resources::Resources;

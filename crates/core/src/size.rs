@@ -17,6 +17,7 @@ use crate::{
     name::Name,
     pool::{Allocation, AllocationState, Holder, Pool},
     record::{KeptReply, Member, NetworkSpec, Partition, ProcessEdge, Record, Worker},
+    replicas::Replicas,
     reply::{KeyedRecord, OperationReply, Outcome, Reply},
     resources::Resources,
     throughput::{ProcessThroughput, Throughput},
@@ -99,6 +100,14 @@ pub(crate) fn connection(connection: &Connection) -> u64 {
 pub(crate) fn link(link: &Link) -> u64 {
     let ends = [&link.from, &link.to].into_iter();
     ends.map(|end| ELEMENT_OVERHEAD + len(end.address.as_bytes()) + len(end.error.as_bytes())).sum()
+}
+
+pub(crate) fn replicas(replicas: &Replicas) -> u64 {
+    let names =
+        replicas.workers().chain(replicas.processes.iter().map(|it| &it.id)).map(Name::as_str);
+    let texts =
+        replicas.standbys.iter().map(|it| &it.address).chain([&replicas.address, &replicas.error]);
+    names.chain(texts.map(String::as_str)).map(|it| 32 + len(it.as_bytes())).sum()
 }
 
 pub(crate) fn member(member: &Member) -> u64 {

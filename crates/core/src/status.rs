@@ -18,7 +18,7 @@ use crate::{
     extensible::{Since, extensible},
     id::Epoch,
     key::{Key, PartitionId},
-    level::WITH_REPORTS,
+    level::{WITH_REPLICAS, WITH_REPORTS},
     name::Name,
     state::State,
 };
@@ -63,6 +63,24 @@ extensible! {
     }
 }
 
+extensible! {
+    /// What a session declares about its worker.
+    pub struct Abilities {
+        /// Whether the partitions that it is granted are loading until it reports them served.
+        1 => reports_loads: bool, since WITH_REPORTS;
+        /// Whether it can be a standby.
+        2 => keeps_standbys: bool, since WITH_REPLICAS;
+    }
+}
+
+impl Abilities {
+    /// Takes the fields in their order.
+    #[must_use]
+    pub fn new(reports_loads: bool, keeps_standbys: bool) -> Self {
+        Self { reports_loads, keeps_standbys }
+    }
+}
+
 /// One fact that a worker reports about a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
@@ -72,8 +90,12 @@ pub enum Report {
     Failed(Epoch, String),
     /// It cannot save the partition, and would rather keep it.
     SaveFailed(Epoch, String),
-    /// It cannot prepare for the partition that is moving to it.
+    /// It cannot prepare for the partition that is moving to it, or cannot be its standby.
     PreloadFailed(String),
+    /// Whether it has caught up, as the standby that it is since this epoch.
+    Standby(Epoch, bool),
+    /// It owns the partition in this epoch, and the standby with this name or address has fallen behind.
+    Lagging(Epoch, String),
 }
 
 impl Report {
@@ -81,7 +103,7 @@ impl Report {
     #[must_use]
     pub fn error(&self) -> &str {
         match self {
-            Self::Serving(_) => "",
+            Self::Serving(_) | Self::Standby(..) | Self::Lagging(..) => "",
             Self::Failed(_, error) | Self::SaveFailed(_, error) | Self::PreloadFailed(error) => {
                 error
             }

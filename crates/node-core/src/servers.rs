@@ -18,7 +18,7 @@ use quorate_grpc::{
     metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
     rpc::response_memory::ResponseMemory,
     service::{
-        Context, WaitsFor,
+        Context, OwnServices, WaitsFor,
         call_slots::CallSlots,
         connection_limit::{self, Budgets},
         direct::DirectStore,
@@ -233,11 +233,11 @@ impl Servers {
         };
         let data_dir = self.config.node.data_dir.clone();
         let vitals = Vitals::new(coordinator.store(), data_dir, self.page.clone());
-        let (routes, direct) = self.client_routes(&context, vitals.clone());
+        let (routes, own, direct) = self.client_routes(&context, vitals.clone());
         #[cfg(feature = "web")]
         self.site.connect(&context, routes.clone(), vitals.clone());
         let with_gateway = self.with_gateway(routes.clone(), Some(&context));
-        self.startup.install(routes.clone(), with_gateway, &context);
+        self.startup.install(own, routes.clone(), with_gateway, &context);
         // Last, so that calls are served once `/ready` says so.
         self.shown.coordinator.get_or_init(|| coordinator.clone());
         Ok((routes, direct, vitals))
@@ -253,7 +253,11 @@ impl Servers {
         routes
     }
 
-    fn client_routes(&self, context: &Context, vitals: Vitals) -> (Routes, DirectStore) {
+    fn client_routes(
+        &self,
+        context: &Context,
+        vitals: Vitals,
+    ) -> (Routes, OwnServices, DirectStore) {
         #[cfg(feature = "etcd")]
         if let Some(limits) = self.etcd {
             let etcd = |shared| quorate_etcd_server::router(context, limits, shared);

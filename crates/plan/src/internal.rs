@@ -8,5 +8,7 @@ pub use crate::cluster::{
     links::is_outage,
     place::grant_within,
     restraints::{Restrained, Restraints, rebalance_within, relative_loads},
+    risks::{plan_without, risks},
+    standbys::{StandbyPlan, place_standbys},
 };
 pub use crate::pools::{PoolDecision, PoolQueue, Wait, describe_waits};

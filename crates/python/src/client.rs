@@ -250,9 +250,9 @@ impl Client {
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
         let set = self.hosted(py, options.ttl)?.shards(name, count);
-        let (warm_up, has_task) = (options.warm_up.map(seconds).transpose()?, options.has_task);
+        let (warm_up, more) = (options.warm_up.map(seconds).transpose()?, (options.has_task, options.standbys));
         let set = options.apply(set)?;
-        self.face.run(py, StatefulShards::serve(set, address, warm_up, has_task, self.face))
+        self.face.run(py, StatefulShards::serve(set, address, warm_up, more, self.face))
     }
 
     fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {
@@ -302,6 +302,11 @@ impl Client {
     fn router(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {
         let (set, face) = (self.embedded()?.shards(name, count), self.face);
         face.run(py, async move { Ok(Router::new(set.router().await?, face)) })
+    }
+
+    fn resize(&self, py: Python<'_>, name: &str, count: u32) -> PyResult<Py<PyAny>> {
+        let set = self.embedded()?.shards(name, count);
+        self.face.run(py, async move { Ok(set.resize().await?) })
     }
 
     /// Applies a network. `text` is a network file's content, or its path if `is_path` is set.

@@ -26,6 +26,7 @@ mod runtime;
 mod session;
 mod shards;
 mod singleton;
+mod standby;
 mod stateful;
 mod text;
 mod transaction;
@@ -48,7 +49,7 @@ mod _native {
         pools::{HeldGrant, Pool, read_amount},
         record::{Change, Record, Scan},
         session::Session,
-        shards::{Router, Shard, Shards, WarmUp},
+        shards::{Router, Shard, Shards, WarmUp}, standby::Standby,
         singleton::{Run, Singleton},
         stateful::{CallQueue, StateCall, StatefulShards},
         transaction::{Condition, Step, TransactionResult},

@@ -59,12 +59,15 @@ pub(crate) struct ShardOptions {
     pub(crate) warm_up: Option<f64>,
     release_deadline: Option<f64>,
     pub(crate) has_task: bool,
+    resizable: bool,
+    pub(crate) standbys: Option<u32>,
 }
 
 impl ShardOptions {
     pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
+let set = if self.resizable { set.resizable() } else { set };
         let set = self.identity.into_iter().fold(set, ShardSet::identity);
         let set = self.capacity.into_iter().fold(set, ShardSet::capacity);
         let set = self.zone.into_iter().fold(set, ShardSet::zone);
@@ -140,6 +143,19 @@ impl Shard {
     #[getter]
     fn is_leaving(&self) -> bool {
         self.shard.checked().map_or(true, |(shard, _)| shard.is_leaving())
+    }
+
+    #[getter]
+    fn lineage(&self) -> Vec<String> {
+        self.shard.0.lineage()
+    }
+
+    fn contains(&self, key: Text) -> bool {
+        self.shard.0.contains(key.0)
+    }
+
+    fn report_lagging(&self, standby: &str) -> PyResult<()> {
+        self.shard.checked().map(|(shard, _)| shard.report_lagging(standby))
     }
 
     /// Waits up to `within` seconds until the shard is leaving. Returns whether it is.

@@ -12,20 +12,26 @@ use crate::{
     error::CallError,
     face::CallAdapter,
     runtime::InRuntime,
-    shards::{Router, Shard},
+    shards::{Router, Shard}, standby::Standby,
 };
 
 type Outcome = Result<Py<PyAny>, String>;
 
-/// One call of `preload`, `load`, `save` or a shard's task.
+/// What a call is about.
+#[derive(Clone)]
+enum Subject {
+    Number(u32),
+    Shard(quorate::Shard),
+    Standby(quorate::Standby),
+}
+
+/// One call of `preload`, `follow`, `load`, `save` or a shard's task.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct StateCall {
     face: CallAdapter,
     #[pyo3(get)]
     kind: &'static str,
-    #[pyo3(get)]
-    number: u32,
-    shard: InRuntime<Option<quorate::Shard>>,
+subject: InRuntime<Subject>,
     state: Option<Arc<Py<PyAny>>>,
     reply: InRuntime<Mutex<Option<oneshot::Sender<Outcome>>>>,
     /// Cancelled when Rust no longer waits for the call.
@@ -66,21 +72,20 @@ impl Calls {
         shard: quorate::Shard,
         state: Option<Arc<Py<PyAny>>>,
     ) -> Result<(), JobError> {
-        self.call("task", shard.number(), Some(shard), state).await.map(drop)
+        self.call("task", Subject::Shard(shard), state).await.map(drop)
     }
 
     async fn call(
         self,
         kind: &'static str,
-        number: u32,
-        shard: Option<quorate::Shard>,
+subject: Subject,
         state: Option<Arc<Py<PyAny>>>,
     ) -> Result<Py<PyAny>, JobError> {
         let (reply, outcome) = oneshot::channel();
-        let (shard, reply) = (InRuntime::new(shard), InRuntime::new(Mutex::new(Some(reply))));
+        let (subject, reply) = (InRuntime::new(subject), InRuntime::new(Mutex::new(Some(reply))));
         let dropped = CancellationToken::new();
         let _waiting = dropped.clone().drop_guard();
-        let call = StateCall { face: self.1, kind, number, shard, state, reply, dropped };
+        let call = StateCall { face: self.1, kind, subject, state, reply, dropped };
         self.0.send(call).await.map_err(|_| "the shards were dropped")?;
         Ok(outcome.await??)
     }
@@ -89,8 +94,22 @@ impl Calls {
 #[pymethods]
 impl StateCall {
     fn arguments(&self, py: Python<'_>) -> PyResult<(Option<Shard>, Option<Py<PyAny>>)> {
-        let shard = self.shard.checked()?.clone().map(|shard| Shard::new(shard, self.face));
-        Ok((shard, self.state.as_ref().map(|state| state.clone_ref(py))))
+        let Subject::Shard(shard) = self.subject.checked()?.clone() else { return Ok((None, None)) };
+        Ok((Some(Shard::new(shard, self.face)), self.state.as_ref().map(|state| state.clone_ref(py))))
+    }
+
+    fn standby(&self) -> PyResult<Option<Standby>> {
+        let Subject::Standby(standby) = self.subject.checked()?.clone() else { return Ok(None) };
+        Ok(Some(Standby { face: self.face, standby: InRuntime::new(standby) }))
+    }
+
+    #[getter]
+    fn number(&self) -> u32 {
+        match &*self.subject {
+            Subject::Number(number) => *number,
+            Subject::Shard(it) => it.number(),
+            Subject::Standby(it) => it.number(),
+        }
     }
 
     fn finish(&self, state: Py<PyAny>, error: Option<String>) -> PyResult<()> {
@@ -140,25 +159,26 @@ impl StatefulShards {
         set: ShardSet,
         address: String,
         warm_up: Option<std::time::Duration>,
-        has_task: bool,
+(has_task, standbys): (bool, Option<u32>),
         face: CallAdapter,
     ) -> Result<(Self, CallQueue), CallError> {
         let (calls, queue) = Calls::new(face);
-        let [load, save, preload] = [(); 3].map(|()| calls.clone());
+        let [load, save, preload, follow] = [(); 4].map(|()| calls.clone());
         let mut set = set.with_state(
             move |shard, state: Option<Py<PyAny>>| {
-                load.clone().call("load", shard.number(), Some(shard), state.map(Arc::new))
+                load.clone().call("load", Subject::Shard(shard), state.map(Arc::new))
             },
             move |shard, state| {
-                let saved = save.clone().call("save", shard.number(), Some(shard), Some(state));
+                let saved = save.clone().call("save", Subject::Shard(shard), Some(state));
                 async move { saved.await.map(drop) }
             },
         );
         if let Some(timeout) = warm_up {
             set = set.warm_up(timeout, move |number| {
-                preload.clone().call("preload", number, None, None)
+                preload.clone().call("preload", Subject::Number(number), None)
             });
         }
+if let Some(count) = standbys { set = set.standbys(count, move |it| follow.clone().call("follow", Subject::Standby(it), None)); }
         if has_task {
             set = set.with_task(move |shard, state| calls.clone().task(shard, Some(state)));
         }

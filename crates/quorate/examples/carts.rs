@@ -10,14 +10,14 @@
 //! curl -L -X POST 127.0.0.1:8081/carts/17
 //! ```
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
     extract::{Path, State},
     http::{Method, StatusCode, Uri},
     response::{IntoResponse as _, Redirect, Response},
 };
-use quorate::{Client, Node, Route, Router};
+use quorate::{Client, Node, Route, StatefulShards};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Mutex,
@@ -25,19 +25,16 @@ use tokio::{
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-const SHARDS: u32 = 64;
-
 struct Carts {
     client: Client,
-    router: Router,
     /// Only a shard's owner writes to it, so a local mutex makes read-modify-write atomic.
-    locks: [Mutex<()>; SHARDS as usize],
+    shards: StatefulShards<Mutex<()>>,
 }
 
 impl Carts {
     async fn serve(&self, cart: &str, method: Method, uri: &Uri) -> Result<Response, Failure> {
         let key = format!("carts/{cart}");
-        let shard = match self.router.route(&key).await? {
+        let shard = match self.shards.router().route(&key).await? {
             Route::Local(shard) => shard,
             Route::Remote(owner) => {
                 return Ok(Redirect::temporary(&format!("http://{owner}{uri}")).into_response());
@@ -47,7 +44,7 @@ impl Carts {
         if method != Method::POST {
             return Ok(format!("{}\n", carts.get(cart).await?.unwrap_or(0)).into_response());
         }
-        let _turn = self.locks[shard.number() as usize].lock().await;
+        let _turn = self.shards.state(&shard).lock().await;
         let items = carts.get(cart).await?.unwrap_or(0) + 1;
         // Fenced: the write fails if another copy has taken the shard over since the read.
         carts.put(cart, &items).await?;
@@ -77,23 +74,21 @@ async fn main() -> Result<(), Failure> {
     }
     let node = node.start().await?;
     let client = node.client();
-    let set = client.shards("carts", SHARDS).warm_up(Duration::from_secs(1));
-    let shards = set.serve_at(listener.local_addr()?).await?;
-    let warm_ups = shards.warm_ups();
-    tokio::spawn(async move {
-        // A service with a cache would fill it here, while the old owner still serves the shard.
-        while let Some(warm_up) = warm_ups.next().await {
-            drop(warm_up);
-        }
-    });
-    let locks = std::array::from_fn(|_| Mutex::new(()));
-    let carts = Arc::new(Carts { client, router: shards.router(), locks });
+    // A shard's only state is a mutex. A service with a cache would fill it in `load`, and in its standbys.
+    let set = client
+        .shards("carts", 16)
+        .resizable()
+        .with_state(async |_, _| Ok(Mutex::new(())), async |_, _| Ok(()));
+    let shards =
+        set.standbys(1, async |_| Ok(Mutex::new(()))).serve_at(listener.local_addr()?).await?;
+    let carts = Arc::new(Carts { client, shards });
 
     let serve = async |carts: State<Arc<Carts>>, Path(cart): Path<String>, method, uri: Uri| {
         let served = carts.serve(&cart, method, &uri).await;
         served.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
     };
     let app = axum::Router::new().route("/carts/{cart}", axum::routing::post(serve).get(serve));
+    let app = app.with_state(carts.clone());
     let mut terminate = signal(SignalKind::terminate())?;
     let stop = async move {
         tokio::select! {
@@ -101,10 +96,10 @@ async fn main() -> Result<(), Failure> {
             _ = tokio::signal::ctrl_c() => {}
         }
         // The server keeps running meanwhile, and redirects to the new owners.
-        shards.leave().await;
+        drop(carts.shards.stop().await); // There is nothing to save.
     };
     tokio::select! {
-        served = axum::serve(listener, app.with_state(carts)).with_graceful_shutdown(stop) => served?,
+        served = axum::serve(listener, app).with_graceful_shutdown(stop) => served?,
         failure = node.failed() => return Err(failure.into()),
     }
     node.shutdown().await;

@@ -57,7 +57,7 @@ pub use self::{
     metrics::Metrics,
     session::Session,
     shards::{
-        Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, StatefulShardSet,
+        Route, Router, Shard, ShardEvent, ShardGuard, ShardSet, Shards, Standby, StatefulShardSet,
         StatefulShards, WarmUp, WarmUps,
     },
     singleton::{JobError, Singleton, SingletonContext},
@@ -107,7 +107,7 @@ pub mod internal {
     pub use crate::{
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
-        shards::external::{OwnerMap, PartitionOwner, enroll, exists, shard_number},
+        shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
         shards::stateful::state_of,
     };
 }

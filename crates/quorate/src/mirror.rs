@@ -23,13 +23,18 @@ pub(crate) struct LiveMirror {
 }
 
 impl LiveMirror {
-    /// Loads the records.
-    pub(crate) async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
+    /// Returns a mirror that is empty until [`LiveMirror::next`] has loaded it.
+    pub(crate) fn new(client: &Client, filter: Filter) -> Self {
         let give_up_after = Some(client.config().timeout);
         let (start, resync) = (Start::Snapshot, true);
         let options = WatchOptions { start, filter, resync, give_up_after, ..Default::default() };
         let (client, watch) = (client.clone(), client.watch(options.clone()));
-        let mut live = Self { client, options, watch, mirror: Mirror::default(), retry_at: None };
+        Self { client, options, watch, mirror: Mirror::default(), retry_at: None }
+    }
+
+    /// Loads the records.
+    pub(crate) async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
+        let mut live = Self::new(client, filter);
         while live.mirror.apply(live.watch.next().await?, |_, _, _| {}).is_none() {}
         Ok(live)
     }

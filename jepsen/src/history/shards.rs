@@ -10,7 +10,7 @@ use super::Event;
 /// The copies on the first hosts are the seeds.
 pub(crate) const SEEDS: usize = 3;
 
-/// The service's number of shards. The workload uses one cart in each.
+/// The number of shards to which the workload grows the service. The workload uses one cart in each.
 pub(crate) const SHARDS: u32 = 64;
 
 /// An increment begins or ends. HTTP responses have no header of the cluster, so the stamp has only

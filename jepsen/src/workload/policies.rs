@@ -53,6 +53,7 @@ async fn configure(client: &Client, network: &Name) -> Option<()> {
     (options.restart_grace_ms, options.warm_up_ms) = (Some(3_000), Some(1_000));
     (options.release_deadline_ms, options.spread) = (Some(1_500), Spread::Required);
     let mut definition = client.get_definition(network).await.ok()?.value;
+    options.standbys = definition.options.ownership.standbys;
     definition.options.ownership = options;
     client.apply_definition(network, definition).await.ok().map(drop)
 }

@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_core::{ClusterId, LogIndex, MemberId, Revision, Term};
+use futures::FutureExt as _;
+use quorate_client::internal::resize;
+use quorate_core::{ClusterId, LogIndex, MemberId, Name, Revision, Term};
 use rand::RngExt;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -42,6 +44,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(25);
 /// A client continues without the response after this long.
 const SLOW: Duration = Duration::from_millis(500);
+/// The pause before each resize, so that faults meet it.
+const GROW_AFTER: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The workload.
@@ -117,6 +121,14 @@ impl Carts {
         Step::Fail { error: "redirect loop".to_owned() }
     }
 
+    /// Grows the set. Returns whether all its shards are served.
+    async fn grow(&self, count: u32) -> bool {
+        let Some((client, set)) = self.bench.library().ok().zip(Name::new(NETWORK).ok()) else {
+            return false;
+        };
+        resize(&client, &set, count, |_| {}).await.is_ok()
+    }
+
     /// Records the membership. Returns whether it is complete.
     async fn record_roster(&self) -> bool {
         let Some(roster) = roster::read(&self.bench.nodes).await else { return false };
@@ -149,6 +161,16 @@ impl Load for Carts {
             clients.spawn(self.clone().client(*habit, stop.clone()));
         }
         clients.spawn(policies::operate(self.bench.clone(), NETWORK, stop.clone()));
+        let carts = self.clone();
+        let growing = async move {
+            for count in [SHARDS / 2, SHARDS] {
+                sleep(GROW_AFTER).await;
+                while !carts.grow(count).await {
+                    sleep(POLL_INTERVAL).await;
+                }
+            }
+        };
+        clients.spawn(stop.clone().run_until_cancelled_owned(growing).map(drop));
         let (carts, stop) = (self.clone(), stop.clone());
         clients.spawn(async move {
             while stop.run_until_cancelled(carts.record_roster()).await.is_some() {
@@ -161,7 +183,9 @@ impl Load for Carts {
         Box::pin(async move {
             policies::withdraw(&self.bench, NETWORK, &patience).await;
             while patience.is_left() {
-                let is_served = self.sweep().await;
+                // Until the set has grown, no sweep is recorded, and the check of the end fails.
+                let is_served =
+                    timeout(GROW_AFTER, self.grow(SHARDS)).await == Ok(true) && self.sweep().await;
                 if self.record_roster().await && is_served {
                     break;
                 }

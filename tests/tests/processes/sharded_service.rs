@@ -42,8 +42,11 @@ fn shares(endpoint: SocketAddr, expected: &[usize]) -> Result<()> {
         let mut command = Command::new(&binary);
         let listed =
             finish(command.args(["--endpoints", &endpoint.to_string(), "partition", "list"]))?;
-        let mut owners: Vec<_> =
-            listed.stdout.split_whitespace().filter(|it| it.starts_with("carts.")).collect();
+        let mut owners: Vec<_> = listed
+            .stdout
+            .lines()
+            .filter_map(|it| it.split_whitespace().find(|it| it.starts_with("carts.")))
+            .collect();
         owners.sort_unstable();
         let mut shares: Vec<_> = owners.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
         shares.sort_unstable();
@@ -82,18 +85,18 @@ async fn carts_are_counted_through_a_graceful_stop_and_a_wiped_disk() -> Result<
         }
         Ok(())
     };
-    shares(clients[0], &[21, 21, 22])?;
+    shares(clients[0], &[5, 5, 6])?;
     round(http[0], 1).await?;
 
     let pid = copies[0].id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("a pid")?;
     kill_process(pid, Signal::TERM)?;
     let status = soon("the copy exits", copies[0].wait()).await?;
     ensure!(status.success(), "a graceful stop exits with 0");
-    shares(clients[1], &[32, 32])?;
+    shares(clients[1], &[8, 8])?;
     round(http[1], 2).await?;
 
     std::fs::remove_dir_all(data.path().join("0"))?;
     copies[0] = start(0)?;
-    shares(clients[0], &[21, 21, 22])?;
+    shares(clients[0], &[5, 5, 6])?;
     round(http[0], 3).await
 }

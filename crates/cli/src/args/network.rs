@@ -46,6 +46,16 @@ pub(crate) enum NetworkCommand {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Grow a running shard set, and wait until its shards are served
+    #[command(after_help = RESIZE_EXAMPLES)]
+    Resize {
+        /// Name of the shard set
+        #[arg(value_name = "NAME", value_parser = values::name)]
+        name: Name,
+        /// New number of shards: a multiple of the present one, at most 4096
+        #[arg(value_name = "COUNT")]
+        count: u32,
+    },
     /// Show the load and backpressure of processes, busiest first
     #[command(after_help = TOP_EXAMPLES)]
     Top {
@@ -206,6 +216,13 @@ Examples:
   quorate network list
   quorate network list --output json
   quorate network list --watch";
+
+const RESIZE_EXAMPLES: &str = "\
+Every running copy must have the option `resizable`. A resize cannot be undone. It goes on if this
+command is interrupted; run it again to wait.
+
+Examples:
+  quorate network resize carts 128";
 
 const TOP_EXAMPLES: &str = "\
 BUSY is a process's utilization, over all its instances. WAITING counts its queued messages;

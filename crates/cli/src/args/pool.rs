@@ -200,6 +200,14 @@ fn capacity(text: &str) -> Result<PoolChange, String> {
                 "{name} is a quantity: list the units under another name, such as core=[0,1]"
             ));
         }
+        if list
+            .split_once('-')
+            .is_some_and(|(from, to)| from.parse::<u16>().and(to.parse::<u16>()).is_ok())
+        {
+            return Err(format!(
+                "{name}: a range is not expanded; list each unit, such as [0,1,2]"
+            ));
+        }
         change.units.insert(
             resource,
             list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(String::from).collect(),

@@ -25,7 +25,7 @@ pub(crate) struct Sidecar {
     #[arg(long)]
     pub(crate) map: bool,
     /// Own nothing, and only send the owners
-    #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace"])]
+    #[arg(long, conflicts_with_all = ["name", "capacity", "labels", "warm_up", "restart_grace", "standbys"])]
     pub(crate) follow: bool,
     /// Capacity, such as cpu=4,memory=8GiB; a shard needs cpu=1 [default: unlimited]
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
@@ -51,6 +51,12 @@ pub(crate) struct Sidecar {
     /// For the whole shard set: how long shards wait, unserved, for a copy that restarts
     #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
     pub(crate) restart_grace: Option<Duration>,
+    /// For the whole shard set: how many other copies follow the owner of each shard, 0 to 4
+    #[arg(long, value_name = "COUNT", requires = "shards")]
+    pub(crate) standbys: Option<u32>,
+    /// The program follows a resize: it takes the count from each event's "shards", and names saved state by "lineage"
+    #[arg(long, requires = "shards")]
+    pub(crate) resizable: bool,
     /// Program to run, with its arguments
     #[arg(value_name = "COMMAND", last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -65,6 +71,7 @@ to standard error. It must flush each reply. By the "type" of the line:
   start      reply {"type":"started","address":"10.0.0.7:8080"} when you can serve
   ping       reply {"type":"pong"}; has "ready" for your probe, and the lease's "deadline_ms"
   prepare    warm up, then reply {"type":"ready","partition":"carts/7"}
+             if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared
   gained     serve the partition, and fence your writes with its "epoch"
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
@@ -80,6 +87,8 @@ it gets dial and hang_up. It may also send:
 
   {"type":"serving","partition":"carts/7","epoch":"0.74"}
   {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
+  {"type":"unready","partition":"carts/7","standby":"0.90"}
+  {"type":"unready","partition":"carts/7","epoch":"0.74","worker":"carts.b"}
   {"type":"load","partition":"carts/7","load":0.8}
   {"type":"link","to":"w2","epoch":"0.81","up":false,"error":"connection refused"}
   {"type":"get","id":1,"partition":"carts/7","epoch":"0.74","key":"k"}

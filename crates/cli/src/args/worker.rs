@@ -56,12 +56,15 @@ pub(crate) enum WorkerCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
-    /// Preview where a worker's partitions would go if it were lost; changes nothing
+    /// Preview where the partitions of workers would go if those were lost; changes nothing
     #[command(after_help = LOST_EXAMPLES)]
     WhatIfLost {
-        /// Name of the worker
-        #[arg(value_name = "NAME", value_parser = values::name)]
-        name: Name,
+        /// Names of the workers that are lost together
+        #[arg(value_name = "NAME", value_parser = values::name, required = true)]
+        names: Vec<Name>,
+        /// Exit with 1 if a partition is at risk
+        #[arg(long)]
+        check: bool,
     },
     /// Remove a worker that is down
     #[command(after_help = LEAVE_EXAMPLES)]
@@ -236,10 +239,13 @@ Examples:
   quorate worker evict w1 --reason 'hangs while draining'";
 
 const LOST_EXAMPLES: &str = "\
-Considers what partitions need, what workers have, and the traffic between partitions.
+Considers what partitions need, what workers have, and the traffic between partitions. A partition
+is at risk if it would lose its last ready copy although its network has standbys, if no member of
+its anti-affinity group would be served, or if it has no group and would fit nowhere.
 
 Examples:
   quorate worker what-if-lost w1
+  quorate worker what-if-lost w1 w2 --check
   quorate worker what-if-lost w1 --output json";
 
 const LEAVE_EXAMPLES: &str = "\

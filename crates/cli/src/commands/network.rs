@@ -11,7 +11,7 @@ use quorate_client::{
     network_file::{self, FileError},
 };
 use quorate_core::{
-    ApplyOutcome, Name, PartitionId, Record,
+    ApplyOutcome, Kind, Name, PartitionId, PartitionStatus, Record,
     internal::{logical_spec, shard_counts},
 };
 use quorate_json::values::{ProcessRow, network_value};
@@ -41,6 +41,7 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
         }
         NetworkCommand::List(_) => list(context).await,
         NetworkCommand::Scale { name, dry_run } => scale::run(context, &name, dry_run).await,
+        NetworkCommand::Resize { name, count } => policies::resize(context, &name, count).await,
         NetworkCommand::Top { name, once } => top::run(context, &name, once).await,
         NetworkCommand::Send(args) => messages::send(context, args).await,
         NetworkCommand::Request(args) => messages::request(context, args).await,
@@ -59,9 +60,12 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
 pub(super) async fn run_partition(context: &Context, command: PartitionCommand) -> Result<()> {
     let network = match command {
         PartitionCommand::List { network, follow: Follow { watch: true } } => {
-            let range = policies::status_range(network.as_ref());
+            let range = policies::range_of(Kind::PartitionStatus, network.as_ref());
             let client = context.client()?;
-            let has_statuses = policies::statuses(context, &client, range, 1).await?.is_some();
+            let has_statuses =
+                policies::by_partition::<PartitionStatus>(context, &client, range, 1)
+                    .await?
+                    .is_some();
             return follow::follow(context, follow::Partitions { network, has_statuses }).await;
         }
         PartitionCommand::List { network, .. } => network,
@@ -87,9 +91,13 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
     let client = context.client()?;
     let call = client.list_partitions(network.as_ref());
     let found = call.await.map_err(|error| context.explain(&error))?.value;
-    let range = policies::status_range(network.as_ref());
-    let statuses = policies::statuses(context, &client, range, 0).await?.unwrap_or_default();
-    let rows = found.iter().map(|(id, record)| StatusRow::new(id, &record.value, statuses.get(id)));
+    let [statuses, replicas] =
+        [Kind::PartitionStatus, Kind::Replicas].map(|it| policies::range_of(it, network.as_ref()));
+    let statuses = policies::by_partition(context, &client, statuses, 0).await?.unwrap_or_default();
+    let replicas = policies::by_partition(context, &client, replicas, 0).await?.unwrap_or_default();
+    let rows = found
+        .iter()
+        .map(|(id, record)| StatusRow::new(id, &record.value, statuses.get(id), replicas.get(id)));
     let rows: Vec<_> = rows.collect();
     let loads = policies::if_available(
         context,

@@ -1,19 +1,21 @@
 //! Read-only commands that show plans and explain the current partitioning and placement.
 
 use anyhow::Result;
-use quorate_client::{Consistency, FoundPartition};
+use quorate_client::{Code, Consistency, FoundPartition, internal::preview_loss};
 use quorate_core::{
     ApplyOutcome, Filter, Key, KeyRange, Name, PartitionId, PartitionState, PartitionStatus,
+    Replicas,
 };
 use serde_json::json;
 
 use super::{
     Context, decisions, network,
-    policies::{hold_rows, statuses},
+    policies::{by_partition, hold_rows},
     unlimited,
 };
 use crate::{
     args::{NetworkGraph, NetworkPlan},
+    failure::Failure,
     output::{
         graph::{Places, dot, svg},
         plan::{
@@ -22,6 +24,7 @@ use crate::{
         },
         policies::holds_text,
         status::Reported,
+        text::count,
     },
 };
 
@@ -137,8 +140,10 @@ pub(super) async fn explain_partition(
     let decisions = decisions::recent(context, &client, filter).await?;
     let holds = hold_rows(context, client.holds_of(id).await)?;
     let range = KeyRange::Single(Key::of::<PartitionStatus>(id));
-    let statuses = statuses(context, &client, range, 0).await?.unwrap_or_default();
-    let reported = Reported::new(explained.worker.is_some(), statuses.get(id));
+    let statuses = by_partition(context, &client, range, 0).await?.unwrap_or_default();
+    let range = KeyRange::Single(Key::of::<Replicas>(id));
+    let replicas = by_partition(context, &client, range, 0).await?.unwrap_or_default();
+    let reported = Reported::new(explained.worker.is_some(), statuses.get(id), replicas.get(id));
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
         network::merge(&mut value, json!(reported));
@@ -150,12 +155,35 @@ pub(super) async fn explain_partition(
     context.output.text(&(text + &decisions::text(&decisions)))
 }
 
-/// Runs `worker what-if-lost`: shows the plan for the loss of a worker.
-pub(super) async fn what_if_lost(context: &Context, name: &Name) -> Result<()> {
-    let call = context.client()?.what_if_lost(name);
-    let plan = call.await.map_err(|error| context.explain(&error))?.value;
+/// Runs `worker what-if-lost`: shows the plan for the loss of workers. With `check`, a partition at risk is an error.
+pub(super) async fn what_if_lost(context: &Context, names: Vec<Name>, check: bool) -> Result<()> {
+    let client = context.client()?;
+    let previewed = match (preview_loss(&client, names.clone()).await, names.as_slice()) {
+        (Err(error), [name]) if error.code() == Code::Unimplemented && !check => {
+            client.what_if_lost(name).await.map(|it| (it.value, Vec::new()))
+        }
+        (previewed, _) => previewed,
+    };
+    let (plan, risks) = previewed.map_err(|error| context.explain(&error))?;
     if context.output.is_json() {
-        return context.output.one("", &plan_json(&plan));
+        let (mut value, rows) = (
+            plan_json(&plan),
+            risks.iter().map(|(id, reason)| json!({ "partition": id, "reason": reason })),
+        );
+        network::merge(&mut value, json!({ "risks": rows.collect::<Vec<_>>() }));
+        context.output.one("", &value)?;
+    } else {
+        let lines: Vec<_> =
+            risks.iter().map(|(id, reason)| format!("  {id}: {reason}\n")).collect();
+        let heading = if lines.is_empty() { "" } else { "\nAt risk:\n" };
+        context.output.text(&format!("{}{heading}{}", plan_text(&plan), lines.concat()))?;
     }
-    context.output.text(&plan_text(&plan))
+    match risks.first().filter(|_| check) {
+        None => Ok(()),
+        Some((id, reason)) => Err(Failure::rejected(format!(
+            "{} at risk; {id}: {reason}",
+            count(risks.len() as u64, "partition")
+        ))
+        .into()),
+    }
 }

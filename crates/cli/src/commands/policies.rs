@@ -1,10 +1,10 @@
-//! The commands of the ownership policies: cordons, pins and holds. Also reads what owners have reported.
+//! The commands of the ownership policies: cordons, pins, holds and resizes. Also reads what owners have reported.
 
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use quorate_client::{Client, Code, Error, Response, policies::Hold};
-use quorate_core::{KeyRange, Kind, Name, PartitionId, PartitionStatus, RecordValue as _};
+use quorate_client::{Client, Code, Error, Response, internal, policies::Hold};
+use quorate_core::{KeyRange, Kind, Name, PartitionId, RecordValue};
 use serde_json::json;
 
 use super::Context;
@@ -56,6 +56,16 @@ pub(super) async fn resume(context: &Context, ids: &[PartitionId]) -> Result<()>
     })
 }
 
+pub(super) async fn resize(context: &Context, set: &Name, count: u32) -> Result<()> {
+    internal::resize(&context.client()?, set, count, note)
+        .await
+        .map_err(|error| context.explain(&error))?;
+    context.output.one(
+        &format!("shard set {set} has {count} shards"),
+        &json!({ "name": set, "shards": count }),
+    )
+}
+
 pub(super) async fn holds(context: &Context, network: Option<&Name>) -> Result<()> {
     let holds =
         context.client()?.list_holds(network).await.map_err(|error| context.explain(&error))?.value;
@@ -76,27 +86,28 @@ pub(super) fn if_available<T: Default>(
     }
 }
 
-/// Returns the range of the status records of one network, or of all.
-pub(super) fn status_range(network: Option<&Name>) -> KeyRange {
+/// Returns the range of the records of one kind in one network, or of all.
+pub(super) fn range_of(kind: Kind, network: Option<&Name>) -> KeyRange {
     match network {
-        Some(network) => KeyRange::in_network(Kind::PartitionStatus, network),
-        None => KeyRange::Prefix(Kind::PartitionStatus, bytes::Bytes::new()),
+        Some(network) => KeyRange::in_network(kind, network),
+        None => KeyRange::Prefix(kind, bytes::Bytes::new()),
     }
 }
 
-/// Reads the status records in a range, at most `limit` unless that is 0. Returns `None` if the cluster is too old to know
+/// Reads the statuses or the replicas in a range, at most `limit` unless that is 0. Returns `None` if the cluster is too old to know
 /// their kind.
-pub(super) async fn statuses(
+pub(super) async fn by_partition<T: RecordValue<Id = PartitionId> + Clone>(
     context: &Context,
     client: &Client,
     range: KeyRange,
     limit: u32,
-) -> Result<Option<BTreeMap<PartitionId, PartitionStatus>>> {
+) -> Result<Option<BTreeMap<PartitionId, T>>> {
     match client.range(range).limit(limit).all().await {
         Ok(found) => {
-            let found = found.value.iter().filter_map(|(key, record)| {
-                key.id::<PartitionStatus>().zip(PartitionStatus::of(&record.value).cloned())
-            });
+            let found = found
+                .value
+                .iter()
+                .filter_map(|(key, record)| key.id::<T>().zip(T::of(&record.value).cloned()));
             Ok(Some(found.collect()))
         }
         Err(error) if error.code() == Code::InvalidArgument => Ok(None),

@@ -115,6 +115,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             parts.into_iter().flatten().collect::<Vec<_>>().join(" ").trim_end().to_owned()
         }
         TypedRecord::PoolUnits(_, pool) => super::pools::units(&pool.units),
+        TypedRecord::Replicas(_, it) => super::status::copies(it),
         TypedRecord::Link(_, link) => {
             let error = link.error().map(|it| format!(": {it}")).unwrap_or_default();
             format!("{} -> {}, {}{error}", link.from.address, link.to.address, link.state())

@@ -1,8 +1,9 @@
 //! Rows of partitions, with what their owners have reported.
 
-use quorate_core::{OwnerState, Partition, PartitionId, PartitionStatus};
+use quorate_core::{OwnerState, Partition, PartitionId, PartitionStatus, Replicas};
 use quorate_json::values::PartitionRow;
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::{
     Column::{self, Prose},
@@ -15,20 +16,40 @@ pub(crate) struct Reported {
     /// `None` if the partition has no owner, and was not given back.
     status: Option<&'static str>,
     error: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    standbys: Vec<Value>,
+    #[serde(skip)]
+    copies: Option<String>,
 }
 
 impl Reported {
     /// An owned partition without a status record counts as served.
-    pub(crate) fn new(is_owned: bool, record: Option<&PartitionStatus>) -> Self {
+    pub(crate) fn new(
+        is_owned: bool,
+        record: Option<&PartitionStatus>,
+        replicas: Option<&Replicas>,
+    ) -> Self {
+        let standbys = replicas.into_iter().flat_map(|it| &it.standbys);
         let state = record.map_or(OwnerState::Serving, |it| it.state);
         Self {
             status: (is_owned || state == OwnerState::Failed).then(|| state.as_str()),
             error: record.map(|it| it.error.clone()).filter(|it| !it.is_empty()),
+            standbys: standbys
+                .map(|it| json!({ "worker": it.worker, "ready": it.is_ready }))
+                .collect(),
+            copies: replicas.map(copies).filter(|it| !it.is_empty()),
         }
     }
 
     /// Describes the status, unless the partition is plainly served or plainly unowned.
     pub(crate) fn remark(&self) -> Option<String> {
+        self.of_owner()
+            .into_iter()
+            .chain(self.copies.clone())
+            .reduce(|one, other| format!("{one}; {other}"))
+    }
+
+    fn of_owner(&self) -> Option<String> {
         match (self.status?, &self.error) {
             (status, Some(error)) if status == OwnerState::Failed.as_str() => {
                 Some(format!("{status}: {error}"))
@@ -37,6 +58,23 @@ impl Reported {
             (status, None) => (status != OwnerState::Serving.as_str()).then(|| status.to_owned()),
         }
     }
+}
+
+/// Describes the standbys of a partition, and its part in a resize.
+pub(crate) fn copies(replicas: &Replicas) -> String {
+    let standbys = replicas.standbys.iter().map(|it| {
+        let (state, leaving) = (
+            if it.is_ready { "ready" } else { "catching up" },
+            if it.is_leaving { ", leaving" } else { "" },
+        );
+        format!("standby {} ({state}{leaving})", it.worker)
+    });
+    let others = [
+        (!replicas.error.is_empty()).then(|| format!("a standby failed on {}", replicas.error)),
+        replicas.splits_into.map(|count| format!("is to split for {count} shards")),
+        replicas.parent.map(|parent| format!("waits for shard {parent} to split")),
+    ];
+    standbys.chain(others.into_iter().flatten()).collect::<Vec<_>>().join(", ")
 }
 
 /// A row of `partition list`.
@@ -53,8 +91,9 @@ impl StatusRow {
         id: &PartitionId,
         partition: &Partition,
         status: Option<&PartitionStatus>,
+        replicas: Option<&Replicas>,
     ) -> Self {
-        let reported = Reported::new(partition.owner.is_some(), status);
+        let reported = Reported::new(partition.owner.is_some(), status, replicas);
         Self { partition: PartitionRow::new(id, partition), reported }
     }
 }

@@ -14,6 +14,7 @@
 //! [ownership]                   # optional, and so are all of its keys; durations up to an hour
 //! restart_grace_ms = "30s"      # a partition waits for an owner that restarts; absent: it fails over at once
 //! warm_up_ms = "1m"             # a move waits for its target to be ready; absent: it does not
+//! standbys = 1                  # workers that follow the owner of each partition; absent: none
 //! release_deadline_ms = "2m"    # an owner that takes longer to release is evicted; absent: never
 //! spread = "required"           # anti-affinity groups never share a zone; absent: "preferred"
 //!
@@ -56,6 +57,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
+    internal::replicas::STANDBYS_MAX,
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
         policy::HOLD_MS_MAX, validate_config,
@@ -125,12 +127,14 @@ pub(super) fn network(root: &Field<'_, '_>) -> Result<NetworkDefinition, Invalid
 }
 
 fn ownership(field: &Field<'_, '_>) -> Result<OwnershipOptions, Invalid> {
-    field.only(&["restart_grace_ms", "warm_up_ms", "release_deadline_ms", "spread"])?;
+    field.only(&["restart_grace_ms", "warm_up_ms", "release_deadline_ms", "spread", "standbys"])?;
     let duration = |key| field.optional(key)?.map(|it| it.millis(1, HOLD_MS_MAX)).transpose();
     let mut options = OwnershipOptions::default();
     options.restart_grace_ms = duration("restart_grace_ms")?;
     options.warm_up_ms = duration("warm_up_ms")?;
     options.release_deadline_ms = duration("release_deadline_ms")?;
+    options.standbys =
+        field.optional("standbys")?.map_or(Ok(0), |it| it.integer_u32(0, STANDBYS_MAX))?;
     if let Some(spread) = field.optional("spread")? {
         options.spread = match spread.text()? {
             "preferred" => Spread::Preferred,

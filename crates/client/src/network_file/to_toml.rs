@@ -158,6 +158,9 @@ fn write_ownership(out: &mut String, options: &OwnershipOptions) -> fmt::Result 
     for (key, ms) in durations.into_iter().filter_map(|(key, ms)| Some((key, ms?))) {
         writeln!(out, "{key} = {ms}")?;
     }
+    if options.standbys > 0 {
+        writeln!(out, "standbys = {}", options.standbys)?;
+    }
     if options.spread == Spread::Required {
         writeln!(out, "spread = \"required\"")?;
     }

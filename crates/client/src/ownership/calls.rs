@@ -1,6 +1,9 @@
 //! The calls of `HolderService`, with what they come to on a cluster below feature level 10.
 
-use quorate_core::{Name, PartitionId, SessionId, internal::status::Report};
+use quorate_core::{
+    Name, PartitionId, SessionId,
+    internal::status::{Abilities, Report},
+};
 use quorate_proto::{
     ConvertError, Reason,
     v1::{self, ReportType},
@@ -33,9 +36,9 @@ pub(super) async fn end_crashed(client: &Client, id: SessionId) -> Result<(), Er
     }
 }
 
-/// Declares that a session reports its loads.
+/// Declares what a session's worker can do.
 #[derive(Debug, Clone)]
-pub(super) struct Declare(pub(super) SessionId);
+pub(super) struct Declare(pub(super) SessionId, pub(super) Abilities);
 
 impl Operation for Declare {
     type Output = ();
@@ -43,6 +46,8 @@ impl Operation for Declare {
 
     fn request(&self, carried: Carried) -> Self::Request {
         let mut request = v1::DeclareRequest::default();
+        (request.serves_at_once, request.keeps_standbys) =
+            (!self.1.reports_loads, self.1.keeps_standbys);
         (request.session, request.context) = (Some(self.0.into()), carried.context);
         request
     }
@@ -67,10 +72,16 @@ impl Operation for ReportPartitions {
                 Report::Failed(epoch, _) => (ReportType::Failed, Some(*epoch)),
                 Report::SaveFailed(epoch, _) => (ReportType::SaveFailed, Some(*epoch)),
                 Report::PreloadFailed(_) => (ReportType::PreloadFailed, None),
+                Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
+                Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
+                Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
             };
             let mut message = v1::PartitionReport::default();
             (message.partition, message.error) = (id.to_string(), report.error().to_owned());
             (message.r#type, message.epoch) = (kind.into(), epoch.map(Into::into));
+            if let Report::Lagging(_, standby) = report {
+                message.standby.clone_from(standby);
+            }
             message
         };
         let mut request = v1::ReportPartitionsRequest::default();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::{Partition, PartitionId, PlacedProcess, SessionId};
+use quorate_core::{Epoch, PartitionId, PlacedProcess, SessionId};
 
 use super::OwnedPartition;
 use crate::session::SessionLoss;
@@ -49,10 +49,38 @@ pub enum OwnershipEvent {
 #[derive(Debug, Clone)]
 pub struct IncomingPartition {
     pub(super) id: PartitionId,
-    pub(super) record: Arc<Partition>,
+    pub(super) processes: Arc<[PlacedProcess]>,
+    pub(super) counts: Arc<[u32]>,
+    pub(super) following: Option<Following>,
+}
+
+/// What a standby knows beyond a warm-up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Following {
+    /// When it was told to start. With another, it starts again.
+    pub since: Epoch,
+    /// The address of the latest owner that it has seen.
+    pub owner: Option<String>,
+}
+
+/// Returns `None` for a warm-up, which ends with its move.
+#[must_use]
+pub fn following(partition: &IncomingPartition) -> Option<&Following> {
+    partition.following.as_ref()
+}
+
+/// Returns the counts that the partition's shard set has had. Empty unless it was resized.
+#[must_use]
+pub fn incoming_counts(partition: &IncomingPartition) -> &[u32] {
+    &partition.counts
 }
 
 impl IncomingPartition {
+    pub(super) fn since(&self) -> Option<Epoch> {
+        self.following.as_ref().map(|it| it.since)
+    }
+
     /// Returns the partition's id.
     #[must_use]
     pub fn id(&self) -> &PartitionId {
@@ -62,6 +90,6 @@ impl IncomingPartition {
     /// Returns the partition's processes, sorted by id.
     #[must_use]
     pub fn processes(&self) -> &[PlacedProcess] {
-        &self.record.processes
+        &self.processes
     }
 }

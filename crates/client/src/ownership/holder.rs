@@ -10,12 +10,15 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_core::{Name, internal::status::Report};
+use quorate_core::{
+    Name,
+    internal::status::{Abilities, Report},
+};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{
-    Ownership, OwnershipEvent,
+    Ownership, OwnershipEvent, Stage,
     calls::{AnnounceStop, end_crashed, if_supported},
     is_in_doubt,
     lifecycle::{Directive, Lifecycle, Notice},
@@ -32,11 +35,18 @@ const PREVIOUS_RUN_TTLS: u32 = 3;
 /// The timeout for announcing a stop, which never succeeds for the last member of a cluster.
 const ANNOUNCE_MAX: Duration = Duration::from_secs(3);
 
+/// How long a stop waits for its last reports.
+const FLUSH_MAX: Duration = Duration::from_secs(1);
+/// How long a stop waits for standbys that are not ready. It leaves time to save within Kubernetes' default grace of 30 s.
+const STANDBY_WAIT_MAX: Duration = Duration::from_secs(15);
+
 /// How a host behaves.
 #[derive(Debug, Clone)]
 pub struct HolderOptions {
     /// Whether it answers `Step::Load`.
     pub reports_loads: bool,
+    /// Whether it can be a standby.
+    pub keeps_standbys: bool,
     /// How long each step of a handoff may take.
     pub handoff_timeout: Duration,
     /// How long its stop waits for its successors to warm up.
@@ -71,7 +81,8 @@ impl Holder {
     #[must_use]
     pub fn new(ownership: Ownership, options: HolderOptions) -> Self {
         let mut ownership = with_run_lock(ownership, options.lock.clone());
-        ownership.registration.reports_loads = options.reports_loads;
+        ownership.registration.abilities =
+            Abilities::new(options.reports_loads, options.keeps_standbys);
         Self {
             lifecycle: Lifecycle::new(options.reports_loads, options.handoff_timeout),
             options,
@@ -122,7 +133,9 @@ impl Holder {
             () = when_some(self.closing.as_mut()) => self.closing = None,
             is_drained = when_some(self.announcing.as_mut()) => {
                 self.announcing = None;
+                let has_standbys = matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
                 let wait = self.options.stop_warm_up.map(|it| it + ANNOUNCE_MAX);
+                let wait = wait.or(has_standbys.then_some(STANDBY_WAIT_MAX));
                 self.lifecycle.announced(is_drained, wait, Instant::now());
             }
             event = event, if takes_events && self.lost.is_none() => {
@@ -162,11 +175,17 @@ impl Holder {
         self.announcing = Some(announce.boxed());
     }
 
-    /// Frees all partitions and removes the worker. The first poll ends every epoch.
+    /// Frees all partitions and removes the worker. The first poll ends every epoch that the host still holds.
     ///
     /// # Errors
     /// Fails like [`Ownership::leave`].
-    pub async fn leave(self) -> Result<(), Error> {
+    pub async fn leave(mut self) -> Result<(), Error> {
+        self.notify();
+        // The last reports may say that state was lost.
+        if let Some((_, outbox)) = self.registered.as_mut().filter(|_| self.lifecycle.is_finished())
+        {
+            drop(timeout(FLUSH_MAX, outbox.flush()).await);
+        }
         let left = self.ownership.leave().await;
         if let Some(lost) = self.lost {
             lost.close().await?;

@@ -10,18 +10,15 @@
 //! Invariants: a partition's epoch is monotonic. Nothing restarts in a released epoch, even if the
 //! change stream lags behind the release. The end of one epoch is reported before the next begins.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
-    Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record,
-    mutation::InternalMutation,
+    Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record, RecordValue as _,
+    Replicas, mutation::InternalMutation,
 };
 use quorate_proto::convert::WatchEvent;
 
-use super::{IncomingPartition, OwnedPartition, OwnershipEvent};
+use super::{IncomingPartition, OwnedPartition, OwnershipEvent, event::Following};
 use crate::{mirror::Mirror, session::Lease};
 
 /// The partitions that a worker owns under one session.
@@ -30,10 +27,13 @@ pub(super) struct Holdings {
     worker: Name,
     lease: Arc<Lease>,
     partitions: BTreeMap<PartitionId, Holding>,
-    /// The records of the owned partitions, and of those that move here.
+    /// The records of the owned partitions, of those that move here, and of the replicas that name the worker.
     mirror: Mirror,
-    /// The partitions that the worker warms up for. `None` if it never does.
-    pub(super) incoming: Option<BTreeSet<PartitionId>>,
+    /// The partitions that the worker warms up for, or is a standby of.
+    pub(super) incoming: BTreeMap<PartitionId, Option<Following>>,
+    pub(super) warms_up: bool,
+    /// Whether any of its partitions has had a standby.
+    pub(super) has_standbys: bool,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,9 @@ impl Holdings {
             lease,
             partitions: BTreeMap::new(),
             mirror: Mirror::default(),
-            incoming: None,
+            incoming: BTreeMap::new(),
+            warms_up: false,
+            has_standbys: false,
         }
     }
 
@@ -71,16 +73,36 @@ impl Holdings {
         let (worker, session) = (self.worker.clone(), self.lease.id());
         let is_own = |owner: &Owner| owner.worker == worker && owner.session == session;
         let owns = |record: &Record| matches!(record, Record::Partition(it) if it.owner.as_ref().is_some_and(is_own));
-        let warms_up = self.incoming.is_some();
+        let warms_up = self.warms_up;
         let moves_here = |record: &Record| matches!(record, Record::Partition(it) if warms_up && it.target.as_ref() == Some(&worker));
+        let names = |it: &Replicas| {
+            it.owner
+                .iter()
+                .chain(&it.target)
+                .chain(it.standbys.iter().map(|it| &it.worker))
+                .any(|it| *it == worker)
+        };
+        let mut changed = Vec::new();
         mirror.apply_filtered(
             event,
-            |it| owns(it) || moves_here(it),
-            |key, _, current| {
-                self.record(key, current.filter(|it| owns(it)), &mut events);
-                events.extend(self.warm_up(key, current));
-            },
+            |it| owns(it) || moves_here(it) || Replicas::of(it).is_some_and(names),
+            |key, _, _| changed.extend(key.as_partition().or_else(|| key.id::<Replicas>())),
         );
+        // A partition and its replicas change in one revision, and are read together.
+        for id in changed {
+            let get = |key: Key| mirror.records().get(&key).map(|it| &it.value);
+            let (current, replicas) =
+                (get(Key::partition(&id)), get(Key::of::<Replicas>(&id)).and_then(Replicas::of));
+            self.has_standbys |= replicas.is_some_and(|it| !it.standbys.is_empty());
+            match current.filter(|it| owns(it)) {
+                Some(Record::Partition(it)) => it
+                    .epoch
+                    .into_iter()
+                    .for_each(|epoch| self.owned(id.clone(), epoch, (it, replicas), &mut events)),
+                _ => self.ended(&id, &mut events),
+            }
+            events.extend(self.warm_up(id, current.and_then(Partition::of), replicas));
+        }
         self.mirror = mirror;
         events
     }
@@ -122,42 +144,47 @@ impl Holdings {
         self.partitions.values().for_each(|holding| holding.partition.revoke());
     }
 
-    /// Applies a partition's current record. `None` means that the worker does not own it.
-    fn record(&mut self, key: &Key, current: Option<&Record>, events: &mut Vec<OwnershipEvent>) {
-        let Some(id) = key.as_partition() else { return };
-        match current {
-            Some(Record::Partition(partition)) => {
-                if let Some(epoch) = partition.epoch {
-                    self.owned(id, epoch, partition, events);
-                }
-            }
-            _ => self.ended(&id, events),
-        }
-    }
-
-    /// Applies the current record of a partition that the worker owns or is the target of. `None` means neither.
-    fn warm_up(&mut self, key: &Key, current: Option<&Record>) -> Option<OwnershipEvent> {
-        let (id, incoming) = (key.as_partition()?, self.incoming.as_mut()?);
-        match current {
-            Some(Record::Partition(record))
-                if record.state == PartitionState::Assigned
-                    && record.target.as_ref() == Some(&self.worker) =>
-            {
-                let is_new = incoming.insert(id.clone());
-                is_new.then(|| {
-                    OwnershipEvent::WarmUp(IncomingPartition { id, record: record.clone() })
-                })
-            }
-            _ => (incoming.remove(&id) && current.is_none())
-                .then_some(OwnershipEvent::WarmUpCancelled(id)),
-        }
+    /// Starts, changes or ends a warm-up. `current` is the partition, if the worker owns it or is its target.
+    fn warm_up(
+        &mut self,
+        id: PartitionId,
+        current: Option<&Partition>,
+        replicas: Option<&Replicas>,
+    ) -> Option<OwnershipEvent> {
+        let known = self.incoming.remove(&id);
+        let as_standby = replicas.and_then(|it| {
+            let since = it.standbys.iter().find(|it| it.session == self.lease.id())?.since;
+            let owner =
+                it.owner.as_ref().map(|_| it.address.clone()).or_else(|| known.clone()??.owner);
+            Some((&it.processes, Some(Following { since, owner })))
+        });
+        let moving = current.filter(|it| {
+            it.state == PartitionState::Assigned && it.target.as_ref() == Some(&self.worker)
+        });
+        let Some((processes, following)) = as_standby.or(moving.map(|it| (&it.processes, None)))
+        else {
+            let is_cancelled = current.is_none()
+                || known.as_ref()?.is_some() && !self.partitions.contains_key(&id);
+            return (known.is_some() && is_cancelled)
+                .then_some(OwnershipEvent::WarmUpCancelled(id));
+        };
+        self.incoming.insert(id.clone(), following.clone());
+        (known.as_ref() != Some(&following)).then(|| {
+            let counts = replicas.map(|it| it.shard_counts.as_slice().into()).unwrap_or_default();
+            OwnershipEvent::WarmUp(IncomingPartition {
+                id,
+                processes: processes.as_slice().into(),
+                counts,
+                following,
+            })
+        })
     }
 
     fn owned(
         &mut self,
         id: PartitionId,
         epoch: Epoch,
-        record: &Arc<Partition>,
+        (record, replicas): (&Arc<Partition>, Option<&Replicas>),
         events: &mut Vec<OwnershipEvent>,
     ) {
         if let Some(known) = self.partitions.get(&id) {
@@ -170,12 +197,15 @@ impl Holdings {
             }
         }
         let before = self.partitions.remove(&id);
-        let partition = match &before {
+        let mut partition = match &before {
             Some(before) if before.partition.epoch() == epoch => {
                 before.partition.with_record(record.clone())
             }
             _ => OwnedPartition::new(id.clone(), epoch, record.clone(), self.lease.clone()),
         };
+        if let Some(replicas) = replicas {
+            partition.counts = replicas.shard_counts.as_slice().into();
+        }
         let phase = match record.state {
             PartitionState::Releasing | PartitionState::Deleted => Phase::ReleaseRequested,
             _ => Phase::Running,

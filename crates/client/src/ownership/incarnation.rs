@@ -1,6 +1,6 @@
 //! A worker during one session: watches the partitions it owns and releases stopped ones.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_core::{Filter, Kind, Name, PartitionId};
@@ -24,7 +24,8 @@ pub(super) struct Incarnation {
     worker: Name,
     session: Session,
     watch: Watch,
-    holdings: Holdings,
+    has_replicas: bool,
+    pub(super) holdings: Holdings,
     releases: FuturesUnordered<BoxFuture<'static, (OwnedPartition, Result<(), Error>)>>,
     /// Reports of finished warm-ups.
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
@@ -34,16 +35,23 @@ pub(super) struct Incarnation {
 
 impl Incarnation {
     /// Starts watching for a worker that is registered under `session`.
-    pub(super) fn new(client: Client, worker: Name, session: Session, warms_up: bool) -> Self {
-        let watch = watch(&client, &worker);
+    pub(super) fn new(
+        client: Client,
+        worker: Name,
+        session: Session,
+        warms_up: bool,
+        has_replicas: bool,
+    ) -> Self {
+        let watch = watch(&client, &worker, has_replicas);
         let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
-        holdings.incoming = warms_up.then(BTreeSet::new);
+        holdings.warms_up = warms_up;
         let (releases, events) = (FuturesUnordered::new(), VecDeque::new());
         Self {
             client,
             worker,
             session,
             watch,
+            has_replicas,
             holdings,
             releases,
             reports: FuturesUnordered::new(),
@@ -78,7 +86,7 @@ impl Incarnation {
                 event = self.watch.next() => match event {
                     Ok(event) => self.events.extend(self.holdings.apply(event)),
                     Err(error) => {
-                        self.watch = watch(&self.client, &self.worker);
+                        self.watch = watch(&self.client, &self.worker, self.has_replicas);
                         self.holdings.reset_snapshot();
                         return Err(error);
                     }
@@ -103,7 +111,7 @@ impl Incarnation {
 
     /// Starts reporting that the caller has warmed up for a partition.
     pub(super) fn ready(&mut self, id: &PartitionId) {
-        if !self.holdings.incoming.as_ref().is_some_and(|it| it.contains(id)) {
+        if !self.holdings.incoming.contains_key(id) {
             return;
         }
         let (partition, session) = (id.clone(), self.session.id());
@@ -149,8 +157,9 @@ pub(super) async fn close(session: &Session) {
     }
 }
 
-fn watch(client: &Client, worker: &Name) -> Watch {
-    let kinds = vec![Kind::Partition];
+fn watch(client: &Client, worker: &Name, has_replicas: bool) -> Watch {
+    let kinds =
+        [Kind::Partition].into_iter().chain(has_replicas.then_some(Kind::Replicas)).collect();
     let filter = Filter { kinds, worker: Some(worker.clone()), ..Filter::default() };
     let start = Start::Snapshot;
     client.watch(WatchOptions { start, filter, resync: true, ..WatchOptions::default() })

@@ -83,7 +83,7 @@
 //! This module must not know what processes are or how they run.
 
 pub(crate) mod calls;
-mod event;
+pub(crate) mod event;
 pub(crate) mod holder;
 mod holdings;
 mod incarnation;
@@ -99,6 +99,7 @@ use std::{fmt, time::Duration};
 use futures::future::BoxFuture;
 use quorate_core::{
     Epoch, Name, PartitionId, internal::LABEL_BYTES_MAX, internal::policy::WARM_UP_LABEL,
+    internal::status::Abilities,
 };
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until};
@@ -137,8 +138,14 @@ impl Client {
         let label = session.label.or(Some(label));
         let options = SessionOptions { label, ..session };
         let (client, worker) = (self.clone(), worker.clone());
-        let registration =
-            Registration { client, worker, profile, options, lock: None, reports_loads: false };
+        let registration = Registration {
+            client,
+            worker,
+            profile,
+            options,
+            lock: None,
+            abilities: Abilities::default(),
+        };
         let stage = Stage::Opening(registration.open(Duration::ZERO));
         Ownership { registration, stage, name_wait_timeout: Duration::ZERO }
     }
@@ -193,7 +200,7 @@ pub fn take_deleted(ownership: &mut Ownership) -> Vec<OwnedPartition> {
 /// The registration stage. Holds the calls in flight, so that [`Ownership::next`] is cancel safe.
 enum Stage {
     Opening(BoxFuture<'static, Result<Session, Error>>),
-    Registering(Session, BoxFuture<'static, Result<(), Error>>),
+    Registering(Session, BoxFuture<'static, Result<bool, Error>>),
     Registered(Box<Incarnation>),
 }
 
@@ -243,7 +250,8 @@ impl Ownership {
                         return Err(error);
                     }
                     let id = session.id();
-                    let registered = self.registration.incarnation(session);
+                    let registered =
+                        self.registration.incarnation(session, registered.unwrap_or(false));
                     self.stage = Stage::Registered(Box::new(registered));
                     self.name_wait_timeout = Duration::ZERO;
                     return Ok(OwnershipEvent::Registered(id));

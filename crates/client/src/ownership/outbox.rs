@@ -94,13 +94,26 @@ impl Outbox {
         self.queue.push_back(fact);
     }
 
+    /// Waits until all facts are stored or refused.
+    pub(super) async fn flush(&mut self) {
+        self.send_next();
+        while let Some(sending) = self.sending.take() {
+            sending.await;
+            self.send_next();
+        }
+    }
+
+    fn send_next(&mut self) {
+        if self.sending.is_none() && !self.queue.is_empty() {
+            let batch = self.queue.drain(..self.queue.len().min(REPORTS_MAX)).collect();
+            self.sending = Some(send(self.client.clone(), self.session, batch).boxed());
+        }
+    }
+
     /// Waits until the cluster has refused facts, as one does that is too old for them. Cancel safe.
     pub(super) async fn refused(&mut self) -> Vec<Fact> {
         loop {
-            if self.sending.is_none() && !self.queue.is_empty() {
-                let batch = self.queue.drain(..self.queue.len().min(REPORTS_MAX)).collect();
-                self.sending = Some(send(self.client.clone(), self.session, batch).boxed());
-            }
+            self.send_next();
             tokio::select! {
                 biased;
                 refused = when_some(self.sending.as_mut()) => {

@@ -18,6 +18,14 @@ pub struct OwnedPartition {
     epoch: Epoch,
     record: Arc<Partition>,
     permit: Arc<Permit>,
+    /// The counts that its shard set had had at the grant. Empty unless it was resized.
+    pub(super) counts: Arc<[u32]>,
+}
+
+/// Returns the counts that a partition's shard set had had at the grant. Empty unless it was resized.
+#[must_use]
+pub fn shard_counts(partition: &OwnedPartition) -> &[u32] {
+    &partition.counts
 }
 
 /// The permission to act, shared by all handles of one epoch.
@@ -39,7 +47,7 @@ impl OwnedPartition {
     ) -> Self {
         let permit =
             Arc::new(Permit { lease, revoked: watch::Sender::new(false), writes: Arc::default() });
-        Self { id, epoch, record, permit }
+        Self { id, epoch, record, permit, counts: Arc::default() }
     }
 
     /// Returns a handle for the same epoch with an updated record.

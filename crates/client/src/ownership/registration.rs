@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_core::{Name, internal::policy::WARM_UP_LABEL};
+use quorate_core::{
+    Name,
+    internal::{policy::WARM_UP_LABEL, replicas::RESIZABLE_LABEL, status::Abilities},
+};
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -31,8 +34,7 @@ pub(super) struct Registration {
     pub(super) profile: WorkerProfile,
     pub(super) options: SessionOptions,
     pub(super) lock: Option<Arc<RunLock>>,
-    /// Whether its partitions are loading until it reports them served.
-    pub(super) reports_loads: bool,
+    pub(super) abilities: Abilities,
 }
 
 impl Registration {
@@ -47,20 +49,22 @@ impl Registration {
     }
 
     /// Registers the worker under `session`, after `pause`. Waits up to `name_wait_timeout` for another
-    /// session to free the name.
+    /// session to free the name. Returns whether the worker must watch its replicas.
     pub(super) fn register(
         &self,
         session: &Session,
         pause: Duration,
         name_wait_timeout: Duration,
-    ) -> BoxFuture<'static, Result<(), Error>> {
-        let Self { client, worker, profile, lock, reports_loads, .. } = self.clone();
+    ) -> BoxFuture<'static, Result<bool, Error>> {
+        let Self { client, worker, mut profile, lock, abilities, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
             let (give_up, mut logged) = (Instant::now() + name_wait_timeout, false);
             lock.iter().for_each(|lock| lock.record(&client, session.id()));
-            let mut is_declared = !reports_loads;
+            let mut has_replicas =
+                abilities.keeps_standbys || profile.labels.contains_key(RESIZABLE_LABEL.0);
+            let mut is_declared = !abilities.reports_loads && !has_replicas;
             loop {
                 let retry_at = Instant::now() + RETRY_AFTER;
                 if let Some(lock) = &lock {
@@ -69,14 +73,18 @@ impl Registration {
                 }
                 let registered = async {
                     if !is_declared {
-                        if_supported(&client, Declare(session.id())).await?;
+                        if !if_supported(&client, Declare(session.id(), abilities.clone())).await? {
+                            // An older coordinator refuses that watch, and without it a split would go unnoticed.
+                            has_replicas = false;
+                            profile.labels.remove(RESIZABLE_LABEL.0);
+                        }
                         is_declared = true;
                     }
                     // Idempotent for the same session.
                     client.register_worker(&worker, &session, profile.clone()).await
                 };
                 let registered = registered.await;
-                let Err(error) = registered else { return Ok(()) };
+                let Err(error) = registered else { return Ok(has_replicas) };
                 let is_taken = error.reason() == Some(Reason::AlreadyExists);
                 if !session.is_valid() {
                     return Err(error);
@@ -96,12 +104,13 @@ impl Registration {
     }
 
     /// Creates the ownership state for a worker that is now registered under `session`.
-    pub(super) fn incarnation(&self, session: Session) -> Incarnation {
+    pub(super) fn incarnation(&self, session: Session, has_replicas: bool) -> Incarnation {
         Incarnation::new(
             self.client.clone(),
             self.worker.clone(),
             session,
             self.profile.labels.contains_key(WARM_UP_LABEL.0),
+            has_replicas,
         )
     }
 }

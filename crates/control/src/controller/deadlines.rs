@@ -10,7 +10,7 @@ use quorate_core::{
     Command, Settings, State,
     internal::{
         link::{LINKS_MAX, LinkCommand, troubled},
-        policy::{PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
+        policy::{Motion, PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
     },
 };
 use quorate_plan::Strategies;
@@ -47,21 +47,20 @@ impl Controller for Deadlines {
         let led_ms = now.elapsed_ms - self.leads_since_ms.unwrap_or(now.elapsed_ms);
         let (mut known, mut evicted) = (BTreeMap::new(), BTreeSet::new());
         let (mut advancing, mut acts) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let (mut motion, now_ms) = (Motion::of(state), now.unix_ms.max(state.time_ms()));
         for (id, record) in of_partitions(state) {
             let Some(partition) = state.partition(&id) else { continue };
             let options = || {
                 let known = known.entry(id.network.clone());
                 known.or_insert_with(|| ownership_options(state, &id.network)).clone()
             };
-            let reason = match due(
-                state,
-                (&id, partition, record),
-                options,
-                now.unix_ms.max(state.time_ms()),
-            ) {
+            let reason = match due(state, (&id, partition, record), options, now_ms) {
                 None => continue,
                 Some(PolicyStep::CancelMove) => "the target of a warm-up accepts no partitions",
-                Some(PolicyStep::Release) => "a warm-up has timed out",
+                Some(PolicyStep::Release) if !motion.admit(state, &id, now_ms) => continue,
+                Some(PolicyStep::Release) => {
+                    "the wait for a warm-up, a standby or its group is over"
+                }
                 Some(PolicyStep::Forget) => "former owners, crashes and errors are forgotten",
                 Some(PolicyStep::Evict(ms)) => {
                     let owner = partition.owner.as_ref().filter(|_| led_ms >= ms);
@@ -75,15 +74,13 @@ impl Controller for Deadlines {
             };
             advancing.entry(reason).or_default().push(id);
         }
-        let size = PARTITIONS_MAX
-            .min(usize::try_from(state.settings().command_changes_max).unwrap_or(usize::MAX));
         for (reason, ids) in advancing {
             acts.extend(
-                ids.chunks(size)
+                ids.chunks(batch_size(state))
                     .map(|ids| act(PolicyCommand::Advance(ids.to_vec()), reason.to_owned())),
             );
         }
-        acts.extend(forget_links(state, now.unix_ms.max(state.time_ms())));
+        acts.extend(forget_links(state, now_ms));
         Ok(acts)
     }
 }
@@ -98,6 +95,11 @@ fn forget_links(state: &State, now_ms: u64) -> Option<Action> {
     })
 }
 
-fn act(command: PolicyCommand, reason: String) -> Action {
+/// Returns how many partitions one command may change.
+pub(super) fn batch_size(state: &State) -> usize {
+    PARTITIONS_MAX.min(usize::try_from(state.settings().command_changes_max).unwrap_or(usize::MAX))
+}
+
+pub(super) fn act(command: PolicyCommand, reason: String) -> Action {
     Action { command: Command::Policy(command), reason, tally: ActionCount::Planned(Vec::new()) }
 }

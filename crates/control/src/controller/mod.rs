@@ -27,6 +27,7 @@ mod janitor;
 #[cfg(test)]
 mod leader_changes;
 mod partitioner;
+mod replicator;
 mod runner;
 pub mod scaler;
 mod timeline;
@@ -49,6 +50,7 @@ pub(crate) fn start(
     let with = (here, clock, stop);
     keep::<assigner::Assigner>(tasks, with);
     keep::<deadlines::Deadlines>(tasks, with);
+    keep::<replicator::Replicator>(tasks, with);
     keep::<balancer::Balancer>(tasks, with);
     keep::<balancer::JoinBalancer>(tasks, with);
     keep::<connection_manager::ConnectionManager>(tasks, with);

@@ -206,7 +206,8 @@ impl PolicyCommand {
             Self::Ready(id, session) => {
                 (vec![Need::of(Right::Write, Key::partition(id))], vec![*session])
             }
-            Self::Declare(session) | Self::Crashed(session) => (vec![], vec![*session]),
+            Self::Resize(set, _) => (vec![Need::of(Right::Admin, Key::network(set))], vec![]),
+            Self::Declare(session, _) | Self::Crashed(session) => (vec![], vec![*session]),
             Self::Report(session, reports) => {
                 let needs =
                     reports.iter().map(|(id, _)| Need::of(Right::Write, Key::partition(id)));
@@ -215,7 +216,7 @@ impl PolicyCommand {
             Self::Stop { worker, session, warms_up: _ } => {
                 (vec![Need::of(Right::Write, Key::worker(worker))], vec![*session])
             }
-            Self::Advance(_) | Self::Enforce(_) => {
+            Self::Advance(_) | Self::Enforce(_) | Self::Replicate(_) => {
                 (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
             }
         }

@@ -13,7 +13,7 @@ use crate::{
     key::{Key, KeyRange, PartitionId},
     level::{Level, WITH_POLICIES},
     name::Name,
-    policy::{PolicyId, PolicyRecord},
+    policy::{Motion, PolicyId, PolicyRecord},
     record::{Record, Versioned},
     reply::KeyedRecord,
     setting::Settings,
@@ -36,6 +36,8 @@ pub(super) struct Draft<'a> {
     pub(super) deadlines: BTreeMap<Key, Deadline>,
     /// The ownership options of the networks that the command has looked at.
     options: BTreeMap<Name, OwnershipOptions>,
+    /// The members of groups that are in motion, once the command has asked.
+    pub(super) motion: Option<Motion>,
 }
 
 impl<'a> Draft<'a> {
@@ -49,6 +51,7 @@ impl<'a> Draft<'a> {
             policies: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             options: BTreeMap::new(),
+            motion: None,
         }
     }
 

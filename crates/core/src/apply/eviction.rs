@@ -8,7 +8,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{draft::Draft, exactly_once::expired, worker};
+use super::{draft::Draft, exactly_once::expired, policy::Patience, worker};
 use crate::{
     id::SessionId,
     key::Key,
@@ -44,7 +44,7 @@ pub(super) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply,
     if !is_evicted(draft.state(), id) {
         draft.put(&Key::session(id), Record::Session(session.clone()));
         for name in draft.bound_to(id).iter().filter_map(Key::id::<Worker>) {
-            worker::drain_at_once(draft, &name);
+            worker::begin_drain(draft, &name, Patience::None);
         }
     }
     Ok(Reply::Evict { id, ttl_ms: session.ttl_ms })

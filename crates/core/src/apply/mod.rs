@@ -27,10 +27,12 @@ mod lease;
 mod link;
 mod member;
 mod network;
-mod ownership;
+pub(crate) mod ownership;
 mod policy;
 mod pool;
+mod replicas;
 mod requirement;
+mod resize;
 mod scale;
 mod session;
 mod status;
@@ -282,6 +284,7 @@ fn evaluate(
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
     connection::update_statuses(&mut draft);
+    replicas::settle(&mut draft);
     let (policies, deadlines) = (mem::take(&mut draft.policies), mem::take(&mut draft.deadlines));
     let effects = Effects { changes: draft.into_changes(), policies, deadlines };
     check_changes(state, command, origin, &effects)?;
@@ -337,7 +340,7 @@ fn is_bounded(command: &Command) -> bool {
 }
 
 /// Bounds the changes of one command, because a revision is never split across messages. Throughput
-/// records, statuses, links and described partitions are deleted with their partitions and do not count; otherwise a
+/// records, statuses, links, replicas and described partitions are deleted with their partitions and do not count; otherwise a
 /// network could grow too large to delete. Nor do the options entry of a deleted network, and the connections
 /// that a worker's new address restarts.
 fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result<(), Rejection> {
@@ -347,7 +350,8 @@ fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result
         | Kind::Described
         | Kind::PartitionStatus
         | Kind::AllocationStatus
-        | Kind::Link => true,
+        | Kind::Link
+        | Kind::Replicas => true,
         Kind::ConnectionStatus => matches!(command, Command::RegisterWorker(_)),
         Kind::Entry if has_unlimited_deletes(state, command) => change.current.is_none(),
         Kind::Entry => matches!(command, Command::DeleteNetwork { .. }),

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{draft::Draft, ownership, policy, pool, requirement};
+use super::{draft::Draft, ownership, policy, pool, requirement, resize};
 use crate::{
     command::ApplyNetwork,
     connection::Connection,
@@ -55,6 +55,9 @@ pub(super) fn store(
     described: Option<&DescribedPartitions>,
 ) -> Result<(ApplyOutcome, Generation), Rejection> {
     let made = make(draft, network)?;
+    if made.0 == ApplyOutcome::Updated {
+        resize::refuse_if_resized(draft.state(), &network.name)?;
+    }
     let key = Key::of::<DescribedPartitions>(&network.name);
     let in_force = DescribedPartitions::from_policy(&network.spec.policy);
     match described.filter(|it| **it != in_force).map(|it| Record::Described(Arc::new(it.clone())))
@@ -66,7 +69,7 @@ pub(super) fn store(
     Ok(made)
 }
 
-fn make(
+pub(super) fn make(
     draft: &mut Draft<'_>,
     command: &ApplyNetwork,
 ) -> Result<(ApplyOutcome, Generation), Rejection> {

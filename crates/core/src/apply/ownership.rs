@@ -11,7 +11,7 @@
 //!
 //! During a warm-up, a partition stays assigned and already has its target.
 //!
-//! Invariants: only an unowned partition is granted, and only to a worker that is active, has the
+//! Invariants: only an unowned partition is granted, and only to a worker that is active or has its last ready copy, has the
 //! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
 //! its partitions, and holds the named session. Each grant has a new epoch, the revision of the
 //! grant (changing an owned partition's processes also starts one: see `network`). No worker is
@@ -27,8 +27,9 @@ use super::{
     allocation,
     anti_affinity::GroupMembers,
     draft::Draft,
+    eviction::is_evicted,
     policy::{self, Ending},
-    status,
+    replicas, status,
     worker::{unknown, worker},
 };
 use crate::{
@@ -43,11 +44,13 @@ use crate::{
     name::Name,
     plan::{Basis, counts_on},
     policy::{PolicyId, PolicyRecord},
-    record::{Partition, PartitionState, Record, Worker, WorkerState},
+    record::{Owner, Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
+    replicas::{of_partition as replicas_of, promotable, standbys_of},
     reply::Reply,
     served::serves,
     size,
+    state::State,
     sums::Sums,
     unsettled::{owned_by, unsettled},
 };
@@ -63,7 +66,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else { continue };
         let takes = worker(draft, &owner.worker).is_some_and(|worker| {
-            worker.state == WorkerState::Active
+            (worker.state == WorkerState::Active
+                || last_copy(draft.state(), id).as_ref() == Some(owner))
                 && worker.session == Some(owner.session)
                 && lacks(&worker, &partition).is_none()
                 && serves(draft.state(), &worker, &id.network)
@@ -73,6 +77,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         });
         if !takes
             || partition.state != PartitionState::Unassigned
+            || replicas_of(draft.state(), id).is_some_and(|it| it.parent.is_some())
             || groups.find_conflict(draft, id, &partition, &owner.worker).is_some()
         {
             continue;
@@ -86,10 +91,16 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         };
         groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
-        put(draft, &key, granted_to);
+        put(draft, &key, granted_to.clone());
+        if partition.epoch.is_some() {
+            policy::note_motion(draft, id, &partition);
+        }
         let now_ms = draft.state().time_ms();
         draft.remember(PolicyId::Partition(id.clone()), |it| it.granted(&owner.worker, now_ms));
         status::granted(draft, id, owner);
+        if draft.state().worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining) {
+            policy::begin_warm_up(draft, id, &granted_to, None);
+        }
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
     }
     let mut changed = 0;
@@ -98,6 +109,19 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         changed += u32::try_from(added).unwrap_or(u32::MAX);
     }
     Ok(Reply::Changed { changed })
+}
+
+/// Returns the standby that a partition was released for, if that has begun to drain since and is its last ready copy. It
+/// is granted the partition all the same, and its drain waits for the next standby.
+#[must_use]
+pub fn last_copy(state: &State, id: &PartitionId) -> Option<Owner> {
+    let record = replicas_of(state, id)?;
+    let standby = record
+        .standbys
+        .iter()
+        .find(|it| it.is_ready && Some(&it.worker) == record.target.as_ref())?;
+    (promotable(state, id).is_empty() && !is_evicted(state, standby.session))
+        .then(|| Owner { worker: standby.worker.clone(), session: standby.session })
 }
 
 /// Returns whether a worker has capacity for its current partitions plus this one. Resources that
@@ -174,6 +198,9 @@ pub(super) fn move_partitions(
         let Some(partition) = partition(draft, &key) else {
             return Err(Rejection::new(Reason::NotFound, format!("no partition {id}")));
         };
+        let target = &target
+            .clone()
+            .map_or_else(|| standby_target(draft, id, &partition), |it| Ok(Some(it)))?;
         if let Some(target) = target {
             takes_partition(draft, target, id, &partition)?;
             // The leader's plans may swap zones.
@@ -197,6 +224,9 @@ pub(super) fn move_partitions(
             {
                 u32::from(policy::begin_warm_up(draft, id, &partition, target.as_ref()))
             }
+            (_, Some(_)) if *basis != Basis::default() && !policy::admit(draft, id, &partition) => {
+                0
+            }
             (_, Some(owner)) => u32::from(request_release(draft, &key, &owner, target.as_ref())),
             (_, None) if partition.target != *target => {
                 put(draft, &key, Partition { target: target.clone(), ..(*partition).clone() });
@@ -210,10 +240,25 @@ pub(super) fn move_partitions(
         if let Some(after) = self::partition(draft, &key) {
             groups.changed(id, &partition, &after);
         }
-        targets.extend(target.as_ref().filter(|_| changed > before && !stays));
+        targets.extend(target.clone().filter(|_| changed > before && !stays));
     }
     fit(draft, &targets)?;
     Ok(Reply::Changed { changed })
+}
+
+/// Returns where a partition goes that is moved without a target: to a standby, if its network has them.
+fn standby_target(
+    draft: &mut Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+) -> Result<Option<Name>, Rejection> {
+    if !replicas::waits_for_standby(draft, id, partition) {
+        return Ok(None);
+    }
+    let best = standbys_of(draft.state(), id).iter().min_by_key(|it| (it.is_leaving, !it.is_ready));
+    let message = || format!("partition {id} has no standby to move to: name a worker");
+    best.map(|it| Some(it.worker.clone()))
+        .ok_or_else(|| Rejection::new(Reason::PreconditionFailed, message()))
 }
 
 /// Checks that `target`, or its zone if `is_strict`, has no other partition of the same anti-affinity groups.
@@ -292,7 +337,7 @@ fn why_not_run(draft: &Draft<'_>, session: SessionId, id: &PartitionId) -> Optio
 
 /// Checks that the target worker exists, is active, and has the labels, components and permission
 /// for the partition.
-fn takes_partition(
+pub(super) fn takes_partition(
     draft: &Draft<'_>,
     target: &Name,
     id: &PartitionId,
@@ -335,12 +380,12 @@ struct ExpectedLoad {
 
 /// Checks that each target has capacity for the partitions it owns plus all that are moving to it.
 /// Otherwise the excess would go to another worker or stay unassigned.
-fn fit(draft: &Draft<'_>, targets: &BTreeSet<&Name>) -> Result<(), Rejection> {
+fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
     if targets.is_empty() {
         return Ok(());
     }
     let mut to: BTreeMap<&Name, ExpectedLoad> =
-        targets.iter().map(|target| (*target, ExpectedLoad::default())).collect();
+        targets.iter().map(|target| (target, ExpectedLoad::default())).collect();
     let moving = unsettled::<Partition>(draft.state()).filter(|(.., it)| it.target.is_some());
     let moved = draft.changes().iter().map(|change| &change.key);
     for key in moving.map(|(key, ..)| key).chain(moved).collect::<BTreeSet<_>>() {
@@ -412,6 +457,7 @@ pub(super) fn request_release(
         if let Some(id) = key.as_partition().filter(|_| partition.state == PartitionState::Assigned)
         {
             let now_ms = draft.state().time_ms();
+            policy::note_motion(draft, &id, &partition);
             draft.remember(PolicyId::Partition(id), |record| record.moving_ms = Some(now_ms));
         }
         if planted(Mutation::MoveWithoutRelease) {

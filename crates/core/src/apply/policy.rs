@@ -8,7 +8,7 @@ use super::{
     draft::Draft,
     eviction::{self, Eviction},
     ownership::{self, cancel_move, lacks, partition, request_release},
-    session, status,
+    replicas, resize, session, status,
     worker::{self, worker},
 };
 use crate::{
@@ -16,14 +16,16 @@ use crate::{
     id::SessionId,
     key::{Key, PartitionId},
     kind::RecordValue as _,
+    level::WITH_REPLICAS,
     name::Name,
     plan::{Basis, counts_on},
     policy::{
-        PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_stopping, is_warming_up,
-        of_partition, of_partitions, warms_up,
+        Motion, PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_stopping,
+        is_warming_up, of_partition, of_partitions, warms_up,
     },
     record::{Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
+    replicas::successor,
     reply::Reply,
     served::serves,
 };
@@ -60,7 +62,11 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         }),
         PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
         PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
-        PolicyCommand::Declare(session) => status::declare(draft, *session),
+        PolicyCommand::Declare(session, abilities) => status::declare(draft, *session, abilities),
+        PolicyCommand::Replicate(steps) => {
+            Ok(count(steps.iter().map(|(id, it)| replicas::step(draft, id, it))))
+        }
+        PolicyCommand::Resize(set, count) => resize::resize(draft, set, *count),
         PolicyCommand::Report(session, reports) => status::report(draft, *session, reports),
         PolicyCommand::Stop { worker, session, warms_up } => {
             worker::stop(draft, (worker, *session), *warms_up)
@@ -213,6 +219,7 @@ pub(super) fn ownership_ended(
     let state = draft.state();
     let owner = partition.owner.as_ref().filter(|_| partition.state != PartitionState::Deleted);
     let Some(owner) = owner else { return false };
+    note_motion(draft, &id, partition);
     let worker = state.worker(&owner.worker);
     let drains = worker.is_some_and(|it| it.state == WorkerState::Draining);
     let is_moving = partition.state == PartitionState::Releasing || partition.target.is_some();
@@ -233,6 +240,24 @@ pub(super) fn ownership_ended(
     stays
 }
 
+/// Records that a member of an anti-affinity group has begun a stage of a move.
+pub(super) fn note_motion(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) {
+    if !partition.apart.is_empty() {
+        let now_ms = draft.state().time_ms();
+        draft.remember_since(WITH_REPLICAS, PolicyId::Partition(id.clone()), |it| {
+            it.moved_ms = Some(now_ms)
+        });
+    }
+}
+
+/// Takes the budget of a partition's groups for its release. Returns false if another member has it.
+pub(super) fn admit(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
+    let state = draft.state();
+    partition.apart.is_empty()
+        || state.level() < WITH_REPLICAS
+        || draft.motion.get_or_insert_with(|| Motion::of(state)).admit(state, id, state.time_ms())
+}
+
 /// Returns whether a move must wait for its target.
 pub(super) fn needs_warm_up(
     draft: &mut Draft<'_>,
@@ -243,6 +268,7 @@ pub(super) fn needs_warm_up(
     partition.state == PartitionState::Assigned
         && worker(draft, target).is_some_and(|it| warms_up(&it))
         && draft.options(&id.network).warm_up_ms.is_some()
+        || replicas::waits_for_standby(draft, id, partition)
 }
 
 /// Starts a warm-up, or changes its target. Returns whether the partition has changed.
@@ -252,12 +278,13 @@ pub(super) fn begin_warm_up(
     partition: &Partition,
     target: Option<&Name>,
 ) -> bool {
+    let changes = partition.target.as_ref() != target;
     // One timeout covers all targets of a move.
     let (continues, now_ms) = (is_warming_up(draft.state(), partition), draft.state().time_ms());
     draft.remember(PolicyId::Partition(id.clone()), |record| {
         record.moving_ms = record.moving_ms.filter(|_| continues).or(Some(now_ms));
+        record.is_warm &= continues && !changes;
     });
-    let changes = partition.target.as_ref() != target;
     if changes {
         let warming = Partition { target: target.cloned(), ..partition.clone() };
         ownership::put(draft, &Key::partition(id), warming);
@@ -268,8 +295,17 @@ pub(super) fn begin_warm_up(
 /// Requests the release of a partition that is warming up. Returns whether it was.
 fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
     let owner = partition.owner.as_ref().filter(|_| is_warming_up(draft.state(), partition));
-    let (key, target) = (Key::partition(id), partition.target.as_ref());
+    let (key, target) =
+        (Key::partition(id), successor(draft.state(), id, partition).or(partition.target.as_ref()));
     owner.is_some_and(|owner| request_release(draft, &key, &owner.worker, target))
+}
+
+/// Ends the wait for a target. The release may still wait for a standby, or for the partition's group.
+pub(super) fn warmed_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
+    match !replicas::waits_for_standby(draft, id, partition) && admit(draft, id, partition) {
+        true => end_warm_up(draft, id, partition),
+        false => draft.remember(PolicyId::Partition(id.clone()), |it| it.is_warm = true),
+    }
 }
 
 fn ready(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId) -> bool {
@@ -277,7 +313,7 @@ fn ready(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId) -> bool {
     let Some(partition) = state.partition(id) else { return false };
     let target = partition.target.as_ref().and_then(|name| state.worker(name));
     target.is_some_and(|it| it.session == Some(session) && it.state == WorkerState::Active)
-        && end_warm_up(draft, id, partition)
+        && warmed_up(draft, id, partition)
 }
 
 fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
@@ -291,7 +327,9 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     let Some(partition) = state.partition(id) else { return false };
     match step(draft, id) {
         Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
-        Some(PolicyStep::Release) => end_warm_up(draft, id, partition),
+        Some(PolicyStep::Release) => {
+            admit(draft, id, partition) && end_warm_up(draft, id, partition)
+        }
         Some(PolicyStep::Forget) => {
             let forgot = draft.remember(PolicyId::Partition(id.clone()), |record| {
                 *record = record.pruned(state, (id, partition), state.time_ms());
@@ -303,29 +341,49 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     }
 }
 
-/// For one drain: whether another worker could warm up for each network.
+/// What the partitions of a draining worker may wait for. Each includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Patience {
+    None,
+    Standbys,
+    /// Also warm-ups, and the other members of their groups.
+    All,
+}
+
+/// For one drain: whether another worker could take the partitions of each network, and whether one could warm up.
 #[derive(Default)]
-pub(super) struct Successors(BTreeMap<Name, bool>);
+pub(super) struct Successors(BTreeMap<(Name, bool), bool>);
 
 impl Successors {
-    /// Leaves a partition with its draining owner until the balancer has chosen a target and that has warmed up. Returns
-    /// false if it must be released now.
-    pub(super) fn defer_release(&mut self, draft: &mut Draft<'_>, key: &Key, owner: &Name) -> bool {
+    /// Leaves a partition with its draining owner until its release is [`due`]. Returns false if it must be released now.
+    pub(super) fn defer_release(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (key, owner): (&Key, &Name),
+        patience: Patience,
+    ) -> bool {
         let state = draft.state();
         let Some((id, partition)) = key.as_partition().zip(partition(draft, key)) else {
             return false;
         };
-        let could_warm_up = |(name, worker): (Name, &Worker)| {
-            name != *owner
-                && worker.state == WorkerState::Active
-                && warms_up(worker)
-                && lacks(worker, &partition).is_none()
-                && serves(state, worker, &id.network)
+        let is_own = partition.owner.as_ref().is_some_and(|it| it.worker == *owner);
+        if !is_own || partition.state != PartitionState::Assigned || patience == Patience::None {
+            return false;
+        }
+        let mut exists = |must_warm_up: bool| {
+            let could_follow = |(name, worker): (Name, &Worker)| {
+                name != *owner
+                    && worker.state == WorkerState::Active
+                    && (warms_up(worker) || !must_warm_up)
+                    && lacks(worker, &partition).is_none()
+                    && serves(state, worker, &id.network)
+            };
+            let known = self.0.entry((id.network.clone(), must_warm_up));
+            patience == Patience::All && *known.or_insert_with(|| state.all().any(could_follow))
         };
-        let is_deferred = partition.state == PartitionState::Assigned
-            && partition.owner.as_ref().is_some_and(|it| it.worker == *owner)
-            && draft.options(&id.network).warm_up_ms.is_some()
-            && *self.0.entry(id.network.clone()).or_insert_with(|| state.all().any(could_warm_up));
+        let is_deferred = replicas::waits_for_standby(draft, &id, &partition)
+            || draft.options(&id.network).warm_up_ms.is_some() && exists(true)
+            || !admit(draft, &id, &partition) && exists(false);
         if is_deferred {
             begin_warm_up(draft, &id, &partition, partition.target.as_ref());
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Stamp, allocation, connection, crash, draft::Draft, exactly_once::expired, ownership,
-    policy::Ending, validate, worker,
+    policy::Ending, replicas, validate, worker,
 };
 use crate::{
     command::Origin,
@@ -95,6 +95,7 @@ pub(crate) fn end_all(state: &State) -> Vec<Change> {
         end(&mut draft, id, Ending::Stopped);
     }
     connection::update_statuses(&mut draft);
+    replicas::settle(&mut draft);
     draft.into_changes()
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::{
     draft::Draft,
-    ownership::{self, cancel_move, partition, request_release},
-    policy::Ending,
-    session,
+    ownership::{self, cancel_move, partition},
+    policy::{self, Ending},
+    replicas, session,
 };
 use crate::{
     id::SessionId,
@@ -19,13 +19,20 @@ use crate::{
     record::{Owner, Partition, PartitionState, Record, WorkerState},
     rejection::Rejection,
     reply::Reply,
-    status::{ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report},
+    status::{Abilities, ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report},
 };
 
-/// Records that a session's partitions are loading until it reports them served.
-pub(super) fn declare(draft: &mut Draft<'_>, session: SessionId) -> Result<Reply, Rejection> {
+/// Records what a session's worker can do.
+pub(super) fn declare(
+    draft: &mut Draft<'_>,
+    session: SessionId,
+    abilities: &Abilities,
+) -> Result<Reply, Rejection> {
     session::require(draft, session)?;
-    let is_new = draft.remember(PolicyId::Session(session), |it| it.loads.is_reported = true);
+    let is_new = draft.remember(PolicyId::Session(session), |it| {
+        it.loads.is_reported |= abilities.reports_loads;
+        it.keeps_standbys |= abilities.keeps_standbys;
+    });
     Ok(Reply::Changed { changed: is_new.into() })
 }
 
@@ -56,10 +63,15 @@ fn apply(
     id: &PartitionId,
     report: &Report,
 ) -> Option<bool> {
+    if let Some(is_news) = replicas::report(draft, session, id, report) {
+        return Some(is_news);
+    }
     let found = partition(draft, &Key::partition(id))?;
     let owner = found.owner.as_ref().filter(|_| found.state != PartitionState::Deleted)?;
     let owns = |epoch| (owner.session == session && found.epoch == Some(epoch)).then_some(());
     Some(match report {
+        Report::Standby(..) => false,
+        Report::Lagging(epoch, who) => owns(*epoch).map(|()| replicas::lagging(draft, id, who))?,
         Report::Serving(epoch) => owns(*epoch).map(|()| serving(draft, id, owner))?,
         Report::Failed(epoch, error) => owns(*epoch).map(|()| failed(draft, id, owner, error))?,
         Report::SaveFailed(epoch, error) => {
@@ -79,6 +91,13 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
         return false;
     }
     draft.remember(PolicyId::Session(owner.session), |it| it.loads.succeeded(now_ms));
+    if draft
+        .state()
+        .partition(id)
+        .is_some_and(|it| it.state == PartitionState::Assigned && !it.apart.is_empty())
+    {
+        draft.remember(PolicyId::Partition(id.clone()), |it| it.moved_ms = None);
+    }
     let (state, worker) = (OwnerState::Serving, Some(owner.worker.clone()));
     put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
     forget_error(draft, id);
@@ -137,12 +156,12 @@ fn preload_failed(
     draft.remember(PolicyId::Partition(id.clone()), |it| it.failures.add(session, now_ms));
     match is_active(draft, &owner.worker) && !has_failed {
         true => cancel_move(draft, &key, partition),
-        false => request_release(draft, &key, &owner.worker, partition.target.as_ref()),
+        false => policy::warmed_up(draft, id, partition),
     }
 }
 
 /// Counts a failed load against a session, unless the partition has just failed elsewhere too.
-fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
+pub(super) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
     if draft.policy(id).failures.count == 0 {
         let now_ms = draft.state().time_ms();
         draft.remember(PolicyId::Session(session), |it| it.loads.failed(error, now_ms));

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{draft::Draft, lease};
 use crate::{
     key::{AllocationId, Key},
-    lease::{PoolUnits, Units, units_of},
+    lease::{PoolUnits, Units, unit_variables, units_of},
     name::Name,
     record::Record,
     rejection::{Reason, Rejection},
@@ -75,6 +75,16 @@ fn validate(units: &Units) -> Result<(), Rejection> {
     if units.values().map(Vec::len).sum::<usize>() > UNITS_MAX {
         return Err(Rejection::invalid("units", format!("at most {UNITS_MAX} in a pool")));
     }
+    if unit_variables(units)
+        .into_iter()
+        .map(|(variable, _)| variable)
+        .collect::<BTreeSet<_>>()
+        .len()
+        < units.len()
+    {
+        let rule = "resources whose names differ in more than case and punctuation, since each names a variable";
+        return Err(Rejection::invalid("units", rule));
+    }
     for (resource, names) in units {
         let invalid = |rule: String| Err(Rejection::invalid(format!("units[{resource}]"), rule));
         let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-:/@".contains(it);
@@ -86,7 +96,7 @@ fn validate(units: &Units) -> Result<(), Rejection> {
                 ));
             }
             if !seen.insert(name) {
-                return invalid(format!("not {name} twice"));
+                return invalid(format!("distinct names, but {name} is listed twice"));
             }
         }
     }

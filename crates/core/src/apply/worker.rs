@@ -9,7 +9,7 @@ use super::{
     draft::Draft,
     exactly_once::expired,
     ownership,
-    policy::{self, Ending, Successors},
+    policy::{self, Ending, Patience, Successors},
     session,
     validate::ADDRESS_BYTES_MAX,
 };
@@ -85,19 +85,12 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     if worker.state == WorkerState::Down {
         return Err(Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")));
     }
-    let mut changed = 0;
-    if !drain {
-        draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
-        set_state(draft, name, WorkerState::Active);
-    } else if set_state(draft, name, WorkerState::Draining) {
-        let mut successors = Successors::default();
-        for key in worker.session.map(|id| draft.bound_to(id)).unwrap_or_default() {
-            let is_deferred = successors.defer_release(draft, &key, name);
-            changed +=
-                u32::from(is_deferred || ownership::request_release(draft, &key, name, None));
-        }
+    if drain {
+        return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::All) });
     }
-    Ok(Reply::Changed { changed })
+    draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
+    set_state(draft, name, WorkerState::Active);
+    Ok(Reply::Changed { changed: 0 })
 }
 
 /// Drains a worker that is about to stop. One that was drained before is not expected back.
@@ -111,20 +104,20 @@ pub(super) fn stop(
         return Ok(Reply::Changed { changed: 0 });
     }
     draft.remember(PolicyId::Session(session), |record| record.is_stopping = true);
-    match warms_up {
-        true => drop(drain(draft, name, true)?),
-        false => drain_at_once(draft, name),
-    }
+    begin_drain(draft, name, if warms_up { Patience::All } else { Patience::Standbys });
     Ok(Reply::Changed { changed: 1 })
 }
 
-/// Drains a live worker without waiting for any warm-up.
-pub(super) fn drain_at_once(draft: &mut Draft<'_>, name: &Name) {
+/// Drains a live worker, unless it drains already. Counts the partitions that are to move.
+pub(super) fn begin_drain(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let is_new = set_state(draft, name, WorkerState::Draining);
     let session = worker(draft, name).and_then(|it| it.session);
+    let (mut successors, mut moving) = (Successors::default(), 0);
     for key in session.filter(|_| is_new).map(|id| draft.bound_to(id)).unwrap_or_default() {
-        ownership::request_release(draft, &key, name, None);
+        let is_deferred = successors.defer_release(draft, (&key, name), patience);
+        moving += u32::from(is_deferred || ownership::request_release(draft, &key, name, None));
     }
+    moving
 }
 
 /// Returns whether the state has changed.

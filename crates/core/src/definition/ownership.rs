@@ -5,11 +5,12 @@ use serde::{Deserialize, Serialize};
 use crate::{
     extensible::{Since, extensible},
     key::Key,
-    level::WITH_POLICIES,
+    level::{WITH_POLICIES, WITH_REPLICAS},
     name::Name,
     network::options_key,
     policy::MEMORY_MS,
     record::Entry,
+    replicas::STANDBYS_MAX,
     state::State,
 };
 
@@ -27,6 +28,8 @@ extensible! {
         3 => release_deadline_ms: Option<u64>, since WITH_POLICIES;
         /// Whether the members of an anti-affinity group may share a zone.
         4 => spread: Spread, since WITH_POLICIES;
+        /// How many other workers follow the owner of each partition, at most 4.
+        5 => standbys: u32, since WITH_REPLICAS;
     }
 }
 
@@ -69,5 +72,6 @@ pub fn ownership_options(state: &State, network: &Name) -> OwnershipOptions {
         it.durations().iter().flat_map(|(_, ms)| ms).all(|ms| (1..=HOLD_MS_MAX).contains(ms))
     };
     let options = part.map(|it| it.ownership).filter(is_valid);
-    options.filter(|_| state.level() >= WITH_POLICIES).unwrap_or_default()
+    let options = options.filter(|_| state.level() >= WITH_POLICIES).unwrap_or_default();
+    OwnershipOptions { standbys: options.standbys.min(STANDBYS_MAX), ..options }
 }

@@ -15,6 +15,7 @@ use crate::{
     extensible::Fields,
     record::{NetworkSpec, Process},
     rejection::Rejection,
+    replicas::STANDBYS_MAX,
     shard::{ID_BYTES_MAX, SHARDS_MAX, logical_id},
 };
 
@@ -60,6 +61,8 @@ pub fn validate_options(options: &NetworkOptions, spec: &NetworkSpec) -> Result<
     for (name, ms) in options.ownership.durations() {
         in_range("options.ownership", name, ms, HOLD_MS_MAX)?;
     }
+    let standbys = Some(options.ownership.standbys).filter(|it| *it > 0);
+    in_range("options.ownership", "standbys", standbys, STANDBYS_MAX)?;
     if options.wait_for_grant && spec.policy.pool.is_none() {
         return Err(Rejection::invalid("options.wait_for_grant", "requires policy.pool"));
     }

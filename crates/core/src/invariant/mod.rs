@@ -22,6 +22,7 @@ mod allocation;
 mod connection;
 mod link;
 mod network;
+mod replicas;
 mod session;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -84,6 +85,7 @@ impl State {
         link::check(self, &mut report);
         session::check(self, &mut report);
         allocation::check(self, &mut report);
+        replicas::check(self, &mut report);
         for (id, _) in crate::policy::of_partitions(self) {
             let is_live = self.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted);
             report.require(is_live, &id, format_args!("a policy record has its partition"));

@@ -34,7 +34,7 @@ use crate::{
     lease::{AllocationStatus, PoolUnits},
     level::{
         Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LEASES,
-        WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
+        WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
     },
     link::{Link, LinkId},
     name::Name,
@@ -46,6 +46,7 @@ use crate::{
     record::{
         Entry, KeptReply, Load, Member, Network, Partition, PartitionState, Session, Window, Worker,
     },
+    replicas::Replicas,
     size,
     status::PartitionStatus,
     throughput::Throughput,
@@ -434,6 +435,20 @@ define_kinds! {
         }),
         session: None,
         size: size::link,
+        notice: None,
+    }
+
+    /// The owner and the standbys of a partition.
+    Replicas(Arc<Replicas>) = 22 {
+        name: "replicas",
+        since: WITH_REPLICAS,
+        area: Area::Networks,
+        id: PartitionId,
+        value: Replicas,
+        network: Some(Place::Partition),
+        worker: Some(|_, replicas, name| replicas.workers().any(|it| it == name)),
+        session: None,
+        size: size::replicas,
         notice: None,
     }
 }

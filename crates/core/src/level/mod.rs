@@ -83,7 +83,7 @@ pub const LEVELS: &[(Level, &str)] = &[
         "a large change leaves the history of other keys intact; owners report whether they serve their partitions, and \
          announce their stops and crashes; probation of partitions that kill their owners; leases and \
          named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
-         while they are down",
+         while they are down; standbys, shard sets that grow, and one member of an anti-affinity group in motion at a time",
     ),
 ];
 
@@ -143,6 +143,8 @@ pub(crate) const WITH_REPORTS: Level = Level(10);
 pub(crate) const WITH_LEASES: Level = Level(10);
 /// From this level, links exist, and a connection is up only while neither end says otherwise.
 pub(crate) const WITH_LINKS: Level = Level(10);
+/// From this level, partitions have standbys, shard sets grow, and the members of a group move one at a time.
+pub(crate) const WITH_REPLICAS: Level = Level(10);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

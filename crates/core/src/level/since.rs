@@ -5,7 +5,7 @@
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
     WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PRESENCE,
-    WITH_QUOTAS, WITH_REPORTS, WITH_THROUGHPUT,
+    WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -107,7 +107,8 @@ impl PolicyCommand {
             | Self::Ready(..)
             | Self::Advance(_)
             | Self::Enforce(_) => WITH_POLICIES,
-            Self::Declare(_) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
+            Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
+            Self::Declare(..) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
                 WITH_REPORTS
             }
         }

@@ -7,6 +7,7 @@
 //! session and a connection. A name that never returns is forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
 
 mod facts;
+mod motion;
 
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use self::facts::{Evidence, Failures};
 pub use self::facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, MISSED_MS, Standing};
+pub use self::motion::{MOTION_MS_MAX, Motion};
 use crate::{
     apply::eviction::is_evicted,
     definition::OwnershipOptions,
@@ -22,12 +24,13 @@ use crate::{
     id::SessionId,
     key::{ConnectionId, Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::{WITH_LINKS, WITH_POLICIES, WITH_REPORTS},
+    level::{WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
     link::ConnectionFaults,
     name::Name,
     record::{Partition, PartitionState, Record, Versioned, Worker, WorkerState},
+    replicas::{ReplicaStep, is_replicated, may_hand_over},
     state::State,
-    status::{self, OwnerState, Report},
+    status::{self, Abilities, OwnerState, Report},
 };
 
 /// How long a former owner is remembered.
@@ -101,6 +104,12 @@ extensible! {
         13 => is_stopping: bool, since WITH_REPORTS;
         /// Of a connection: which ends have reported it as broken.
         14 => faults: ConnectionFaults, since WITH_LINKS;
+        /// Of a member of an anti-affinity group that is in motion: when its present stage began.
+        15 => moved_ms: Option<u64>, since WITH_REPLICAS;
+        /// Whether its warm-up is over, and it only waits for its group.
+        16 => is_warm: bool, since WITH_REPLICAS;
+        /// Of a session: whether its worker can be a standby.
+        17 => keeps_standbys: bool, since WITH_REPLICAS;
     }
 }
 
@@ -123,8 +132,8 @@ pub enum PolicyCommand {
     Advance(Vec<PartitionId>),
     /// Evicts a partition's owner, if that is [`due`].
     Enforce(PartitionId),
-    /// The partitions that this session is granted from now on are loading until it reports them served.
-    Declare(SessionId),
+    /// Adds to what this session's worker can do.
+    Declare(SessionId, Abilities),
     /// What this session has to say about partitions.
     Report(SessionId, Vec<(PartitionId, Report)>),
     /// Drains a worker that is about to stop. Unlike after other drains, its partitions get their restart grace.
@@ -138,6 +147,10 @@ pub enum PolicyCommand {
     },
     /// Ends a session whose holder is known to have died. That counts as a crash, like an expiry.
     Crashed(SessionId),
+    /// Changes the copies of partitions.
+    Replicate(Vec<(PartitionId, ReplicaStep)>),
+    /// Grows a shard set to this count.
+    Resize(Name, u32),
 }
 
 /// A step that a partition's policies have made due.
@@ -145,7 +158,7 @@ pub enum PolicyCommand {
 pub enum PolicyStep {
     /// The target of a warm-up no longer accepts partitions.
     CancelMove,
-    /// A warm-up has timed out, or is no longer wanted.
+    /// A warm-up is over, or a standby is ready. The release must still wait for the [`Motion`] of its group.
     Release,
     /// The owner has missed the release deadline of this many milliseconds.
     Evict(u64),
@@ -214,8 +227,11 @@ impl PolicyRecord {
             pruned.forget_crashes();
         }
         if partition.state != PartitionState::Releasing && !is_warming_up(state, partition) {
-            pruned.moving_ms = None;
+            (pruned.moving_ms, pruned.is_warm) = (None, false);
         }
+        pruned.moved_ms.take_if(|at_ms| {
+            now_ms.saturating_sub(*at_ms) >= motion::stage_ms(state, id, partition)
+        });
         if self.failures != Failures::default() {
             let status = status::of_partition(state, id);
             pruned.failures.prune(status.is_none_or(|it| it.state == OwnerState::Serving), now_ms);
@@ -226,7 +242,8 @@ impl PolicyRecord {
     /// Moves times that are later than `to_ms` back to it.
     pub(crate) fn set_back(&mut self, to_ms: u64) {
         let times = self.former.iter_mut().map(|it| &mut it.left_ms);
-        let times = times.chain(&mut self.moving_ms).chain(&mut self.granted_ms);
+        let times =
+            times.chain(&mut self.moving_ms).chain(&mut self.granted_ms).chain(&mut self.moved_ms);
         let Lifetime { joined_ms, registered_ms, died_ms } = &mut self.lifetime;
         let Loads { first_failed_ms, last_failed_ms, .. } = &mut self.loads;
         let times = times.chain(died_ms).chain([joined_ms, registered_ms]);
@@ -264,13 +281,18 @@ pub fn due(
         match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
             _ if !is_warming_up(state, partition) => None,
             Some(None) => Some(PolicyStep::CancelMove),
+            _ if is_replicated(state, partition, &options) => {
+                may_hand_over(state, id, partition).then_some(PolicyStep::Release)
+            }
+            _ if record.is_warm => Some(PolicyStep::Release),
             Some(Some(target)) if !warms_up(target) => Some(PolicyStep::Release),
             _ => options.warm_up_ms.is_none_or(|ms| waited_ms >= ms).then_some(PolicyStep::Release),
         }
     });
-    step.or_else(|| {
-        (record.pruned(state, (id, partition), now_ms) != *record).then_some(PolicyStep::Forget)
-    })
+    let pruned = record.pruned(state, (id, partition), now_ms);
+    // Two members of a group that are to move again would otherwise wait for each other.
+    step.filter(|_| pruned.moved_ms == record.moved_ms)
+        .or((pruned != *record).then_some(PolicyStep::Forget))
 }
 
 pub(crate) fn warms_up(worker: &Worker) -> bool {

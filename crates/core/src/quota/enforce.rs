@@ -24,6 +24,7 @@ use crate::{
     key::{Key, Kind},
     lease::PoolCommand,
     level::WITH_BOUNDED_SPILLS,
+    policy::PolicyCommand,
     rejection::{Reason, Rejection},
     state::State,
 };
@@ -203,6 +204,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Etcd(_)
         | Command::Expiry(ExpiryCommand::Write(..))
         | Command::SetAccess(_) => true,
+        Command::Policy(PolicyCommand::Resize(..)) => true,
         Command::DeleteNetwork { .. }
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }

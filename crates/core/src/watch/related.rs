@@ -116,12 +116,11 @@ pub fn with_links(mut filter: Filter, known: Level) -> Filter {
 #[must_use]
 pub fn worker_keys(state: &State, worker: &Name, related: Option<&WorkerFilter>) -> BTreeSet<Key> {
     let held = state.worker(worker).and_then(|it| state.bound_to(it.session?));
-    let expected = state.targets.range((worker.clone(), Key::entry(""))..);
-    let expected = expected.take_while(|(target, _)| target == worker).map(|(_, key)| key);
+    let expected = state.expected_at(worker);
     let links = outgoing(state, worker).chain(incoming(state, worker));
     let links = links.map(|(id, _)| Key::of::<Link>(&id));
     let mut keys: BTreeSet<_> = links.chain([Key::worker(worker)]).collect();
-    for key in held.into_iter().flatten().chain(expected).filter(|it| it.kind == Kind::Partition) {
+    for key in held.into_iter().flatten().filter(|it| it.kind == Kind::Partition).chain(expected) {
         if let Some(id) = related.and_then(|_| key.as_partition()) {
             keys.extend(keys_of(state, &id));
         }
@@ -131,18 +130,24 @@ pub fn worker_keys(state: &State, worker: &Name, related: Option<&WorkerFilter>)
 }
 
 impl State {
-    /// Updates the index of the partitions that workers warm up for.
+    /// Returns the keys of the partitions that a worker warms up for, and of the replicas that name it.
+    pub(crate) fn expected_at<'a>(&'a self, worker: &'a Name) -> impl Iterator<Item = &'a Key> {
+        let found = self.targets.range((worker.clone(), Key::entry(""))..);
+        found.take_while(move |(name, _)| name == worker).map(|(_, key)| key)
+    }
+
+    /// Updates the index behind [`State::expected_at`].
     pub(crate) fn index_target(&mut self, key: &Key, old: Option<&Record>, new: Option<&Record>) {
-        let entry = |record: &Record| match record {
-            Record::Partition(it) if it.state == PartitionState::Assigned => {
-                Some((it.target.clone()?, key.clone()))
+        let entry = |worker: &Name| (worker.clone(), key.clone());
+        let entries = |record: Option<&Record>| match record {
+            Some(Record::Partition(it)) if it.state == PartitionState::Assigned => {
+                it.target.iter().map(entry).collect()
             }
-            _ => None,
+            Some(Record::Replicas(it)) => it.workers().map(entry).collect(),
+            _ => Vec::new(),
         };
-        if let Some(old) = old.and_then(entry) {
-            self.targets.remove(&old);
-        }
-        self.targets.extend(new.and_then(entry));
+        entries(old).iter().for_each(|it| _ = self.targets.remove(it));
+        self.targets.extend(entries(new));
     }
 }
 

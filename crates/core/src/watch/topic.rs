@@ -168,6 +168,11 @@ pub fn for_each_subject(
     } else if key.kind == Kind::Link {
         key.text().split('/').for_each(&mut *visit);
     }
+    for record in current.iter().chain(previous) {
+        if let Record::Replicas(replicas) = &record.value {
+            replicas.workers().for_each(|worker| visit(worker.as_str()));
+        }
+    }
     let mut visit_workers = |partition: &Partition| {
         let owner = partition.owner.iter().map(|owner| &owner.worker);
         owner.chain(&partition.target).for_each(|worker| visit(worker.as_str()));

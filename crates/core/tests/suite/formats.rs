@@ -17,6 +17,7 @@ mod links;
 mod policy;
 mod pools;
 mod quota;
+mod replicas;
 mod reports;
 mod throughput;
 
@@ -455,6 +456,7 @@ fn stored_bytes_stay_the_same() {
     reports::add(&mut golden);
     leases::add(&mut golden);
     links::add(&mut golden);
+    replicas::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

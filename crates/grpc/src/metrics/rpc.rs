@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 95] = [
+const METHODS: [&str; 97] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -97,6 +97,8 @@ const METHODS: [&str; 95] = [
     "/quorate.v1.HolderService/ReportLinks",
     "/quorate.v1.HolderService/Stop",
     "/quorate.v1.HolderService/Crashed",
+    "/quorate.v1.ReplicaService/Resize",
+    "/quorate.v1.ReplicaService/PreviewLoss",
     "/quorate.v1.ListService/Page",
     "/quorate.v1.PoolService/Create",
     "/quorate.v1.PoolService/Set",

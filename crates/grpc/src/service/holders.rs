@@ -2,7 +2,11 @@
 
 use quorate_core::{
     Command, LinkReport, PartitionId,
-    internal::{link::LinkCommand, policy::PolicyCommand, status::Report},
+    internal::{
+        link::LinkCommand,
+        policy::PolicyCommand,
+        status::{Abilities, Report},
+    },
 };
 use quorate_proto::{
     ConvertError,
@@ -28,7 +32,9 @@ type Applied = Result<Response<v1::HolderResponse>, Status>;
 impl HolderService for Holders {
     async fn declare(&self, request: Request<v1::DeclareRequest>) -> Applied {
         let (request, caller) = self.0.open(request);
-        let command = PolicyCommand::Declare(required_session(request.session, "session")?);
+        let abilities = Abilities::new(!request.serves_at_once, request.keeps_standbys);
+        let command =
+            PolicyCommand::Declare(required_session(request.session, "session")?, abilities);
         self.commit(Command::Policy(command), request.context, caller).await
     }
 
@@ -89,6 +95,9 @@ fn report(at: usize, message: v1::PartitionReport) -> Result<(PartitionId, Repor
         ReportType::Failed => Report::Failed(epoch?, message.error),
         ReportType::SaveFailed => Report::SaveFailed(epoch?, message.error),
         ReportType::PreloadFailed => Report::PreloadFailed(message.error),
+        ReportType::StandbyReady => Report::Standby(epoch?, true),
+        ReportType::StandbyUnready => Report::Standby(epoch?, false),
+        ReportType::StandbyLagging => Report::Lagging(epoch?, message.standby),
         ReportType::Unspecified => return Err(ConvertError::new(field("type"), "required")),
     };
     Ok((partition_id(&message.partition, &field("partition"))?, report))

@@ -24,6 +24,7 @@ mod connections;
 mod definition;
 mod deploy;
 pub mod direct;
+mod dispatch;
 mod drawing;
 mod etcd_connection;
 mod evictions;
@@ -41,6 +42,7 @@ mod placement;
 mod pools;
 mod quotas;
 pub mod read;
+mod replicas;
 mod resources;
 mod roster;
 mod routes;
@@ -67,7 +69,7 @@ use crate::metrics::Metrics;
 pub use forming::{WaitsFor, forming_routes};
 pub use health::is_serving;
 pub use routes::client_routes;
-pub use routes::{SharedServices, routes_with};
+pub use routes::{OwnServices, SharedServices, routes_with};
 
 /// The shared dependencies of the services. Cheap to clone.
 #[derive(Clone)]

@@ -1,13 +1,19 @@
 //! Read-only placement queries. They can be slow with many partitions.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_control::controller::balancer;
 use quorate_core::{
     Key, Name, PartitionId, PartitionState, Record, State,
     plan::{Explanation, Plan},
 };
-use quorate_plan::cluster::{BalancePolicy, ClusterError, ClusterView, explain, what_if_lost};
+use quorate_plan::{
+    cluster::{BalancePolicy, ClusterError, ClusterView, explain},
+    internal::{plan_without, risks},
+};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::log;
 use quorate_storage::View;
@@ -48,12 +54,20 @@ impl PlacementQuery<'_> {
         .await
     }
 
-    /// Plans the moves that would follow if a worker were lost.
-    pub(super) async fn worker_lost(self, worker: Name) -> Result<Plan, Status> {
+    /// Plans the moves that would follow if workers were lost, and finds the partitions at risk. `field` has their names.
+    pub(super) async fn workers_lost(
+        self,
+        workers: BTreeSet<Name>,
+        field: &'static str,
+    ) -> Result<(Plan, BTreeMap<PartitionId, String>), Status> {
         self.ask(move |state| {
+            if let Some(worker) = workers.iter().find(|it| state.worker(it).is_none()) {
+                return Err(missing(field, &format!("there is no worker {worker}")));
+            }
             let plan =
-                what_if_lost(&cluster(state)?, &BalancePolicy::of(state.settings()), &worker);
-            plan.ok_or_else(|| missing("name", &format!("there is no worker {worker}")))
+                plan_without(cluster(state)?, &BalancePolicy::of(state.settings()), &workers);
+            let risks = risks(state, &workers, &plan);
+            Ok((plan, risks))
         })
         .await
     }

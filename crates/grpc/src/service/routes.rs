@@ -20,6 +20,7 @@ use quorate_proto::{
         partition_service_server::{self, PartitionServiceServer},
         pool_service_server::{self, PoolServiceServer},
         quota_service_server::{self, QuotaServiceServer},
+        replica_service_server::{self, ReplicaServiceServer},
         resource_service_server::{self, ResourceServiceServer},
         roster_service_server::{self, RosterServiceServer},
         sender_service_server::{self, SenderServiceServer},
@@ -32,20 +33,45 @@ use quorate_proto::{
 };
 use quorate_replica::{security::Security, vitals::Vitals};
 use tonic::{Status, service::Routes};
+use tower::Layer as _;
 
 use super::{
-    Context, access::Access, admission::Admission, audit::Audit, call::CallLayer, cluster::Cluster,
-    connections::Connections, direct::DirectStore, evictions::Evictions, health, holders::Holders,
-    lists::Lists, load_reports::LoadReports, network::Networks, ownership::Policies,
-    partitions::Partitions, pipeline::Pipelines, pools::Leases, quotas::Quotas, read::Reader,
-    request_memory::RequestMemory, request_size::network_bytes_max, resources::Pools,
-    senders::Senders, sessions::Sessions, snapshot::Snapshots, store::Store, workers::Workers,
+    Context,
+    access::Access,
+    admission::Admission,
+    audit::Audit,
+    call::{CallLayer, Called},
+    cluster::Cluster,
+    connections::Connections,
+    direct::DirectStore,
+    dispatch::Dispatch,
+    evictions::Evictions,
+    health,
+    holders::Holders,
+    lists::Lists,
+    load_reports::LoadReports,
+    network::Networks,
+    ownership::Policies,
+    partitions::Partitions,
+    pipeline::Pipelines,
+    pools::Leases,
+    quotas::Quotas,
+    read::Reader,
+    replicas::Replicas,
+    request_memory::RequestMemory,
+    request_size::network_bytes_max,
+    resources::Pools,
+    senders::Senders,
+    sessions::Sessions,
+    snapshot::Snapshots,
+    store::Store,
+    workers::Workers,
     write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 22] = [
+const SERVICES: [&str; 23] = [
     "",
     store_service_server::SERVICE_NAME,
     expiry_service_server::SERVICE_NAME,
@@ -58,6 +84,7 @@ const SERVICES: [&str; 22] = [
     partition_service_server::SERVICE_NAME,
     ownership_service_server::SERVICE_NAME,
     holder_service_server::SERVICE_NAME,
+    replica_service_server::SERVICE_NAME,
     connection_service_server::SERVICE_NAME,
     cluster_service_server::SERVICE_NAME,
     roster_service_server::SERVICE_NAME,
@@ -85,6 +112,9 @@ pub struct SharedServices {
     pub layer: CallLayer,
 }
 
+/// All services but etcd's. The routes end in these, and a caller that knows its path can skip the routes.
+pub type OwnServices = Called<Dispatch>;
+
 /// Builds the client services, including health and reflection, for a tonic server. Spawns their
 /// background tasks.
 #[must_use]
@@ -100,7 +130,7 @@ pub fn routes_with(
     vitals: Vitals,
     security: &Security,
     etcd: Option<&dyn Fn(SharedServices) -> axum::Router>,
-) -> (Routes, DirectStore) {
+) -> (Routes, OwnServices, DirectStore) {
     let Context { coordinator, config, metrics, tasks, shutdown } = context;
     let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
     let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
@@ -128,6 +158,7 @@ pub fn routes_with(
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let policies = Policies { reader: reader.clone(), writer: writer.clone() };
     let (evictions, holders) = (Evictions { writer: writer.clone() }, Holders(writer.clone()));
+    let replicas = Replicas { reader: reader.clone(), writer: writer.clone() };
     let senders = Senders::new(reader.clone(), security);
     let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
@@ -139,7 +170,8 @@ pub fn routes_with(
     let etcd = etcd.map_or_else(etcd_off, |router| router(shared));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let expiry = ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max);
-    let routes = Routes::new(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
+    let routes = Dispatch::default()
+        .add_service(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
         .add_service(expiry)
         .add_service(WatchServer::new(watches))
         .add_service(ListServiceServer::new(lists).max_decoding_message_size(bytes_max))
@@ -150,6 +182,7 @@ pub fn routes_with(
         .add_service(PartitionServiceServer::new(partitions).max_decoding_message_size(bytes_max))
         .add_service(OwnershipServiceServer::new(policies).max_decoding_message_size(bytes_max))
         .add_service(HolderServiceServer::new(holders).max_decoding_message_size(bytes_max))
+        .add_service(ReplicaServiceServer::new(replicas).max_decoding_message_size(bytes_max))
         .add_service(WorkerServiceServer::new(workers).max_decoding_message_size(bytes_max))
         .add_service(ConnectionServiceServer::new(connections).max_decoding_message_size(bytes_max))
         .add_service(ResourceServiceServer::new(pools).max_decoding_message_size(bytes_max))
@@ -160,8 +193,8 @@ pub fn routes_with(
         .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
-    let router = add_reflection(add_health(routes, context)).into_axum_router().layer(layer);
-    (Routes::from(router.merge(etcd)).prepare(), direct)
+    let own = layer.layer(add_reflection(add_health(routes, context)));
+    (Routes::from(etcd.fallback_service(own.clone())).prepare(), own, direct)
 }
 
 fn cluster_service(context: &Context, reader: Reader, vitals: Vitals) -> Cluster {
@@ -208,7 +241,7 @@ fn start_watches(context: &Context) -> Watches {
     Watches::start(coordinator.clone(), limits, streams, tasks, shutdown.clone())
 }
 
-fn add_health(routes: Routes, context: &Context) -> Routes {
+fn add_health(routes: Dispatch, context: &Context) -> Dispatch {
     let (reporter, server) = tonic_health::server::health_reporter();
     let (coordinator, shutdown) = (context.coordinator.clone(), context.shutdown.clone());
     let reporting = health::report(coordinator, reporter, &SERVICES, shutdown);
@@ -219,7 +252,7 @@ fn add_health(routes: Routes, context: &Context) -> Routes {
 }
 
 /// Adds both versions of gRPC reflection, since older tools support only v1alpha.
-fn add_reflection(routes: Routes) -> Routes {
+fn add_reflection(routes: Dispatch) -> Dispatch {
     let builder = || {
         let builder = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use http::{Request, Response, Version};
 use quorate_control::coordinator::Coordinator;
 use quorate_platform::task::inherit;
@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{body::Body, service::Routes};
 use tower::{Service, service_fn};
 
-use super::{Context, coalescing::Coalescing, etcd_connection::EtcdConnection};
+use super::{Context, OwnServices, coalescing::Coalescing, etcd_connection::EtcdConnection};
 use crate::rpc::deadline;
 
 /// Maximum number of waiting calls. Their callers are not authenticated yet.
@@ -51,6 +51,7 @@ pub struct Startup {
 }
 
 struct Services {
+    own: OwnServices,
     grpc: Routes,
     with_gateway: Routes,
 }
@@ -58,8 +59,7 @@ struct Services {
 impl Services {
     /// Lets gRPC calls skip the gateway's middleware, which would only pass them on.
     fn for_call(&self, request: &Request<Body>) -> &Routes {
-        let path = request.uri().path();
-        let is_grpc = path.starts_with("/etcdserverpb.") || path.starts_with("/quorate.");
+        let is_grpc = request.uri().path().starts_with("/etcdserverpb.");
         if is_grpc && request.version() == Version::HTTP_2 {
             &self.grpc
         } else {
@@ -79,9 +79,9 @@ impl Startup {
 
     /// Ends the first stage, and spawns the task that ends the second. `with_gateway` is `grpc` and
     /// etcd's HTTP paths, if those are served.
-    pub fn install(&self, grpc: Routes, with_gateway: Routes, context: &Context) {
+    pub fn install(&self, own: OwnServices, grpc: Routes, with_gateway: Routes, context: &Context) {
         let (grpc, with_gateway) = (grpc.prepare(), with_gateway.prepare());
-        self.services.get_or_init(|| Services { grpc, with_gateway });
+        self.services.get_or_init(|| Services { own, grpc, with_gateway });
         self.joined.cancel();
         if self.serves_etcd {
             let ready = self.ready.clone();
@@ -115,9 +115,15 @@ impl Startup {
         let shared = Arc::new((self, forming.prepare(), stop));
         service_fn(move |request: Request<Body>| {
             let (startup, forming, _) = &*shared;
+            let is_own = request.version() == Version::HTTP_2
+                && request.uri().path().starts_with("/quorate.");
+            if let Some(services) = startup.services.get().filter(|_| is_own) {
+                let response = services.own.clone().call(request.map(axum::body::Body::new));
+                return response.map_ok(|it| it.map(Body::new)).left_future().left_future();
+            }
             let Some(stage) = startup.awaited_by(&request) else {
                 let routes = startup.services.get().map_or(forming, |it| it.for_call(&request));
-                return routes.clone().call(request).left_future();
+                return routes.clone().call(request).right_future().left_future();
             };
             let shared = shared.clone();
             let delayed = async move {

@@ -142,7 +142,7 @@ impl WorkerService for Workers {
         let (view, header) =
             self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
         let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
-        let plan = question.worker_lost(name).await?;
+        let (plan, _) = question.workers_lost([name].into(), "name").await?;
         let (header, plan) = (Some(header.into()), Some((&plan).into()));
         Ok(Response::new(v1::WhatIfLostResponse { header, plan }))
     }

@@ -7,6 +7,7 @@ mod link;
 mod network;
 mod partition;
 mod pool;
+mod replicas;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "cause": status.cause.map(|it| it.as_str()),
         }),
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
+        TypedRecord::Replicas(_, it) => replicas::value(&text, it),
         TypedRecord::Link(id, link) => id.map_or(Value::Null, |id| link::value(&id, link)),
         TypedRecord::Member(_, member) => json!({
             "id": text,

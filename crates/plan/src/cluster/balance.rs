@@ -130,7 +130,8 @@ fn next(draft: &Draft<'_>, cache: &mut CandidateCache) -> Option<(u32, u32)> {
 }
 
 /// Returns the best partition to move from `from` to `to`: first by how far the larger load stays
-/// above the ceiling, then one that is away from a former owner anyway, then one that evens out its network, then by
+/// above the ceiling, then one with a standby there, then one whose group is at rest,
+/// then one that is away from a former owner anyway, then one that evens out its network, then by
 /// the smallest increase in traffic cost.
 pub(super) fn between(
     draft: &Draft<'_>,
@@ -157,7 +158,11 @@ pub(super) fn between(
         let price = (i128::from(loses) << 20) / i128::from(brings);
         let is_resident = !usage.view.is_tied(partition, |tie| tie.is_guest);
         let kin = i64::from(usage.kin(partition, to)) - i64::from(usage.kin(partition, from));
-        Some((over, is_resident, kin, price, Reverse(brings), partition))
+        let is_cold =
+            !usage.view.is_tied(partition, |tie| tie.standbys.iter().any(|it| it.0 == to));
+        let must_wait =
+            usage.view.groups.hard(partition).any(|it| draft.moved_groups.contains(&it));
+        Some((over, is_cold, must_wait, is_resident, kin, price, Reverse(brings), partition))
     };
     let given = cache.of(draft, from);
     given.into_iter().filter_map(rank).min().map(|(.., partition)| partition)

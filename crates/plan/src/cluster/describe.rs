@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    LinkId, Name, Partition, PartitionId, PartitionState, State,
+    LinkId, Name, Partition, PartitionId, PartitionState, Replicas, State,
     definition::OwnershipOptions,
     internal::{
         link::Trust,
         owned_by,
         policy::{
-            MEMORY_MS, PROBATION_CRASHES, PolicyRecord, is_warming_up, of_partitions,
-            ownership_options,
+            MEMORY_MS, MOTION_MS_MAX, Motion, PROBATION_CRASHES, PolicyRecord, is_warming_up,
+            of_partition, of_partitions, ownership_options,
         },
+        replicas::is_replicated,
     },
 };
 
@@ -44,19 +45,26 @@ pub fn describe_holds(
     wanted: impl Fn(&PartitionId) -> bool,
 ) -> Vec<DescribedHold> {
     let (holds, mut options, mut all) = (Holds::of(state, now_ms), BTreeMap::new(), Vec::new());
+    let motion = Motion::of(state);
     for (id, record) in of_partitions(state).filter(|(id, _)| wanted(id)) {
         let Some(partition) = state.partition(&id) else { continue };
         let options = options.entry(id.network.clone());
         let options = options.or_insert_with(|| ownership_options(state, &id.network));
         let found = [
             held(&holds, &id, record),
-            moving(state, partition, record, options),
+            awaiting(state, (&id, partition), options, motion.awaited(state, &id, now_ms))
+                .or_else(|| moving(state, partition, record, options)),
             unsaved(partition, record),
             claim(record),
         ];
         all.extend(found.into_iter().flatten().map(|(policy, worker, until_ms, text)| {
             DescribedHold { partition: id.clone(), policy, worker: worker.cloned(), until_ms, text }
         }));
+    }
+    for (partition, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
+        let Some(parent) = record.parent else { continue };
+        let text = format!("its keys are in {}/{parent} until that has split", partition.network);
+        all.push(DescribedHold { partition, policy: "resize", worker: None, until_ms: None, text });
     }
     all.extend(links(state, &holds.links).into_values().filter(|it| wanted(&it.partition)));
     all.sort_by(|a, b| a.partition.cmp(&b.partition));
@@ -156,6 +164,24 @@ fn unsaved<'a>(partition: &'a Partition, record: &PolicyRecord) -> Effect<'a> {
         "worker {owner} could not save it, so the balancer leaves it there for ten minutes"
     );
     Some(("unsaved", Some(owner), None, text))
+}
+
+/// Describes a move that waits for `other`, a member of its group, or else for a standby.
+fn awaiting<'a>(
+    state: &State,
+    (id, partition): (&PartitionId, &'a Partition),
+    options: &OwnershipOptions,
+    other: Option<PartitionId>,
+) -> Effect<'a> {
+    let since_ms =
+        of_partition(state, id)?.moving_ms.filter(|_| is_warming_up(state, partition))?;
+    if let Some(other) = other {
+        let text = format!("it moves once {other} of its group is served again");
+        return Some(("group", None, Some(since_ms.saturating_add(MOTION_MS_MAX)), text));
+    }
+    let target = partition.target.as_ref();
+    let text = "it moves once a standby is ready to take over".to_owned();
+    is_replicated(state, partition, options).then_some(("standby", target, None, text))
 }
 
 fn moving<'a>(

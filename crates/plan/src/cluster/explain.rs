@@ -1,15 +1,12 @@
 //! Explanations of a partition's placement, and what-if plans for a lost worker.
 
 use quorate_core::{
-    Name, PartitionId, WorkerState,
+    Name, PartitionId,
     plan::{Alternative, Explanation, Plan, Verdict},
 };
 
 use super::{
-    policy::{BalancePolicy, MoveScope},
-    rebalance::{mul_ppm, rebalance},
-    usage::Usage,
-    view::ClusterView,
+    policy::BalancePolicy, rebalance::mul_ppm, risks::plan_without, usage::Usage, view::ClusterView,
 };
 
 /// Explains a partition's placement by comparing all other workers. Returns `None` if there is no
@@ -81,8 +78,5 @@ fn verdict(usage: &Usage<'_>, policy: &BalancePolicy, partition: u32, worker: u3
 /// is no such worker.
 #[must_use]
 pub fn what_if_lost(view: &ClusterView, policy: &BalancePolicy, worker: &Name) -> Option<Plan> {
-    let number = view.worker(worker)?;
-    let mut without = view.clone();
-    without.workers[number as usize].state = WorkerState::Down;
-    Some(rebalance(&without, &BalancePolicy { moves: MoveScope::Needed, ..*policy }))
+    view.worker(worker).map(|_| plan_without(view.clone(), policy, [worker]))
 }

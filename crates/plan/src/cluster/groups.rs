@@ -78,7 +78,7 @@ impl Groups {
         networks
     }
 
-    fn hard(&self, partition: u32) -> impl Iterator<Item = u32> {
+    pub(super) fn hard(&self, partition: u32) -> impl Iterator<Item = u32> {
         self.of(partition).iter().copied().filter(|it| !self.is_soft[*it as usize])
     }
 }

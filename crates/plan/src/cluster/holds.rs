@@ -12,6 +12,7 @@ use quorate_core::{
             PROBATION_CRASHES, PolicyRecord, failing_workers, is_cordoned, is_enabled, is_stopping,
             of_partitions_where, ownership_options,
         },
+        replicas::promotable,
         setting_table,
     },
 };
@@ -110,6 +111,12 @@ impl Holds {
             holds.find_mass_losses(state, now_ms);
             holds.find_outages(state, now_ms);
         }
+        // These wait for a worker with the partition's state, or spare others its load.
+        let is_cold = |id: &PartitionId| promotable(state, id).is_empty();
+        holds
+            .held
+            .retain(|id, it| matches!(it.cause, Cause::CrashLoop | Cause::Failed) || is_cold(id));
+        holds.orphans.retain(is_cold);
         holds
     }
 

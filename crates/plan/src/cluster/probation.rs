@@ -59,13 +59,17 @@ impl Holds {
         }
         let (suspects, mut prime) = (remembered(state, |it| it.crashes >= SUSPECT_CRASHES), vec![]);
         let mut blamed = BTreeSet::new();
+        let is_on = is_enabled(state, setting_table(state).partition_crash_backoff);
         for network in suspects.chunk_by(|a, b| a.0.network == b.0.network) {
             blamed.extend(self.judge(state, network).map(|(id, ..)| id));
+            if is_on && self.crashing.contains(&network[0].0.network) {
+                self.await_company(state, network, now_ms);
+            }
             let stands_out =
                 |it: &&Remembered<'_>| it.2.evidence.standing != Standing::Unremarkable;
             prime.extend(network.iter().filter(stands_out).cloned());
         }
-        if prime.is_empty() || !is_enabled(state, setting_table(state).partition_crash_backoff) {
+        if prime.is_empty() || !is_on {
             return;
         }
         // Those that have a worker keep it. Then come those that are still to be tried, and the named ones take turns.
@@ -93,6 +97,20 @@ impl Holds {
             match until_ms.filter(|_| !has_place) {
                 Some(until_ms) => self.hold(id, Cause::CrashLoop, until_ms, now_ms),
                 None => self.isolate(state, suspect, bench, &wanted),
+            }
+        }
+    }
+
+    /// Keeps the suspects of a crashing network from its only live worker, while others restart. If each worker in turn got
+    /// them all, their counts would never part, and one poison partition would look like a bad build for ever.
+    fn await_company(&mut self, state: &State, suspects: &[Remembered<'_>], now_ms: u64) {
+        let roster = Roster::of(state, suspects);
+        let census = roster.census(&roster.requires(&suspects[0]), &Lost::of(state, now_ms));
+        for (id, partition, record) in
+            suspects.iter().filter(|_| census.live.len() == 1 && census.has_lost_most())
+        {
+            if partition.owner.is_none() && record.evidence.kills_within(INSTANT_MS) {
+                self.hold(id, Cause::CrashLoop, record.crashed_ms + CASCADE_WAIT_MS, now_ms);
             }
         }
     }

@@ -126,6 +126,8 @@ pub(super) struct Draft<'a> {
     pub(super) policy: BalancePolicy,
     pub(super) moves: Vec<Step>,
     pub(super) moved: Vec<bool>,
+    /// The anti-affinity groups of which a member leaves its worker.
+    pub(super) moved_groups: BTreeSet<u32>,
     /// The total usage of all partitions, by resource.
     pub(super) totals: Vec<u128>,
     /// The fair share: the load that every worker should have. No move changes it.
@@ -155,6 +157,7 @@ impl<'a> Draft<'a> {
             policy,
             moves: Vec::new(),
             moved: vec![false; view.partitions.len()],
+            moved_groups: BTreeSet::new(),
             totals: usage.totals(),
             fair,
             ceiling,
@@ -192,6 +195,7 @@ impl<'a> Draft<'a> {
             }
         }
         self.moved[partition as usize] = true;
+        self.moved_groups.extend(self.usage.view.groups.hard(partition).filter(|_| from.is_some()));
         self.moves.push(Step { partition, from, to, reason, gain, cost });
     }
 
@@ -235,7 +239,7 @@ impl<'a> Draft<'a> {
         ((self.fair, self.ceiling), self.by_load) = (whole, all);
     }
 
-    /// Chooses a worker for a partition: its preferred target or a former owner if it fits there, or else the best
+    /// Chooses a worker for a partition: its preferred target, a standby or a former owner if it fits there, or else the best
     /// one.
     pub(super) fn choose(&mut self, partition: u32) -> Option<u32> {
         if self.no_fit.has(&self.usage, partition) {
@@ -251,8 +255,13 @@ impl<'a> Draft<'a> {
         let is_reachable =
             |it: &u32| is_pinned || self.usage.cuts(partition, *it) == Cuts::default();
         let claims = tie.into_iter().flat_map(|it| &it.claims).copied().filter(is_reachable);
-        let preferred = probation.into_iter().chain(number(target));
-        let preferred = preferred.chain(claims.filter(|it| Some(*it) != avoid));
+        let (target, mut standbys) =
+            (number(target), tie.map(|it| it.standbys.clone()).unwrap_or_default());
+        standbys.sort_by_key(|(worker, _)| self.usage.load(*worker));
+        let which = |is_ready| standbys.iter().filter(move |it| it.1 == is_ready).map(|it| it.0);
+        let settled = target.filter(|it| !standbys.contains(&(*it, false)));
+        let preferred = probation.into_iter().chain(settled).chain(which(true)).chain(target);
+        let preferred = preferred.chain(claims.chain(which(false)).filter(|it| Some(*it) != avoid));
         let mut preferred = preferred.filter(|it| view.aversion(partition, *it) == 0);
         let fits = |worker: &u32| {
             self.usage.of(partition) != Some(*worker) && self.usage.fits(partition, *worker)
@@ -342,7 +351,8 @@ impl<'a> Draft<'a> {
         let pending = unsure.copied().filter_map(|it| Some((it, self.needs_worker(it)?)));
         let held = |partition| view.ties.of.get(&partition).and_then(|tie| tie.held);
         let is_withheld = |tie: &Tie| {
-            matches!(tie.held, Some(Cause::RestartGrace | Cause::CrashLoop | Cause::Outage))
+            tie.has_parent
+                || matches!(tie.held, Some(Cause::RestartGrace | Cause::CrashLoop | Cause::Outage))
         };
         let pending = pending.filter(|(it, _)| !view.is_tied(*it, is_withheld));
         let is_capped = |it| held(it) == Some(Cause::MassLoss);

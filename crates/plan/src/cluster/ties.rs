@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Key, Name, OwnerState, PartitionId, SessionId, State, Worker,
+    Key, Name, OwnerState, PartitionId, Replicas, SessionId, State, Worker,
     definition::Spread,
     internal::{
         owned_by,
@@ -11,7 +11,7 @@ use quorate_core::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PolicyRecord, Standing, lifetime, of_partition,
             of_partitions, of_partitions_where, ownership_options,
         },
-        status,
+        replicas, status,
     },
     plan::MoveReason,
 };
@@ -90,21 +90,44 @@ pub(super) struct Tie {
     /// Whether its former owner may be about to return from an outage.
     pub(super) is_orphan: bool,
     pub(super) held: Option<Cause>,
+    /// Its standbys, and whether each is ready.
+    pub(super) standbys: Vec<(u32, bool)>,
+    /// Whether it is a new shard whose parent has yet to split.
+    pub(super) has_parent: bool,
 }
 
 impl ClusterView {
     /// Replaces what the view knows of the policies.
     pub(super) fn tie(&mut self, state: &State, holds: &Holds) {
         self.tie_records(state, holds, of_partitions(state));
+        self.tie_replicas(state.all());
     }
 
     /// Like `tie`, but only for what affects grants: the unowned partitions, and the suspects that they avoid.
     pub(super) fn tie_unowned(&mut self, state: &State, holds: &Holds) {
         let ids = self.sums.unplaced.iter().map(|it| &self.partitions[*it as usize].id);
+        let copies = ids
+            .clone()
+            .filter_map(|id| replicas::of_partition(state, id).map(|it| (id.clone(), it)));
+        let copies: Vec<_> = copies.collect();
         let unowned = ids.filter_map(|id| of_partition(state, id).map(|it| (id.clone(), it)));
         let suspects = of_partitions_where(state, |it| it.crashes >= SUSPECT_CRASHES);
         let records: Vec<_> = unowned.chain(suspects).collect();
         self.tie_records(state, holds, records);
+        self.tie_replicas(copies);
+    }
+
+    fn tie_replicas<'a>(&mut self, records: impl IntoIterator<Item = (PartitionId, &'a Replicas)>) {
+        for (id, record) in records {
+            let Some(partition) = self.partition(&id) else { continue };
+            let standbys = record
+                .standbys
+                .iter()
+                .filter_map(|it| Some((self.worker(&it.worker)?, it.is_ready)))
+                .collect();
+            let tie = self.ties.of.entry(partition).or_default();
+            (tie.standbys, tie.has_parent) = (standbys, record.parent.is_some());
+        }
     }
 
     fn tie_records<'a>(
@@ -176,6 +199,7 @@ impl ClusterView {
             hopeless_until: sessions.iter().copied().max().filter(|_| is_hopeless),
             is_orphan: holds.orphans.contains(id),
             held: holds.held.get(id).map(|it| it.cause),
+            ..Tie::default()
         }
     }
 

@@ -17,6 +17,7 @@ pub mod network;
 pub mod plan;
 pub mod pool;
 pub mod record;
+mod replicas;
 pub mod reshaping;
 pub mod scaling;
 pub mod throughput;

@@ -14,7 +14,7 @@ use quorate_core::{
 
 use super::{
     ConvertError, Within, access, connection, decode_enum, each, key::required_key, link, name,
-    name_or_empty, optional_name, pool, required,
+    name_or_empty, optional_name, pool, replicas, required,
 };
 use crate::v1;
 
@@ -126,6 +126,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         }),
         TypedRecord::AllocationStatus(_, status) => Value::AllocationStatus(status.into()),
         TypedRecord::PoolUnits(_, pool) => Value::PoolUnits(pool.into()),
+        TypedRecord::Replicas(_, it) => Value::Replicas(replicas::message(it)),
         TypedRecord::Link(id, it) => id.map_or_else(none, |id| Value::Link(link::message(&id, it))),
         TypedRecord::Member(_, member) => Value::Member(v1::MemberRecord {
             peer_address: member.peer.clone(),
@@ -158,6 +159,14 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             id.map_or_else(none, |id| Value::Allocation(pool::allocation_message(&id, allocation)))
         }
     }
+}
+
+pub(super) fn placed_message(process: &PlacedProcess) -> v1::PlacedProcess {
+    v1::PlacedProcess { id: process.id.as_str().to_owned(), parallelism: process.parallelism }
+}
+
+pub(super) fn read_placed(process: v1::PlacedProcess) -> Result<PlacedProcess, ConvertError> {
+    Ok(PlacedProcess { id: name(&process.id, "id")?, parallelism: process.parallelism })
 }
 
 fn read_status(message: v1::PartitionStatus) -> Result<PartitionStatus, ConvertError> {
@@ -195,6 +204,7 @@ fn read_value(
             Record::AllocationStatus(Arc::new(it.try_into().within("allocation_status")?))
         }
         Value::PoolUnits(it) => Record::PoolUnits(Arc::new(it.try_into().within("pool_units")?)),
+        Value::Replicas(it) => Record::Replicas(Arc::new(replicas::read(it).within("replicas")?)),
         Value::Link(it) => Record::Link(Arc::new(link::read(key, it).within("link")?)),
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,
@@ -303,14 +313,10 @@ impl TryFrom<v1::Network> for Network {
 
 fn partition_message(id: &PartitionId, partition: &Partition) -> v1::Partition {
     let owner = partition.owner.as_ref();
-    let placed = |process: &PlacedProcess| v1::PlacedProcess {
-        id: process.id.as_str().to_owned(),
-        parallelism: process.parallelism,
-    };
     v1::Partition {
         network: id.network.as_str().to_owned(),
         index: id.index,
-        processes: partition.processes.iter().map(placed).collect(),
+        processes: partition.processes.iter().map(placed_message).collect(),
         demand: Some((&partition.demand).into()),
         load_ppm: partition.load_ppm,
         owner: owner.map(|owner| owner.worker.as_str().to_owned()).unwrap_or_default(),
@@ -336,12 +342,8 @@ fn read_partition(key: &Key, message: v1::Partition) -> Result<Partition, Conver
         (None, None) => None,
         _ => return Err(ConvertError::new("owner_session", "must be set if and only if owner is")),
     };
-    let placed = |process: v1::PlacedProcess| {
-        let id = name(&process.id, "id")?;
-        Ok(PlacedProcess { id, parallelism: process.parallelism })
-    };
     Ok(Partition {
-        processes: each(message.processes, "processes", placed)?,
+        processes: each(message.processes, "processes", read_placed)?,
         demand: resources(message.demand, "demand")?,
         load_ppm: message.load_ppm,
         owner,

@@ -27,7 +27,7 @@ from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
-from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
+from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.watches import Changes, States
 from quorate.worker import Worker, run
@@ -71,6 +71,7 @@ __all__ = [
     "Shards",
     "Singleton",
     "SingletonContext",
+    "Standby",
     "StatefulShards",
     "States",
     "Step",

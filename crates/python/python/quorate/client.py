@@ -294,19 +294,29 @@ class Client:
         restart_grace: float | None = None,
         warm_up: float | None = None,
         release_deadline: float | None = None,
+        resizable: bool = False,
     ) -> Shards:
-        """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. All copies must use the same count.
+        """Within the `with`, owns a share of a set of `count` shards, 1 to 4,096. The first copy creates it.
 
         Routers elsewhere get `address`, which must be unique to this process. Other copies take over `ttl` seconds after this
         one dies, is cut off, or blocks its asyncio loop. A shard that moves waits up to `handoff_timeout` for its requests.
 
         `identity` names this copy across restarts, in place of its address. `capacity` is the most shards that it can own.
-        The last three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
+        The next three are options of the whole set, in seconds: how long shards wait for a copy that restarts, how long a move
         waits for `Shards.warm_ups`, and after how long a copy that does not release is evicted.
+
+        `resizable` declares that this copy follows a `resize`: it stores state by key or by `Shard.lineage`, never by number.
         """
-        copy = {"identity": identity, "capacity": capacity, "zone": zone}
+        copy = {"identity": identity, "capacity": capacity, "zone": zone, "resizable": resizable}
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
         return Shards(self.native, name, count, address, ttl, handoff_timeout, **copy, **policies)
+
+    async def resize(self, name: str, count: int) -> None:
+        """Grows a running shard set to a multiple of its count, and waits until all shards are served. It cannot be undone.
+
+        Raises `Rejected` unless every running copy is `resizable`.
+        """
+        await self.native.resize(name, count)
 
     async def cordon(self, worker: str) -> None:
         """Drains a worker now and whenever it registers. It need not exist."""

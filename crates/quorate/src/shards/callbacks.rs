@@ -1,4 +1,4 @@
-//! Runs the host's `load`, `save` and `preload`, and collects the shards whose state was lost.
+//! Runs the host's `load`, `save`, `preload` and `follow`, and collects the shards whose state was lost.
 //!
 //! The callbacks run as tasks of the host's runtime, so one that blocks or panics cannot disturb
 //! keep-alives. This module must not know the state's type.
@@ -11,7 +11,7 @@ use quorate_platform::task::inherit;
 use tokio::{runtime::Handle, sync::Notify};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Shard, shard::AnyState};
+use super::{Shard, Standby, shard::AnyState};
 use crate::{Error, JobError, background::LogLimit};
 
 pub(super) type Callback<A, T> =
@@ -22,6 +22,7 @@ pub(super) struct Callbacks {
     pub(super) load: Callback<(Shard, Option<AnyState>), AnyState>,
     pub(super) save: Callback<(Shard, AnyState), ()>,
     pub(super) preload: Option<Callback<u32, AnyState>>,
+    pub(super) follow: Option<Callback<Standby, AnyState>>,
 }
 
 /// The state handling of one copy of a set.
@@ -62,6 +63,18 @@ impl StateKeeper {
         let Some(preload) = &self.callbacks.preload else { return Ok(None) };
         let preloaded = call(&self.host, preload, number).await;
         preloaded.map(Some).map_err(|error| self.describe("preload", number, &error))
+    }
+
+    pub(super) fn can_follow(&self) -> bool {
+        self.callbacks.follow.is_some()
+    }
+
+    pub(super) async fn follow(&self, standby: Standby) -> Result<AnyState, String> {
+        let (follow, number) =
+            (self.callbacks.follow.as_ref().ok_or("it keeps no standbys")?, standby.number());
+        call(&self.host, follow, standby)
+            .await
+            .map_err(|error| self.describe("follow", number, &error))
     }
 
     pub(super) fn report_loss(&self, shard: u32, cause: String) {

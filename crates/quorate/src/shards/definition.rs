@@ -4,25 +4,26 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
+pub(super) use crc32fast::hash;
 use quorate_client::{
-    ErrorKind, LockError, SessionOptions, WorkerProfile, definition::OwnershipOptions,
+    ErrorKind, LockError, Reason, SessionOptions, WorkerProfile, definition::OwnershipOptions,
 };
-pub(super) use quorate_core::internal::shard_of;
 use quorate_core::{
-    Name, NetworkSpec, Partition, PartitionPolicy, PlacedProcess, Process, Resources, Worker,
+    Name, NetworkSpec, Partition, PartitionPolicy, PartitionState, PlacedProcess, Process,
+    RecordValue as _, Resources, Worker,
     component::{COMPONENT_VALUE, component_label},
-    internal::{policy::shard_set_label, validate_options},
+    internal::{
+        policy::shard_set_label,
+        replicas::{RESIZABLE_LABEL, SHARDS_MAX, process_id, shard_number},
+        validate_options,
+    },
 };
 
-use crate::{Client, Error};
+use crate::{Client, Error, mirror::LiveMirror};
 
-/// The maximum shard count. One copy must be able to own all shards within the default
-/// `session_records_max`.
-const COUNT_MAX: u32 = 4_096;
 /// The maximum length of a set's name, which leaves space for an address in worker names.
 const NAME_BYTES_MAX: usize = 64;
 const COMPONENT: &str = "shard";
-const PROCESS_PREFIX: &str = "shard-";
 /// What each shard needs of `cpu_millis`, so that reported loads and capacities have a unit.
 const NEED: u64 = 1_000;
 
@@ -34,7 +35,7 @@ fn needs(shards: u32) -> Resources {
 /// Returns the shard numbers of a partition's processes. There is one, unless an operator merged
 /// partitions.
 pub(super) fn numbers(processes: &[PlacedProcess]) -> impl Iterator<Item = u32> {
-    processes.iter().filter_map(|it| it.id.as_str().strip_prefix(PROCESS_PREFIX)?.parse().ok())
+    processes.iter().filter_map(|it| shard_number(&it.id))
 }
 
 /// What one copy declares about itself.
@@ -43,9 +44,10 @@ pub(super) struct CopyOptions {
     pub(super) identity: Option<String>,
     pub(super) capacity: Option<u32>,
     pub(super) zone: Option<String>,
+    pub(super) is_resizable: bool,
 }
 
-/// A shard set's validated name and count.
+/// A shard set's validated name, and the count that it was created with.
 #[derive(Debug, Clone)]
 pub(super) struct Definition {
     pub(super) name: Name,
@@ -58,14 +60,14 @@ impl Definition {
         if name.len() > NAME_BYTES_MAX {
             return Err(invalid(format!("the name must have at most {NAME_BYTES_MAX} bytes")));
         }
-        if !(1..=COUNT_MAX).contains(&count) {
-            return Err(invalid(format!("the count must be 1 to {COUNT_MAX}, not {count}")));
+        if !(1..=SHARDS_MAX).contains(&count) {
+            return Err(invalid(format!("the count must be 1 to {SHARDS_MAX}, not {count}")));
         }
         Ok(Self { name: Name::new(name).map_err(|error| invalid(error.to_string()))?, count })
     }
 
-    /// Returns the label that the shards require and their workers have. Its value is the count, so
-    /// a copy with another count is never granted a shard.
+    /// Returns the label that the shards require and their workers have. Its value is the first count, so
+    /// a copy of a deleted set with another count is never granted a shard.
     fn label(&self) -> (String, String) {
         (shard_set_label(&self.name), self.count.to_string())
     }
@@ -118,18 +120,19 @@ impl Definition {
         let name = Name::new(&name).map_err(|error| Error::Invalid(error.to_string()))?;
         let component = (component_label(COMPONENT), COMPONENT_VALUE.to_owned());
         let zone = copy.zone.clone().map(|zone| ("zone".to_owned(), zone));
-        let labels = [self.label(), component].into_iter().chain(zone).collect();
+        let resizable =
+            copy.is_resizable.then(|| (RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned()));
+        let labels = [self.label(), component].into_iter().chain(zone).chain(resizable).collect();
         let capacity = copy.capacity.map(needs).unwrap_or_default();
         Ok((name, WorkerProfile { address: address.to_owned(), capacity, labels }))
     }
 
     fn spec(&self) -> NetworkSpec {
         let name = |text: &str| Name::new(text).expect("the text is a valid name");
-        // Ids are padded, so that shard N is partition N.
         let process = |number: u32| Process {
             needs: needs(1),
             requires: BTreeMap::from([self.label()]),
-            ..Process::new(name(&format!("{PROCESS_PREFIX}{number:04}")), COMPONENT)
+            ..Process::new(process_id(number), COMPONENT)
         };
         let (partitions, strategy) = (self.count, name("round-robin"));
         NetworkSpec {
@@ -140,30 +143,47 @@ impl Definition {
         }
     }
 
-    /// Returns whether the set exists. Fails if its name belongs to a set with another count, or to
-    /// another kind of network.
-    pub(super) async fn exists(&self, client: &Client) -> Result<bool, Error> {
-        let network = match client.get_network(&self.name).await {
-            Ok(found) => found.value.network.value,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            Err(error) => return Err(error.into()),
-        };
-        let (Self { name, count }, (label, wanted)) = (self, self.label());
-        match network.spec.processes.first().and_then(|it| it.requires.get(&label)) {
-            Some(found) if *found == wanted => Ok(true),
-            Some(found) => Err(Error::Invalid(format!(
-                "shard set {name} has {found} shards, not {count}. To change the count, stop all copies \
-                 and run `quorate network delete {name}`, or use another name"
-            ))),
-            None => {
-                Err(Error::Invalid(format!("the network {name} exists and is not a shard set")))
-            }
-        }
+    /// Returns the number of shards among a network's partitions.
+    pub(super) fn count_in(&self, partitions: &LiveMirror) -> u32 {
+        let live = partitions
+            .values()
+            .filter_map(Partition::of)
+            .filter(|it| it.state != PartitionState::Deleted);
+        let numbers = live.filter(|it| self.includes(it)).flat_map(|it| numbers(&it.processes));
+        numbers.map(|it| it.saturating_add(1).min(SHARDS_MAX)).fold(self.count, u32::max)
     }
 
-    /// Creates the set unless it exists.
-    pub(super) async fn create(&self, client: &Client) -> Result<(), Error> {
-        while !self.exists(client).await? {
+    /// Returns the set as it was created, and its present count, if it exists. Fails if the name belongs to another kind of
+    /// network, or to a set that no resize connects with this count.
+    pub(super) async fn find(&self, client: &Client) -> Result<Option<(Self, u32)>, Error> {
+        let network = match client.get_network(&self.name).await {
+            Ok(found) => found.value.network.value,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+        let (Self { name, count }, processes) = (self, &network.spec.processes);
+        let first = processes.first().and_then(|it| it.requires.get(&self.label().0)?.parse().ok());
+        let Some(first) = first else {
+            return Err(Error::Invalid(format!(
+                "the network {name} exists and is not a shard set"
+            )));
+        };
+        let is_resized = processes[0].requires.contains_key(RESIZABLE_LABEL.0);
+        let present = if is_resized { network.spec.policy.partitions } else { first };
+        if !count.is_multiple_of(first) {
+            return Err(Error::Invalid(format!(
+                "shard set {name} has {present} shards, not {count}. It can grow to a multiple: see `quorate network resize`"
+            )));
+        }
+        Ok(Some((Self { name: name.clone(), count: first }, present)))
+    }
+
+    /// Like [`Definition::find`], but creates a missing set.
+    pub(super) async fn create(&self, client: &Client) -> Result<(Self, u32), Error> {
+        loop {
+            if let Some(found) = self.find(client).await? {
+                return Ok(found);
+            }
             // Applying a network replaces it, so copies that start concurrently serialize on a
             // lock.
             let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
@@ -173,12 +193,11 @@ impl Definition {
                 // The session was lost in an outage.
                 Err(_) => continue,
             };
-            if !self.exists(client).await? {
+            if self.find(client).await?.is_none() {
                 client.apply_network(&self.name, self.spec()).await?;
             }
             session.close().await?;
         }
-        Ok(())
     }
 
     /// Stores the options that `wanted` sets, and returns those in effect. A cluster that does not support them yet serves
@@ -187,6 +206,7 @@ impl Definition {
         &self,
         client: &Client,
         wanted: &OwnershipOptions,
+        standbys: Option<u32>,
     ) -> Result<OwnershipOptions, Error> {
         let mut definition = client.get_definition(&self.name).or_in_steps().await?.value;
         let (stored, options) =
@@ -194,6 +214,7 @@ impl Definition {
         options.restart_grace_ms = wanted.restart_grace_ms.or(stored.restart_grace_ms);
         options.warm_up_ms = wanted.warm_up_ms.or(stored.warm_up_ms);
         options.release_deadline_ms = wanted.release_deadline_ms.or(stored.release_deadline_ms);
+        options.standbys = standbys.unwrap_or(stored.standbys);
         let options = options.clone();
         if options == stored {
             return Ok(stored);
@@ -207,7 +228,10 @@ impl Definition {
             .map_err(|it| it.error)
         {
             Ok(_) => Ok(options),
-            Err(error) if error.field() == "options.ownership" => {
+            Err(error)
+                if error.field().starts_with("options.ownership")
+                    || error.reason() == Some(Reason::LevelTooLow) =>
+            {
                 tracing::warn!(set = %self.name, %error, "serving without the set's options; restart a copy after the upgrade");
                 Ok(stored)
             }
@@ -225,7 +249,7 @@ mod tests {
     fn the_key_hash_is_the_documented_one() {
         let vectors = [("", 0), ("cart/17", 61), ("123456789", 38), ("größe", 9)];
         for (key, shard) in vectors {
-            assert_eq!(shard_of(key.as_bytes(), 64), shard, "{key:?}");
+            assert_eq!(hash(key.as_bytes()) % 64, shard, "{key:?}");
         }
     }
 

@@ -5,36 +5,54 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{WorkerProfile, definition::OwnershipOptions};
-use quorate_core::{Key, Name, PartitionId, PartitionState, PlacedProcess, Record};
+use quorate_client::{Code, WorkerProfile, definition::OwnershipOptions};
+use quorate_core::{
+    Key, Name, PartitionId, PartitionState, PlacedProcess, Record, RecordValue as _, Replicas,
+    Standby,
+};
 
 use super::{
     ShardSet,
     definition::{Definition, numbers},
+    map::{changes_count, mirrors, replicas},
 };
 use crate::{Error, background::LogLimit, mirror::LiveMirror};
 
-/// Returns whether the set exists.
+/// Returns the count that the set was created with and its present one, if it exists.
 ///
 /// # Errors
-/// Fails if it is invalid or has another count, or if the cluster is unavailable.
-pub async fn exists(set: &ShardSet) -> Result<bool, Error> {
-    Definition::new(&set.name, set.count)?.exists(&set.client).await
+/// Fails if it is invalid or has an unrelated count, or if the cluster is unavailable.
+pub async fn counts(set: &ShardSet) -> Result<Option<(u32, u32)>, Error> {
+    let found = Definition::new(&set.name, set.count)?.find(&set.client).await?;
+    Ok(found.map(|(definition, present)| (definition.count, present)))
 }
 
-/// Creates and configures the set. Returns the worker that serves it at `address`, and the options
-/// in effect.
+/// Creates and configures the set. Returns the worker that serves it at `address`, the count that the set was created
+/// with, and the options in effect.
 ///
 /// # Errors
-/// Fails like [`exists`], or if the address is invalid.
+/// Fails like [`counts`], if the address is invalid, or if the set was resized and this copy does not follow that.
 pub async fn enroll(
     set: &ShardSet,
     address: &str,
-) -> Result<(Name, WorkerProfile, OwnershipOptions), Error> {
-    let definition = Definition::new(&set.name, set.count)?;
-    let (worker, profile) = definition.worker(address, &set.copy)?;
-    definition.create(&set.client).await?;
-    Ok((worker, profile, definition.configure(&set.client, &set.ownership).await?))
+    standbys: Option<u32>,
+) -> Result<((Name, WorkerProfile), u32, OwnershipOptions), Error> {
+    let (ShardSet { name, count, client, copy, .. }, wanted) =
+        (set, Definition::new(&set.name, set.count)?);
+    wanted.worker(address, copy)?;
+    let (definition, present) = wanted.create(client).await?;
+    if present != definition.count && !copy.is_resizable {
+        return Err(Error::Invalid(format!(
+            "shard set {name} was resized to {present} shards, so each copy needs the option `resizable`"
+        )));
+    } else if *count > present {
+        tracing::warn!(
+            set = name,
+            "serving {present} shards until the set is resized: quorate network resize {name} {count}"
+        );
+    }
+    let options = definition.configure(client, &set.ownership, standbys).await?;
+    Ok((definition.worker(address, copy)?, definition.count, options))
 }
 
 /// Returns the number of the shard that a partition with these processes holds.
@@ -53,6 +71,8 @@ pub struct PartitionOwner {
     pub shard: Option<u32>,
     /// The owner's name and address. `None` if the partition is unowned, being released or deleted.
     pub worker: Option<(Name, String)>,
+    /// Its standbys.
+    pub standbys: Vec<Standby>,
 }
 
 /// Follows the owners of a network's partitions. Changes are coalesced until they are taken, so
@@ -62,13 +82,16 @@ pub struct OwnerMap {
     set: Option<Definition>,
     partitions: LiveMirror,
     workers: LiveMirror,
+    replicas: LiveMirror,
+    /// The number of shards, in a set.
+    count: Option<u32>,
     taken: BTreeMap<Key, PartitionOwner>,
     dirty: BTreeSet<Key>,
     log: LogLimit,
 }
 
 impl OwnerMap {
-    /// Loads the map of a network, or of a set of `shards`. Neither need exist yet.
+    /// Loads the map of a network, or of a set that was created with `shards`. Neither need exist yet.
     ///
     /// # Errors
     /// Fails if the set is invalid, or the cluster is unavailable or denies access.
@@ -79,9 +102,11 @@ impl OwnerMap {
     ) -> Result<Self, Error> {
         let set = shards.map(|count| Definition::new(network.as_str(), count)).transpose()?;
         let prefix = set.as_ref().map(Definition::worker_prefix).unwrap_or_default();
-        let (partitions, workers) = super::map::mirrors(client, network, prefix).await?;
+        let (partitions, workers) = mirrors(client, network, prefix).await?;
         let dirty = partitions.keys().cloned().collect();
         Ok(Self {
+            replicas: replicas(client, network),
+            count: set.as_ref().map(|it| it.count_in(&partitions)),
             set,
             partitions,
             workers,
@@ -94,9 +119,17 @@ impl OwnerMap {
     /// Waits until the map may have changed. Logs and retries failures. Cancel-safe.
     pub async fn changed(&mut self) {
         let followed = tokio::select! {
-            changed = self.partitions.next() => {
-                changed.map(|it| self.dirty.extend(it.into_iter().map(|(key, _)| key)))
-            }
+            changed = self.partitions.next() => changed.map(|changed| {
+                if changes_count(&self.partitions, &changed) {
+                    self.count = self.set.as_ref().map(|it| it.count_in(&self.partitions));
+                }
+                changed.iter().filter_map(|(key, _)| key.as_partition()).for_each(|id| self.touch(&id));
+            }),
+            changed = self.replicas.next() => match changed {
+                // A coordinator of an earlier release does not know their kind.
+                Err(error) if error.code() == Code::InvalidArgument => Ok(()),
+                changed => changed.map(|it| it.iter().filter_map(|(key, _)| key.id::<Replicas>()).for_each(|id| self.touch(&id))),
+            },
             changed = self.workers.next() => changed.map(|changed| {
                 if !changed.is_empty() {
                     self.dirty.extend(self.partitions.keys().cloned());
@@ -110,13 +143,36 @@ impl OwnerMap {
         }
     }
 
+    /// Returns the number of shards, in a set. During a resize, a new shard is shown with its parent's owner.
+    #[must_use]
+    pub fn count(&self) -> Option<u32> {
+        self.count
+    }
+
+    /// Marks a partition as changed, and the shards that it is yet to split into.
+    fn touch(&mut self, id: &PartitionId) {
+        let split =
+            self.replicas_of(id).and_then(|it| it.splits_into.zip(it.shard_counts.last().copied()));
+        let (end, step) = split.unwrap_or((id.index + 1, 1));
+        let family = (id.index..end).step_by(step as usize);
+        self.dirty.extend(family.map(|index| Key::partition(&PartitionId { index, ..id.clone() })));
+    }
+
+    fn replicas_of(&self, id: &PartitionId) -> Option<&Replicas> {
+        Replicas::of(self.replicas.get(&Key::of::<Replicas>(id))?)
+    }
+
     /// Returns the partitions whose owner changed since the last call; all of them at first.
     pub fn take(&mut self) -> Vec<PartitionOwner> {
         let mut changes = Vec::new();
         for key in std::mem::take(&mut self.dirty) {
             let previous = self.taken.remove(&key);
             let Some(current) = self.owner(&key) else {
-                changes.extend(previous.map(|it| PartitionOwner { worker: None, ..it }));
+                changes.extend(previous.map(|it| PartitionOwner {
+                    worker: None,
+                    standbys: Vec::new(),
+                    ..it
+                }));
                 continue;
             };
             if previous.as_ref() != Some(&current) {
@@ -133,13 +189,26 @@ impl OwnerMap {
         if is_foreign || record.state == PartitionState::Deleted {
             return None;
         }
-        let owner = record.owner.as_ref().filter(|_| record.state == PartitionState::Assigned);
+        let partition = key.as_partition()?;
+        let replicas = self.replicas_of(&partition);
+        let index = replicas.and_then(|it| it.parent).unwrap_or(partition.index);
+        let Record::Partition(server) =
+            self.partitions.get(&Key::partition(&PartitionId { index, ..partition.clone() }))?
+        else {
+            return None;
+        };
+        let owner = server.owner.as_ref().filter(|_| server.state == PartitionState::Assigned);
         let worker =
             owner.and_then(|owner| match self.workers.get(&Key::worker(&owner.worker))? {
                 Record::Worker(worker) => Some((owner.worker.clone(), worker.address.clone())),
                 _ => None,
             });
         let shard = self.set.as_ref().and_then(|_| shard_number(&record.processes));
-        Some(PartitionOwner { partition: key.as_partition()?, shard, worker })
+        Some(PartitionOwner {
+            partition,
+            shard,
+            worker,
+            standbys: replicas.map(|it| it.standbys.clone()).unwrap_or_default(),
+        })
     }
 }

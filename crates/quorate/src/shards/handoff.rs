@@ -15,17 +15,22 @@ use futures::{
 };
 use quorate_client::{
     Client, IncomingPartition, OwnedPartition,
-    internal::{Directive, Holder, Lifecycle, Step},
+    internal::{Directive, Holder, Lifecycle, Step, following, incoming_counts, shard_counts},
 };
 use quorate_core::{Epoch, PartitionId};
 use quorate_platform::task;
 use tokio::{
-    sync::watch,
-    time::{Instant, sleep},
+    sync::{oneshot, watch},
+    time::{Instant, sleep, timeout},
 };
-use tokio_util::task::{AbortOnDropHandle, TaskTracker};
+use tokio_util::{
+    sync::DropGuard,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
-use super::{Shard, WarmUp, definition::numbers, owner::Owner, shard::AnyState};
+use super::{
+    Shard, Standby, WarmUp, definition::numbers, owner::Owner, shard::AnyState, standby::Keys,
+};
 
 /// How a piece of the host's work has ended.
 enum Outcome {
@@ -37,6 +42,8 @@ enum Outcome {
     Prepared(Result<Vec<Option<AnyState>>, String>),
     /// A move did not happen, although this copy was ready.
     Abandoned,
+    /// A standby has caught up, or fallen behind.
+    Readiness(bool),
 }
 
 /// Finished work, for [`Hosting::finish`].
@@ -48,6 +55,7 @@ pub(super) struct Hosting<'a> {
     client: Client,
     owned: BTreeMap<PartitionId, Owned<'a>>,
     incoming: BTreeMap<PartitionId, Incoming>,
+    followed: BTreeMap<PartitionId, Followed>,
     work: FuturesUnordered<Abortable<BoxFuture<'a, Done>>>,
     /// Shards whose ends are reported once the holder has released them.
     ended: Vec<Owned<'a>>,
@@ -68,6 +76,29 @@ struct Incoming {
     _work: Work,
 }
 
+/// A partition that this copy is a standby of.
+struct Followed {
+    standby: Standby,
+    state: oneshot::Receiver<AnyState>,
+    _ends: DropGuard,
+    /// The host's `follow`, and the wait for a change of its readiness.
+    work: [Work; 2],
+}
+
+impl Followed {
+    /// Returns the state after a promotion. A standby that is not ready is cancelled, since `load` must not build on half a state.
+    async fn promote(mut self, owner: &Owner) -> Option<AnyState> {
+        (*self.standby.is_ready.borrow()).then_some(())?;
+        self.standby.ended.cancel();
+        let returned = timeout(owner.handoff_timeout, &mut self.state).await;
+        if returned.is_err() {
+            let (set, shard) = (&owner.definition.name, self.standby.number());
+            tracing::warn!(%set, shard, "`follow` did not return after its standby was promoted; loading without its state");
+        }
+        returned.ok()?.ok()
+    }
+}
+
 /// Dropping it cancels the work.
 struct Work(AbortHandle);
 
@@ -80,16 +111,21 @@ impl Drop for Work {
 impl<'a> Hosting<'a> {
     /// `client` makes the host's fenced writes.
     pub(super) fn new(owner: &'a Owner, client: Client) -> Self {
-        let (owned, incoming, work, ended) = Default::default();
-        Self { owner, client, owned, incoming, work, ended }
+        let (owned, incoming, followed, work, ended) = Default::default();
+        Self { owner, client, owned, incoming, followed, work, ended }
     }
 
     /// Carries out all directives that the holder has.
     pub(super) fn obey(&mut self, holder: &mut Holder) {
         while let Some(directive) = holder.directive() {
             match directive {
-                Directive::Prepare(partition) => self.prepare(&partition),
-                Directive::Cancel(partition) => drop(self.incoming.remove(partition.id())),
+                Directive::Prepare(it) => match following(&it) {
+                    Some(following) => self.follow(&it, following.owner.clone()),
+                    None => self.prepare(&it),
+                },
+                Directive::Cancel(it) => {
+                    drop((self.incoming.remove(it.id()), self.followed.remove(it.id())))
+                }
                 Directive::Own(it, epoch, step) => {
                     self.step(&mut holder.lifecycle, (it, epoch), step)
                 }
@@ -123,6 +159,15 @@ impl<'a> Hosting<'a> {
             }
             (Outcome::Prepared(Err(error)), _) => lifecycle.preload_failed(&id, &error, now),
             (Outcome::Abandoned, _) => drop(self.incoming.remove(&id)),
+            (Outcome::Readiness(is_ready), _) => {
+                let Some(mut followed) = self.followed.remove(&id) else { return };
+                match is_ready {
+                    true => lifecycle.prepared(&id, now),
+                    false => lifecycle.fell_behind(&id),
+                }
+                followed.work[1] = self.await_readiness(&id, &followed.standby, !is_ready);
+                self.followed.insert(id, followed);
+            }
             (_, None) => {}
             (Outcome::Loaded(Ok(states)), Some(owned)) => {
                 let serve = |(shard, state)| Serving::begin(owner, shard, state);
@@ -188,15 +233,21 @@ impl<'a> Hosting<'a> {
         let (id, owner) = (partition.id(), self.owner);
         let incoming = self.incoming.remove(id).inspect(|it| _ = it.granted.send_replace(true));
         let mut preloaded = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
+        let mut followed = self.followed.remove(id);
         let shard = |number| {
-            Shard::new(number, partition.clone(), self.client.clone(), owner.inbox.clone())
+            let keys = Keys::new(number, shard_counts(&partition), owner.definition.count);
+            Shard::new(keys, partition.clone(), self.client.clone(), owner.inbox.clone())
         };
         let shards: Vec<Shard> = numbers(partition.processes()).map(shard).collect();
         let loads = shards.iter().map(|shard| {
-            let (shard, preloaded) = (shard.clone(), preloaded.next().flatten());
+            let (shard, mut preloaded, followed) =
+                (shard.clone(), preloaded.next().flatten(), followed.take());
             async move {
                 let Some(callbacks) = &owner.state else { return Ok(None) };
                 owner.table.explain(shard.number(), "load has not finished");
+                if let Some(followed) = followed {
+                    preloaded = followed.promote(owner).await;
+                }
                 callbacks.load(shard, preloaded).await.map(Some)
             }
         });
@@ -224,6 +275,46 @@ impl<'a> Hosting<'a> {
         let incoming =
             Incoming { preloaded: Vec::new(), granted, _work: self.start(partition.id(), work) };
         self.incoming.insert(partition.id().clone(), incoming);
+    }
+
+    /// Starts the host's `follow`, or tells it of the owner at a new address.
+    fn follow(&mut self, partition: &IncomingPartition, address: Option<String>) {
+        let (id, owner) = (partition.id(), self.owner);
+        if let Some(followed) = self.followed.get(id) {
+            return drop(followed.standby.owner.send_replace(address));
+        }
+        let Some((callbacks, number)) =
+            owner.state.as_ref().zip(numbers(partition.processes()).next())
+        else {
+            return;
+        };
+        let standby = Standby::new(
+            Keys::new(number, incoming_counts(partition), owner.definition.count),
+            address,
+        );
+        let ((returned, state), own) = (oneshot::channel(), standby.clone());
+        let following = async move {
+            match callbacks.follow(own.clone()).await {
+                Ok(state) => drop(returned.send(state)),
+                Err(error) => return Outcome::Prepared(Err(error)),
+            }
+            own.set_ready(true);
+            std::future::pending().await
+        };
+        let work = [self.start(id, following), self.await_readiness(id, &standby, true)];
+        self.incoming.remove(id);
+        self.followed.insert(
+            id.clone(),
+            Followed { _ends: standby.ended.clone().drop_guard(), standby, state, work },
+        );
+    }
+
+    fn await_readiness(&self, id: &PartitionId, standby: &Standby, wanted: bool) -> Work {
+        let is_ready = standby.is_ready.clone();
+        self.start(id, async move {
+            drop(is_ready.subscribe().wait_for(|it| *it == wanted).await);
+            Outcome::Readiness(wanted)
+        })
     }
 
     /// Lets the partition go. `loss` is the reason, unless it was handed off.

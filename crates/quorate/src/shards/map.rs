@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use quorate_client::{Client, Error};
-use quorate_core::{Filter, Key, Kind, Name, Partition, PartitionState, Record, WorkerState};
+use quorate_client::{Client, Error, internal::when_some};
+use quorate_core::{
+    Filter, Key, Kind, Name, Partition, PartitionState, Record, RecordValue as _, Replicas,
+    WorkerState,
+};
 
 use super::{
     definition::{Definition, numbers},
@@ -21,6 +24,9 @@ pub(super) struct Map {
     own: Option<Name>,
     partitions: LiveMirror,
     workers: LiveMirror,
+    /// Followed once the set has grown, which shows that the cluster knows their kind.
+    replicas: Option<LiveMirror>,
+    client: Client,
     table: Arc<Table>,
 }
 
@@ -34,7 +40,16 @@ impl Map {
     ) -> Result<Self, Error> {
         let (partitions, workers) =
             mirrors(client, &definition.name, definition.worker_prefix()).await?;
-        let map = Self { definition, own, partitions, workers, table };
+        let mut map = Self {
+            definition,
+            own,
+            partitions,
+            workers,
+            replicas: None,
+            client: client.clone(),
+            table,
+        };
+        map.recount();
         map.publish_all();
         Ok(map)
     }
@@ -50,6 +65,7 @@ impl Map {
                         self.publish_all();
                     }
                 }),
+                changed = when_some(self.replicas.as_mut().map(LiveMirror::next)) => changed.map(|it| self.redirect(&it)),
             };
             let problem = followed.err().map(|error| error.to_string());
             if let Some(error) = problem.as_ref().filter(|_| log.is_due()) {
@@ -59,7 +75,26 @@ impl Map {
         }
     }
 
-    fn update(&self, changed: &Changed) {
+    fn recount(&mut self) {
+        let count = self.definition.count_in(&self.partitions);
+        if count > self.definition.count {
+            self.replicas.get_or_insert_with(|| replicas(&self.client, &self.definition.name));
+        }
+        self.table.set_count(count);
+    }
+
+    /// Routes the keys of new shards to their parents, until those have split.
+    fn redirect(&self, changed: &Changed) {
+        for (key, _) in changed {
+            let parent = self.replicas.as_ref().and_then(|it| Replicas::of(it.get(key)?)?.parent);
+            key.id::<Replicas>().into_iter().for_each(|id| self.table.set_parent(id.index, parent));
+        }
+    }
+
+    fn update(&mut self, changed: &Changed) {
+        if changes_count(&self.partitions, changed) {
+            self.recount();
+        }
         for (_, previous) in changed {
             let Some(Record::Partition(previous)) = previous else { continue };
             // A deleted partition's shards may be in another one already.
@@ -109,6 +144,22 @@ impl Drop for Map {
     fn drop(&mut self) {
         self.table.stop();
     }
+}
+
+/// Returns whether partitions were added to a network or removed from it.
+pub(super) fn changes_count(partitions: &LiveMirror, changed: &Changed) -> bool {
+    let is_live = |record: Option<&Record>| {
+        record.and_then(Partition::of).is_some_and(|it| it.state != PartitionState::Deleted)
+    };
+    changed.iter().any(|(key, previous)| is_live(previous.as_ref()) != is_live(partitions.get(key)))
+}
+
+/// Starts to load the replicas of a network's partitions.
+pub(super) fn replicas(client: &Client, network: &Name) -> LiveMirror {
+    LiveMirror::new(
+        client,
+        Filter { kinds: vec![Kind::Replicas], network: Some(network.clone()), ..Filter::default() },
+    )
 }
 
 /// Loads a network's partitions, and the workers whose names start with `worker_prefix`.

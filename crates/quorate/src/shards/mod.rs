@@ -1,4 +1,4 @@
-//! Shards: a fixed number of key groups, each owned by one copy of a service at a time.
+//! Shards: groups of keys, each owned by one copy of a service at a time.
 //!
 //! A shard set is a network with one process per partition, and each copy is a worker. Placement,
 //! balancing, epochs, `quorate partition explain` and the web UI therefore apply unchanged.
@@ -21,6 +21,7 @@ mod owner;
 pub(crate) mod pause;
 mod router;
 mod shard;
+mod standby;
 pub(crate) mod stateful;
 mod table;
 mod warm_up;
@@ -28,7 +29,7 @@ mod warm_up;
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_client::definition::OwnershipOptions;
+use quorate_client::{definition::OwnershipOptions, internal::resize};
 use quorate_platform::task::inherit;
 use tokio::{
     runtime::Handle,
@@ -50,6 +51,7 @@ pub use self::{
     events::ShardEvent,
     router::{Route, Router},
     shard::{Shard, ShardGuard},
+    standby::Standby,
     stateful::{StatefulShardSet, StatefulShards},
     warm_up::{WarmUp, WarmUps},
 };
@@ -61,8 +63,9 @@ use crate::{
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
-    /// Returns a handle for a set of `count` shards, 1 to 4,096. All copies must use the same
-    /// count, and it cannot change later. Choose at least ten times the largest number of copies.
+    /// Returns a handle for a set of `count` shards, 1 to 4,096. The first copy creates it, and it can later
+    /// [grow](ShardSet::resize). A copy with a multiple of the first count serves the shards that the set has.
+    /// Choose at least ten times the largest number of copies.
     pub fn shards(&self, name: &str, count: u32) -> ShardSet {
         let (client, name) = (self.clone(), name.to_owned());
         ShardSet {
@@ -73,6 +76,7 @@ impl Client {
             copy: CopyOptions::default(),
             ownership: OwnershipOptions::default(),
             task: None,
+            standbys: None,
         }
     }
 }
@@ -88,6 +92,7 @@ pub struct ShardSet {
     copy: CopyOptions,
     ownership: OwnershipOptions,
     task: Option<job::Task>,
+    standbys: Option<u32>,
 }
 
 impl std::fmt::Debug for ShardSet {
@@ -121,6 +126,25 @@ impl ShardSet {
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.copy.zone = Some(zone.into());
         self
+    }
+
+    /// Declares that this copy follows a [resize](ShardSet::resize): it stores nothing under a shard's number, but by key or
+    /// by [`Shard::lineage`], and leaves the hashing of keys to its router.
+    pub fn resizable(mut self) -> Self {
+        self.copy.is_resizable = true;
+        self
+    }
+
+    /// Grows the running set to this handle's count, which must be a multiple of the present one, and waits until all
+    /// shards are served. Each shard is saved as for a handoff, and its children are loaded. It is idempotent, cannot be
+    /// undone, and goes on if this call is cancelled.
+    ///
+    /// # Errors
+    /// Fails with [`Error::Call`] unless all running copies are [resizable](ShardSet::resizable).
+    pub async fn resize(self) -> Result<(), Error> {
+        let Definition { name: set, count } = Definition::new(&self.name, self.count)?;
+        let report = |progress: &str| tracing::info!(%set, progress, "resizing");
+        Ok(resize(&self.client.raw, &set, count, report).await?)
     }
 
     /// Makes the shards of a copy that stops or expires wait this long for its return, unserved. Like the next two, it is
@@ -162,7 +186,7 @@ impl ShardSet {
     /// machine proves that run dead. On an embedded node, it also waits for a quorum.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set exists with another count or another live process
+    /// Fails with [`Error::Invalid`] if the set exists with an unrelated count or another live process
     /// serves it at this address, or with [`Error::Call`].
     pub async fn serve_at(self, address: impl ToString) -> Result<Shards, Error> {
         self.start(address.to_string(), None).await
@@ -193,8 +217,9 @@ impl ShardSet {
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
-        let definition = Definition::new(&self.name, self.count)?;
-        let (worker, profile, options) = external::enroll(self, address).await?;
+        let ((worker, profile), count, options) =
+            external::enroll(self, address, self.standbys).await?;
+        let definition = Definition::new(&self.name, count)?;
         if background.node.get().is_some() {
             pause::resume(&self.client, &definition.name).await?;
         }
@@ -205,7 +230,7 @@ impl ShardSet {
         if state.is_some() {
             events.unsubscribe();
         }
-        let (given_back, giving_back) = mpsc::unbounded_channel();
+        let (remarks, remarked) = mpsc::unbounded_channel();
         let served = ServedSet {
             definition: definition.clone(),
             worker: worker.clone(),
@@ -217,7 +242,7 @@ impl ShardSet {
             state,
             job: self.task.clone().map(|task| (task, Handle::current())),
             lock: background.run_lock(&format!("shards-{}", self.name)),
-            inbox: Inbox { loads: Default::default(), given_back },
+            inbox: Inbox { loads: Default::default(), remarks },
             is_paused,
             metrics: background.shard_metrics.of(&self.name),
             options,
@@ -236,7 +261,7 @@ impl ShardSet {
         let (registered, registration) = oneshot::channel();
         let task = background
             .owners
-            .spawn_on(inherit(owner.run(registered, giving_back)), &background.runtime);
+            .spawn_on(inherit(owner.run(registered, remarked)), &background.runtime);
         let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
         background.served.lock().insert(self.name.clone(), served);
@@ -247,10 +272,11 @@ impl ShardSet {
     /// exist yet.
     ///
     /// # Errors
-    /// Fails with [`Error::Invalid`] if the set exists with another count, or with [`Error::Call`].
+    /// Fails with [`Error::Invalid`] if the set exists with an unrelated count, or with [`Error::Call`].
     pub async fn router(self) -> Result<Router, Error> {
         let definition = Definition::new(&self.name, self.count)?;
-        definition.exists(&self.client).await?;
+        let definition =
+            definition.find(&self.client).await?.map_or(definition, |(found, _)| found);
         Router::open(&self.client, &definition, None).await
     }
 }

@@ -18,8 +18,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    WarmUps, callbacks::StateKeeper, definition::Definition, events::Events, handoff::Hosting,
-    job::Job, metrics::SetMetrics, shard::Inbox, table::Table,
+    WarmUps,
+    callbacks::StateKeeper,
+    definition::Definition,
+    events::Events,
+    handoff::Hosting,
+    job::Job,
+    metrics::SetMetrics,
+    shard::{Inbox, Remark},
+    table::Table,
 };
 use crate::{
     Client, Error,
@@ -30,7 +37,7 @@ use crate::{
 /// The timeout for leaving, which never succeeds for the last copy that stops.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
-type GivenBack = mpsc::UnboundedReceiver<(OwnedPartition, String)>;
+type Remarks = mpsc::UnboundedReceiver<(OwnedPartition, Remark)>;
 
 /// The configuration and shared state of the task that owns this copy's shards.
 pub(super) struct Owner {
@@ -62,7 +69,7 @@ impl Owner {
     pub(super) async fn run(
         self,
         registered: oneshot::Sender<Result<(), Error>>,
-        mut given_back: GivenBack,
+        mut remarks: Remarks,
     ) {
         let mut term = Term::new(&self, OwnerClients::of(&self.client));
         let outcome = self.stop.run_until_cancelled(term.register()).await;
@@ -81,7 +88,7 @@ impl Owner {
                 () = self.host.blocked(ttl) => {
                     tracing::warn!(%set, blocked = ?ttl, "the host is blocked; giving up its shards");
                 }
-                () = term.serve(&mut given_back) => {}
+                () = term.serve(&mut remarks) => {}
             }
             let is_idle = term.holder.session().is_none() && !self.stop.is_cancelled();
             if let Some(clients) = term.clients.after_restore().filter(|_| is_idle) {
@@ -147,6 +154,7 @@ impl<'a> Term<'a> {
         let hands_over = owner.options.restart_grace_ms.is_none();
         let options = HolderOptions {
             reports_loads: owner.state.is_some(),
+            keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
             handoff_timeout: owner.handoff_timeout,
             stop_warm_up: owner
                 .options
@@ -178,7 +186,7 @@ impl<'a> Term<'a> {
     }
 
     /// Serves until the copy must leave and has handed off every shard, or the cluster was restored.
-    async fn serve(&mut self, given_back: &mut GivenBack) {
+    async fn serve(&mut self, remarks: &mut Remarks) {
         let Self { owner, clients, holder, hosting, is_leaving } = self;
         let (set, mut log, mut is_paused) = (&owner.definition.name, LogLimit::default(), false);
         loop {
@@ -204,9 +212,10 @@ impl<'a> Term<'a> {
                     holder.stop();
                 }
                 done = hosting.done() => hosting.finish(&mut holder.lifecycle, done),
-                Some((it, error)) = given_back.recv() => {
-                    holder.lifecycle.give_back(it.id(), it.epoch(), &error, Instant::now());
-                }
+                Some((it, remark)) = remarks.recv() => match remark {
+                    Remark::GiveBack(error) => holder.lifecycle.give_back(it.id(), it.epoch(), &error, Instant::now()),
+                    Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
+                },
                 () = owner.events.read.notified() => holder.lifecycle.progressed(Instant::now()),
                 advanced = holder.advance(true) => match advanced {
                     // Without a session, the worker has no shards left.

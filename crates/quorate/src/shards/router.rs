@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     ShardGuard,
-    definition::{Definition, shard_of},
+    definition::{Definition, hash},
     map::Map,
     table::Table,
 };
@@ -58,27 +58,24 @@ impl Router {
         &self.0.table
     }
 
-    /// Returns the shard of a key: its CRC-32, as in zlib, modulo the count. This mapping never
-    /// changes.
+    /// Returns the shard of a key: its CRC-32, as in zlib, modulo the count. The hash never
+    /// changes, but the count grows with a [resize](crate::ShardSet::resize).
     #[must_use]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> u32 {
-        shard_of(key.as_ref(), self.0.definition.count)
+        self.0.table.number(hash(key.as_ref()))
     }
 
     /// Returns where a key is served, or `None` if its shard has no owner or is moving.
     #[must_use]
     pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
-        self.0.table.route(self.shard_of(key))
+        self.0.table.route(hash(key.as_ref()))
     }
 
     /// Returns the guard of a shard by its number, if this process serves it. Keep it while you work on the shard: a
     /// handoff waits for it.
     #[must_use]
     pub fn guard(&self, number: u32) -> Option<ShardGuard> {
-        match self.0.table.route(number)? {
-            Route::Local(guard) => Some(guard),
-            Route::Remote(_) => None,
-        }
+        self.0.table.guard(number)
     }
 
     /// Returns where a key is served. Waits while its shard has no owner or is moving.
@@ -88,12 +85,12 @@ impl Router {
     /// default), or within a second if this copy has left and no other remains. Fails with
     /// [`Error::Stopped`] after the node was shut down.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
-        let number = self.shard_of(key);
-        match self.0.table.route(number) {
+        let hash = hash(key.as_ref());
+        match self.0.table.route(hash) {
             Some(route) => Ok(route),
             None => {
-                let found = timeout(self.0.timeout, self.wait_for_owner(number)).await;
-                found.unwrap_or_else(|_| Err(self.no_owner(number, self.0.timeout)))
+                let found = timeout(self.0.timeout, self.wait_for_owner(hash)).await;
+                found.unwrap_or_else(|_| Err(self.no_owner(hash, self.0.timeout)))
             }
         }
     }
@@ -102,11 +99,11 @@ impl Router {
     /// changed. Call it when forwarding has failed, then route again in either case: an owner can
     /// recover without a change of the map.
     pub async fn wait_for_move(&self, key: impl AsRef<[u8]>, owner: &str, limit: Duration) -> bool {
-        let (table, number) = (&self.0.table, self.shard_of(key));
+        let (table, hash) = (&self.0.table, hash(key.as_ref()));
         let moved = async {
             loop {
                 let changed = table.changed();
-                if !matches!(table.route(number), Some(Route::Remote(at)) if &*at == owner) {
+                if !matches!(table.route(hash), Some(Route::Remote(at)) if &*at == owner) {
                     return;
                 }
                 changed.await;
@@ -115,11 +112,11 @@ impl Router {
         timeout(limit, moved).await.is_ok()
     }
 
-    async fn wait_for_owner(&self, number: u32) -> Result<Route, Error> {
+    async fn wait_for_owner(&self, hash: u32) -> Result<Route, Error> {
         let (table, began) = (&self.0.table, Instant::now());
         loop {
             let changed = table.changed();
-            if let Some(route) = table.route(number) {
+            if let Some(route) = table.route(hash) {
                 return Ok(route);
             }
             if table.is_stopped() {
@@ -128,12 +125,13 @@ impl Router {
             if !table.is_abandoned() {
                 changed.await;
             } else if timeout(SUCCESSOR_LAG_MAX, changed).await.is_err() {
-                return Err(self.no_owner(number, began.elapsed()));
+                return Err(self.no_owner(hash, began.elapsed()));
             }
         }
     }
 
-    fn no_owner(&self, shard: u32, waited: Duration) -> Error {
+    fn no_owner(&self, hash: u32, waited: Duration) -> Error {
+        let shard = self.0.table.number(hash);
         let set = self.0.definition.name.to_string();
         let cause = match (self.0.table.load_problem(shard), self.0.table.problem()) {
             (Some(cause), _) => cause,

@@ -20,6 +20,8 @@ use quorate_core::Epoch;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
+use super::standby::Keys;
+
 /// The host's state of a shard.
 pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
 
@@ -29,7 +31,7 @@ pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
 pub struct Shard(Arc<State>);
 
 struct State {
-    number: u32,
+    keys: Keys,
     partition: OwnedPartition,
     client: Client,
     guards: TaskTracker,
@@ -43,8 +45,17 @@ struct State {
 #[derive(Debug, Clone)]
 pub(super) struct Inbox {
     pub(super) loads: Loads,
-    /// Each shard sends at most one.
-    pub(super) given_back: mpsc::UnboundedSender<(OwnedPartition, String)>,
+    /// Emptied without waiting for the cluster.
+    pub(super) remarks: mpsc::UnboundedSender<(OwnedPartition, Remark)>,
+}
+
+/// What the host says about a shard that it owns.
+#[derive(Debug)]
+pub(super) enum Remark {
+    /// It cannot serve it, because of this error.
+    GiveBack(String),
+    /// The standby at this address has fallen behind.
+    Lagging(String),
 }
 
 /// Keeps a shard from being handed off until it is dropped, for at most the handoff timeout.
@@ -56,17 +67,12 @@ pub struct ShardGuard {
 }
 
 impl Shard {
-    pub(super) fn new(
-        number: u32,
-        partition: OwnedPartition,
-        client: Client,
-        inbox: Inbox,
-    ) -> Self {
+    pub(super) fn new(keys: Keys, partition: OwnedPartition, client: Client, inbox: Inbox) -> Self {
         let guards = TaskTracker::new();
         // Closing a tracker only lets its wait end; it still hands out tokens.
         guards.close();
         Self(Arc::new(State {
-            number,
+            keys,
             partition,
             client,
             guards,
@@ -80,7 +86,38 @@ impl Shard {
     /// Returns the shard's number, from 0 to the count minus 1.
     #[must_use]
     pub fn number(&self) -> u32 {
-        self.0.number
+        self.0.keys.number
+    }
+
+    /// Returns whether a key is in this shard. That does not change within an epoch.
+    #[must_use]
+    pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
+        self.0.keys.contains(key.as_ref())
+    }
+
+    /// Returns the names of this shard and of those that it was [split](crate::ShardSet::resize) from, newest first, such
+    /// as `["5-of-8", "1"]`. Before any resize, that is its number alone.
+    ///
+    /// Save state under the first name. Load it from the first that has any, and keep the keys that the shard
+    /// [contains](Shard::contains).
+    #[must_use]
+    pub fn lineage(&self) -> Vec<String> {
+        self.0.keys.lineage()
+    }
+
+    /// Reports that the ready standby at this address has fallen behind. It starts again, and is not preferred in a
+    /// failover until it is ready. The report is sent in the background.
+    pub fn report_lagging(&self, standby: impl ToString) {
+        self.say(Remark::Lagging(standby.to_string()));
+    }
+
+    fn say(&self, remark: Remark) {
+        // A copy that has left owns nothing.
+        drop(self.0.inbox.remarks.send((self.0.partition.clone(), remark)));
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        self.0.keys.count()
     }
 
     /// Returns the fencing token of this ownership: every later owner of the shard has a higher
@@ -124,8 +161,7 @@ impl Shard {
     /// shows it as failed, with this error.
     pub fn give_back(&self, error: impl Display) {
         if !self.0.is_given_back.swap(true, Ordering::Relaxed) {
-            // A copy that has left owns nothing.
-            drop(self.0.inbox.given_back.send((self.0.partition.clone(), error.to_string())));
+            self.say(Remark::GiveBack(error.to_string()));
         }
     }
 

@@ -9,7 +9,7 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use tokio::runtime::Handle;
 
 use super::{
-    Router, Shard, ShardGuard, ShardSet, Shards,
+    Router, Shard, ShardGuard, ShardSet, Shards, Standby,
     callbacks::{Callbacks, StateKeeper},
     shard::AnyState,
 };
@@ -39,7 +39,7 @@ impl ShardSet {
     /// optional.
     ///
     /// `load` runs after the grant, and requests wait for it. Its second argument is the result of
-    /// [`StatefulShardSet::warm_up`], if any. `save` runs after the shard's last request and before
+    /// [`StatefulShardSet::warm_up`] or [`StatefulShardSet::standbys`], if any. `save` runs after the shard's last request and before
     /// its release, within the [handoff timeout](ShardSet::handoff_timeout).
     pub fn with_state<S, Load, Save>(
         self,
@@ -57,6 +57,7 @@ impl ShardSet {
             }),
             save: Arc::new(move |(shard, state)| save(shard, typed(state)).boxed()),
             preload: None,
+            follow: None,
         };
         StatefulShardSet { set: self, callbacks, state: PhantomData }
     }
@@ -85,6 +86,25 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         self.callbacks.preload =
             Some(Arc::new(move |number| preload(number).map_ok(erase).boxed()));
         Self { set: self.set.warm_up(timeout), ..self }
+    }
+
+    /// Gives each shard `count` standbys, 0 to 4, and lets this copy be one. The copy that starts last decides the count.
+    ///
+    /// `follow` runs for each shard that this copy stands by for. It builds the state, keeps it current, calls
+    /// [`Standby::set_ready`], and returns the state after [`Standby::ended`]. One that returns earlier counts as ready. On a
+    /// promotion `load` gets that state, and must apply what it still lacks. After an error, the standby is replaced.
+    pub fn standbys<Follow>(
+        mut self,
+        count: u32,
+        follow: impl Fn(Standby) -> Follow + Send + Sync + 'static,
+    ) -> Self
+    where
+        Follow: Future<Output = Result<S, JobError>> + Send + 'static,
+    {
+        self.callbacks.follow =
+            Some(Arc::new(move |standby| follow(standby).map_ok(erase).boxed()));
+        self.set.standbys = Some(count);
+        self
     }
 
     /// Like [`ShardSet::with_task`], with the shard's state. The task starts after `load`, and ends before `save`.

@@ -1,21 +1,30 @@
 //! Where each shard of a set is served, as far as this process knows. Routers read it without waiting.
 //!
-//! Invariant: once [`Table::withdraw`] returns, no new guard of that shard is handed out.
+//! Invariants: once [`Table::withdraw`] returns, no new guard of that shard is handed out. A key is routed to a local shard
+//! only if that contains it, however far the map lags behind a resize.
 
 use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+    Arc, OnceLock,
+    atomic::{AtomicBool, AtomicU32, Ordering},
 };
 
 use parking_lot::{Mutex, RwLock};
+use quorate_core::internal::replicas::SHARDS_MAX;
 use tokio::sync::{Notify, futures::Notified};
 
-use super::{Route, Shard, shard::AnyState};
+use super::{Route, Shard, ShardGuard, shard::AnyState};
+
+const PAGE_SLOTS: u32 = 64;
+
+type Page = Box<[RwLock<Slot>]>;
 
 /// The routing table of a shard set: one slot per shard, with its local or remote owner.
 #[derive(Debug)]
 pub(super) struct Table {
-    slots: Box<[RwLock<Slot>]>,
+    /// Allocated on first use, since the set may grow.
+    pages: Box<[OnceLock<Page>]>,
+    /// The number of shards, including those that wait for their parents to split.
+    count: AtomicU32,
     changed: Notify,
     /// Why the table may be outdated.
     problem: Mutex<Option<String>>,
@@ -35,13 +44,15 @@ struct Slot {
     /// Why a shard that was granted to this process is not served yet.
     loading: Option<String>,
     remote: Option<Arc<str>>,
+    /// The shard that still has its keys.
+    parent: Option<u32>,
 }
 
 impl Table {
     pub(super) fn new(count: u32) -> Self {
-        let slots = (0..count).map(|_| RwLock::default()).collect();
         Self {
-            slots,
+            pages: (0..SHARDS_MAX / PAGE_SLOTS).map(|_| OnceLock::new()).collect(),
+            count: count.into(),
             changed: Notify::new(),
             problem: Mutex::default(),
             is_stopped: false.into(),
@@ -51,18 +62,44 @@ impl Table {
         }
     }
 
-    /// Returns a shard's route, or `None` if it has no owner or is moving.
-    pub(super) fn route(&self, number: u32) -> Option<Route> {
-        let slot = self.slots.get(number as usize)?.read();
+    /// Returns the shard of the keys with this hash.
+    pub(super) fn number(&self, hash: u32) -> u32 {
+        let number = hash % self.count.load(Ordering::Acquire);
+        self.slot(number).and_then(|slot| slot.read().parent).unwrap_or(number)
+    }
+
+    /// Returns the route of the keys with this hash, or `None` if their shard has no owner or is moving.
+    pub(super) fn route(&self, hash: u32) -> Option<Route> {
+        let mut slot = self.slot(hash % self.count.load(Ordering::Acquire))?.read();
+        if let Some(parent) = slot.parent {
+            drop(slot);
+            slot = self.slot(parent)?.read();
+        }
         match &slot.local {
-            Some(shard) if shard.is_owned() => Some(Route::Local(shard.admit(slot.state.clone()))),
+            Some(shard) if shard.is_owned() => (hash % shard.count() == shard.number())
+                .then(|| Route::Local(shard.admit(slot.state.clone()))),
             _ => slot.remote.clone().map(Route::Remote),
         }
     }
 
+    /// Returns the guard of a shard that this process serves.
+    pub(super) fn guard(&self, number: u32) -> Option<ShardGuard> {
+        let slot = self.slot(number)?.read();
+        slot.local.as_ref().filter(|it| it.is_owned()).map(|it| it.admit(slot.state.clone()))
+    }
+
+    pub(super) fn set_count(&self, count: u32) {
+        self.count.store(count, Ordering::Release);
+        self.changed.notify_waiters();
+    }
+
+    pub(super) fn set_parent(&self, number: u32, parent: Option<u32>) {
+        self.change(number, |slot| slot.parent = parent);
+    }
+
     /// Returns the shards that this process serves, sorted by number.
     pub(super) fn local(&self) -> Vec<Shard> {
-        let shards = self.slots.iter().filter_map(|slot| slot.read().local.clone());
+        let shards = self.slots().filter_map(|slot| slot.read().local.clone());
         shards.filter(Shard::is_owned).collect()
     }
 
@@ -106,7 +143,7 @@ impl Table {
     }
 
     pub(super) fn load_problem(&self, number: u32) -> Option<String> {
-        self.slots.get(number as usize)?.read().loading.clone()
+        self.slot(number)?.read().loading.clone()
     }
 
     pub(super) fn set_has_left(&self, has_left: bool) {
@@ -135,7 +172,7 @@ impl Table {
     /// Marks the table as no longer updated, and forgets the remote owners.
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::SeqCst);
-        self.slots.iter().for_each(|slot| slot.write().remote = None);
+        self.slots().for_each(|slot| slot.write().remote = None);
         self.changed.notify_waiters();
     }
 
@@ -148,8 +185,20 @@ impl Table {
         self.changed.notified()
     }
 
+    fn slot(&self, number: u32) -> Option<&RwLock<Slot>> {
+        let page = self.pages.get((number / PAGE_SLOTS) as usize)?;
+        Some(
+            &page.get_or_init(|| (0..PAGE_SLOTS).map(|_| RwLock::default()).collect())
+                [(number % PAGE_SLOTS) as usize],
+        )
+    }
+
+    fn slots(&self) -> impl Iterator<Item = &RwLock<Slot>> {
+        self.pages.iter().filter_map(OnceLock::get).flatten()
+    }
+
     fn change(&self, number: u32, change: impl FnOnce(&mut Slot)) {
-        if let Some(slot) = self.slots.get(number as usize) {
+        if let Some(slot) = self.slot(number) {
             change(&mut slot.write());
             self.changed.notify_waiters();
         }

@@ -7,6 +7,7 @@ mod background;
 mod common;
 mod follow;
 mod policies;
+mod replicas;
 mod scenarios;
 mod shards;
 mod singleton;

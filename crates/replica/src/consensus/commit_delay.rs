@@ -120,8 +120,8 @@ mod tests {
                 if *pause_ms > 0 {
                     sleep(Duration::from_millis(*pause_ms)).await;
                 }
-                [vec![entry.clone()], Vec::new()]
-                    .map(|it| offer.unbounded_send(request(it)).unwrap());
+                offer.unbounded_send(request(vec![entry.clone()])).unwrap();
+                offer.unbounded_send(request(Vec::new())).unwrap();
             }
         };
         let describe = |it: Request| {

@@ -72,7 +72,7 @@ impl StreamFilter {
         let related = self.related.iter().flat_map(WorkerFilter::ranges);
         let own =
             self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
-                (None, _) | (_, Kind::Partition | Kind::Link) => Some(range),
+                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas) => Some(range),
                 (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
                 _ => None,
             });

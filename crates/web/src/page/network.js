@@ -54,7 +54,7 @@ export async function network(name, place, signal, access) {
     });
     update(title, summary(name, health, partitions));
     update(findings, findingItems(health.findings));
-    showWorkers(boxes, workers.values("worker"), partitions, { load, status, explain, access });
+    showWorkers(boxes, workers.values("worker"), partitions, { load, status, explain, access, replicas: records.values("replicas") });
     const isGrouped = health.processes.size > BOXES_MAX;
     drawing.element.hidden = !spec || (isGrouped && partitions.length > BOXES_MAX);
     if (drawing.element.hidden) return;
@@ -75,7 +75,7 @@ export async function network(name, place, signal, access) {
 
   const follow = (kinds) => records.follow({ kinds, network: name }, signal);
   await Promise.all([
-    follow([...KINDS, "partition_status"]).catch(ifUnknownKind(() => follow(KINDS))),
+    follow([...KINDS, "partition_status", "replicas"]).catch(ifUnknownKind(() => follow(KINDS))),
     access.readsAll("workers") && workers.follow({ kinds: ["worker"] }, signal),
     poll(async () => {
       failures = await readFailures(name, signal);
@@ -112,11 +112,12 @@ function grouped(partitions, { processes, findings }) {
 }
 
 /** Workers as boxes with their partitions. A partition that has just moved is animated. */
-function showWorkers(place, workers, partitions, { load, status, explain, access }) {
+function showWorkers(place, workers, partitions, { load, status, explain, access, replicas }) {
   const states = new Map(workers.map((it) => [it.name, it.state]));
   const before = new Map([...place.querySelectorAll(".chip")].map((chip) => [chip.dataset.id, chip.dataset.owner]));
   const owned = Map.groupBy(partitions, (it) => it.owner ?? "");
-  const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys()])].filter((it) => it).sort();
+  const followed = Map.groupBy(replicas.flatMap(({ partition: id, standbys }) => standbys.map((it) => ({ id, ...it }))), (it) => it.worker);
+  const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys(), ...followed.keys()])].filter((it) => it).sort();
   const chip = (partition) => {
     const owner = partition.owner ?? "";
     const { status: state = "serving", error } = status(partition.id) ?? {};
@@ -129,6 +130,9 @@ function showWorkers(place, workers, partitions, { load, status, explain, access
     element.style.backgroundColor = color(partition);
     return element;
   };
+  const standby = ({ id, ready }) => el("button", {
+    class: `standby${ready ? "" : " behind"}`, title: `standby of ${id}: ${ready ? "ready" : "catching up"}`, onclick: () => explain(id),
+  }, String(partitionIndex({ id })));
   const heading = (name) => {
     if (!name) return el("strong", { class: "bad" }, "Unassigned");
     const mayPreview = access.readsAll("workers") && access.readsAll("networks");
@@ -138,7 +142,8 @@ function showWorkers(place, workers, partitions, { load, status, explain, access
     const state = states.get(name) ?? "active";
     return el("div", { class: `worker${state === "active" ? "" : " down"}`, "data-worker": name },
       heading(name), state === "active" ? null : el("span", { class: "warn" }, ` ${state}`),
-      el("div", { class: "chips" }, (owned.get(name) ?? []).slice(0, CHIPS_MAX).map(chip)));
+      el("div", { class: "chips" }, (owned.get(name) ?? []).slice(0, CHIPS_MAX).map(chip)),
+      followed.has(name) ? el("div", { class: "chips soft" }, "standby of", followed.get(name).slice(0, CHIPS_MAX).map(standby)) : null);
   };
   const more = names.length - WORKERS_MAX;
   update(place, [...[...names.slice(0, WORKERS_MAX), ...(owned.has("") ? [""] : [])].map(box),

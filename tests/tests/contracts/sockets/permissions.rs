@@ -150,6 +150,10 @@ fn of_holders(all: &mut Requests) {
     let mut report = v1::ReportPartitionsRequest::default();
     (report.session, report.reports) = (session(), vec![served]);
     all.insert("Holder/Report", report.encode_to_vec());
+    let (mut resize, mut loss) = (v1::ResizeRequest::default(), v1::PreviewLossRequest::default());
+    (resize.name, resize.count, loss.workers) = (n(), 8, vec![n()]);
+    all.insert("Replica/Resize", resize.encode_to_vec());
+    all.insert("Replica/PreviewLoss", loss.encode_to_vec());
     requests! { all:
         // The same on the wire as the requests of HolderService.
         "Holder/Crashed": CloseSessionRequest { session: session() };

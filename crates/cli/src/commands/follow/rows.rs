@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_client::{NetworkNumbers, sessions::FoundSession};
 use quorate_core::{
     AllocationId, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load, LoadId, Name,
-    Network, PartitionId, PartitionStatus, Pool, Record, RecordValue as _, SessionId, Worker,
+    Network, PartitionId, PartitionStatus, Pool, Record, RecordValue as _, Replicas, SessionId,
+    Worker,
     setting::{SETTINGS, definition},
 };
 use quorate_json::values::{AllocationRow, ConnectionRow, PoolRow, PoolUse, WorkerRow};
@@ -38,19 +39,26 @@ impl RecordList for Partitions {
 
     fn filter(&self) -> Filter {
         let mut filter = Filter { network: self.network.clone(), ..of_kinds(&[Kind::Partition]) };
-        filter.kinds.extend(self.has_statuses.then_some(Kind::PartitionStatus));
+        filter.kinds.extend(
+            [Kind::PartitionStatus, Kind::Replicas].into_iter().filter(|_| self.has_statuses),
+        );
         filter
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<PartitionId> {
-        key.as_partition().or_else(|| key.id::<PartitionStatus>()).into_iter().collect()
+        key.as_partition()
+            .or_else(|| key.id::<PartitionStatus>())
+            .or_else(|| key.id::<Replicas>())
+            .into_iter()
+            .collect()
     }
 
     fn row(&self, id: &PartitionId, records: &Records) -> Option<StatusRow> {
         let status = records.get(&Key::of::<PartitionStatus>(id));
         let status = status.and_then(|record| PartitionStatus::of(&record.value));
+        let replicas = records.get(&Key::of::<Replicas>(id)).and_then(|it| Replicas::of(&it.value));
         match &records.get(&Key::partition(id))?.value {
-            Record::Partition(partition) => Some(StatusRow::new(id, partition, status)),
+            Record::Partition(partition) => Some(StatusRow::new(id, partition, status, replicas)),
             _ => None,
         }
     }

@@ -18,11 +18,16 @@ use crate::args::Sidecar as Args;
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Fails if the cluster is unreachable or contradicts the arguments.
-pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
-    let network = &args.network;
+/// Fails if the cluster is unreachable or contradicts the arguments. Returns the first and the present count of a set.
+pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u32)>, Error> {
+    let (network, mut counts) = (&args.network, args.shards.zip(args.shards));
     let is_missing = match shard_set(client, args) {
-        Some(set) => !internal::exists(&set).await? && args.follow,
+        Some(set) => {
+            let found = internal::counts(&set).await?;
+            counts = found.or(counts);
+            counts.map_or(Ok(()), |(first, present)| check_count(args, first, present))?;
+            found.is_none() && args.follow
+        }
         None => match client.get_network(network).await {
             Ok(found) => {
                 let first = found.value.network.value.spec.processes.first();
@@ -30,6 +35,14 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
                 {
                     let message = format!("{network} is a shard set: add --shards {count}");
                     return Err(Error::Invalid(message));
+                }
+                if client
+                    .get_definition(network)
+                    .or_in_steps()
+                    .await
+                    .is_ok_and(|it| it.value.options.wait_for_grant)
+                {
+                    tracing::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, start it with `quorate pool run`");
                 }
                 false
             }
@@ -40,7 +53,23 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<(), Error> {
     if is_missing {
         tracing::warn!(%network, "the network does not exist yet; waiting for it");
     }
-    Ok(())
+    Ok(counts)
+}
+
+/// A program hashes keys itself, so one that does not follow resizes must have the count of a set that never had one.
+fn check_count(args: &Args, first: u32, present: u32) -> Result<(), Error> {
+    let (set, count) = (&args.network, args.shards.unwrap_or(first));
+    let problem = match first == present {
+        _ if args.resizable || args.follow && count <= present => return Ok(()),
+        true if count == first => return Ok(()),
+        true => format!(
+            "has {present} shards, not {count}. To grow it, see --resizable and `quorate network resize`"
+        ),
+        false => format!(
+            "was resized to {present} shards, so the program must follow that: see --resizable"
+        ),
+    };
+    Err(Error::Invalid(format!("shard set {set} {problem}")))
 }
 
 /// Takes the lock that the program inherits, and ends the sessions of earlier runs that are dead.
@@ -63,8 +92,8 @@ pub(super) async fn worker(
     lock: Option<Arc<RunLock>>,
 ) -> Result<Worker, Error> {
     let (name, mut profile, mode) = if let Some(set) = shard_set(client, args) {
-        let (name, profile, _) = loop {
-            match internal::enroll(&set, &address).await {
+        let ((name, profile), first, _) = loop {
+            match internal::enroll(&set, &address, args.standbys).await {
                 Err(Error::Call(error)) if is_transient(&error) => {
                     tracing::warn!(%error, "cannot join the shard set; retrying");
                     sleep(RETRY_AFTER).await;
@@ -72,7 +101,8 @@ pub(super) async fn worker(
                 enrolled => break enrolled?,
             }
         };
-        (name, profile, Mode::ShardSet)
+        check_count(args, first, first)?;
+        (name, profile, Mode::ShardSet(args.resizable.then_some(first)))
     } else {
         let name = args.name.clone().expect("the parser requires --name without --shards");
         let profile = WorkerProfile { address, ..WorkerProfile::default() };
@@ -82,6 +112,7 @@ pub(super) async fn worker(
     profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
     let options = HolderOptions {
         reports_loads,
+        keeps_standbys: true,
         handoff_timeout: args.handoff_timeout,
         stop_warm_up: None,
         drains_older_cluster: false,
@@ -103,5 +134,5 @@ fn shard_set(client: &Client, args: &Args) -> Option<ShardSet> {
     if let Some(grace) = args.restart_grace {
         set = set.restart_grace(grace);
     }
-    Some(set)
+    Some(if args.resizable { set.resizable() } else { set })
 }

@@ -63,21 +63,21 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let filter = args.logging.log.as_deref().unwrap_or("warn");
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
     let client = context.client()?;
-    join::check(&client, &args).await.map_err(|error| explain(context, error))?;
+    let (first, shards) =
+        join::check(&client, &args).await.map_err(|error| explain(context, error))?.unzip();
     let lock = join::lock(&client, &args).await;
     let store = context.client_of(context.client_config().with_exactly_once());
     let store = Store::new(store.map_err(|it| context.explain(&it))?, args.network.clone());
-    let map =
-        (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, args.shards));
+    let map = (args.map || args.follow).then(|| OwnerMap::open(&client, &args.network, first));
     let mut map = OptionFuture::from(map).await.transpose().map_err(|it| explain(context, it))?;
 
     let mut stop = StopSignal::install().context("cannot handle signals")?;
     ignore_hangup().context("cannot handle signals")?;
     let until = if args.follow { NEVER } else { idle_deadline(args.ttl) };
     let mut program = Program::start(&args.command, until).await?;
-    program.send(&Event::Start { network: args.network.to_string(), shards: args.shards });
+    program.send(&Event::Start { network: args.network.to_string(), shards });
     if let Some(map) = &mut map {
-        program.send(&Event::map(map.take()));
+        program.send(&Event::map(map.take(), map.count()));
     }
     let mut sidecar = Sidecar {
         context,
@@ -230,7 +230,7 @@ impl Sidecar<'_> {
         // Changes of the map and the links are coalesced while the program is behind.
         let owners = self.map.as_mut().filter(|_| self.program.is_flushed()).map(OwnerMap::take);
         if let Some(owners) = owners.filter(|it| !it.is_empty()) {
-            self.program.send(&Event::map(owners));
+            self.program.send(&Event::map(owners, self.map.as_ref().and_then(OwnerMap::count)));
         }
         if let Some(links) = self.links.as_mut().filter(|_| self.program.is_flushed()) {
             let session = self.worker.as_ref().and_then(|it| it.holder.session());
@@ -316,8 +316,12 @@ impl Sidecar<'_> {
                     .observe(line)?;
             }
             (_, _, None) => return Err("this program has no partitions".to_owned()),
-            (Reply::Ready { partition }, _, Some(worker)) => {
-                worker.holder.lifecycle.prepared(&id(&partition)?, now);
+            (Reply::Ready { partition, standby }, _, Some(worker)) => {
+                worker.ready(&id(&partition)?, standby.as_deref())
+            }
+            (Reply::Unready { partition, epoch, worker: standby }, _, Some(worker)) => {
+                let epoch = epoch.as_deref().map(parse_epoch).transpose()?;
+                worker.unready(&id(&partition)?, epoch, standby.as_deref())?;
             }
             (Reply::Serving { partition, epoch }, _, Some(worker)) => {
                 worker.holder.lifecycle.loaded(&id(&partition)?, parse_epoch(&epoch)?, now);

@@ -3,9 +3,13 @@
 //! Both sides ignore unknown fields, so a reply may be its event with another `type`.
 
 use quorate::internal::{PartitionOwner, shard_number};
-use quorate_core::{Epoch, Name, PartitionId, PlacedProcess};
+use quorate_client::{
+    IncomingPartition,
+    internal::{following, incoming_counts},
+};
+use quorate_core::{Epoch, Name, PartitionId, PlacedProcess, internal::replicas::lineage};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 /// The maximum length of a program's line.
 pub(super) const LINE_BYTES_MAX: usize = 1 << 20;
@@ -28,6 +32,8 @@ pub(super) enum Event {
     Leaving(Subject),
     Lost(Subject),
     Map {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        shards: Option<u32>,
         owners: Vec<Owner>,
     },
     Dial {
@@ -57,6 +63,24 @@ pub(super) struct Subject {
     epoch: Option<String>,
     #[serde(flatten)]
     content: Content,
+    #[serde(flatten)]
+    keys: Option<Keys>,
+    #[serde(flatten)]
+    following: Option<Following>,
+}
+
+/// What a resizable program is told of a shard.
+#[derive(Debug, Clone, Serialize)]
+struct Keys {
+    shards: u32,
+    lineage: Vec<String>,
+}
+
+/// What a standby is told.
+#[derive(Debug, Clone, Serialize)]
+struct Following {
+    standby: String,
+    owner: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -75,7 +99,8 @@ struct Process {
 /// Whether partitions are described by their shard or by their processes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Mode {
-    ShardSet,
+    /// With the first count, for a resizable program.
+    ShardSet(Option<u32>),
     Network,
 }
 
@@ -85,14 +110,34 @@ impl Mode {
         id: &PartitionId,
         epoch: Option<Epoch>,
         processes: &[PlacedProcess],
+        counts: &[u32],
     ) -> Subject {
         let process =
             |it: &PlacedProcess| Process { id: it.id.to_string(), parallelism: it.parallelism };
         let content = match self {
-            Self::ShardSet => Content::Shard(shard_number(processes)),
+            Self::ShardSet(_) => Content::Shard(shard_number(processes)),
             Self::Network => Content::Processes(processes.iter().map(process).collect()),
         };
-        Subject { partition: id.to_string(), epoch: epoch.map(|it| it.to_string()), content }
+        let keys = match (self, &content) {
+            (Self::ShardSet(Some(first)), Content::Shard(Some(number))) => Some(Keys {
+                shards: counts.last().copied().unwrap_or(first),
+                lineage: lineage(*number, counts),
+            }),
+            _ => None,
+        };
+        Subject {
+            partition: id.to_string(),
+            epoch: epoch.map(|it| it.to_string()),
+            content,
+            keys,
+            following: None,
+        }
+    }
+
+    pub(super) fn incoming(self, it: &IncomingPartition) -> Subject {
+        let following = following(it)
+            .map(|it| Following { standby: it.since.to_string(), owner: it.owner.clone() });
+        Subject { following, ..self.subject(it.id(), None, it.processes(), incoming_counts(it)) }
     }
 }
 
@@ -104,15 +149,24 @@ pub(super) struct Owner {
     shard: Option<u32>,
     worker: Option<String>,
     address: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    standbys: Vec<Value>,
 }
 
 impl Event {
-    pub(super) fn map(owners: Vec<PartitionOwner>) -> Self {
+    pub(super) fn map(owners: Vec<PartitionOwner>, shards: Option<u32>) -> Self {
         let entry = |it: PartitionOwner| {
             let (worker, address) = it.worker.map(|(name, at)| (name.to_string(), at)).unzip();
-            Owner { partition: it.partition.to_string(), shard: it.shard, worker, address }
+            let standbys = it.standbys.iter().map(|it| json!({ "worker": it.worker, "address": it.address, "ready": it.is_ready })).collect();
+            Owner {
+                partition: it.partition.to_string(),
+                shard: it.shard,
+                worker,
+                address,
+                standbys,
+            }
         };
-        Self::Map { owners: owners.into_iter().map(entry).collect() }
+        Self::Map { shards, owners: owners.into_iter().map(entry).collect() }
     }
 }
 
@@ -122,7 +176,8 @@ impl Event {
 pub(super) enum Reply {
     Started { address: Option<String>, reports: Option<bool>, links: Option<bool> },
     Pong {},
-    Ready { partition: String },
+    Ready { partition: String, standby: Option<String> },
+    Unready { partition: String, epoch: Option<String>, worker: Option<String> },
     Released { partition: String, epoch: String },
     Load { partition: String, load: f64 },
     Serving { partition: String, epoch: String },

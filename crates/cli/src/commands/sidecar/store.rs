@@ -96,8 +96,9 @@ impl Store {
         fields: &mut Map<String, Value>,
         lifecycle: Option<&Lifecycle>,
     ) -> Result<OwnedPartition, Failed> {
-        let [partition, epoch, ..] = ["partition", "epoch", "shard", "processes"]
-            .map(|it| fields.remove(it).unwrap_or_default());
+        let [partition, epoch, ..] =
+            ["partition", "epoch", "shard", "shards", "lineage", "processes"]
+                .map(|it| fields.remove(it).unwrap_or_default());
         let invalid = |message: String| Failed::refused(Reason::InvalidField, &message);
         let id =
             partition_id(&self.network, partition.as_str().unwrap_or_default()).map_err(invalid)?;

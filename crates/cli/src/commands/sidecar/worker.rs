@@ -16,7 +16,7 @@ use std::{
 
 use quorate_client::{
     Client, Error, ErrorKind, OwnedPartition, Reason, SessionOptions, WorkerProfile,
-    internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step},
+    internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step, shard_counts},
     session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
@@ -80,12 +80,8 @@ impl Worker {
     pub(super) fn reconcile(&mut self, program: &mut Program) -> Result<(), (PartitionId, Epoch)> {
         while let Some(directive) = self.holder.directive() {
             let event = match directive {
-                Directive::Prepare(it) => {
-                    Some(Event::Prepare(self.mode.subject(it.id(), None, it.processes())))
-                }
-                Directive::Cancel(it) => {
-                    Some(Event::Cancelled(self.mode.subject(it.id(), None, it.processes())))
-                }
+                Directive::Prepare(it) => Some(Event::Prepare(self.mode.incoming(&it))),
+                Directive::Cancel(it) => Some(Event::Cancelled(self.mode.incoming(&it))),
                 Directive::Own(it, epoch, step) => self.event(&it, epoch, &step)?,
             };
             event.iter().for_each(|it| program.send(it));
@@ -133,7 +129,12 @@ impl Worker {
             Step::Interrupt => return Ok(None),
             Step::Overdue(_) => return Err((id.clone(), epoch)),
         };
-        Ok(Some(event(self.mode.subject(id, Some(epoch), partition.processes()))))
+        Ok(Some(event(self.mode.subject(
+            id,
+            Some(epoch),
+            partition.processes(),
+            shard_counts(partition),
+        ))))
     }
 
     /// Returns how much longer the session is valid, if it is.
@@ -174,6 +175,33 @@ impl Worker {
             return Err(format!("{id} is still yours: `released` must follow `leaving` or `lost`"));
         }
         self.forget_if_ended(id);
+        Ok(())
+    }
+
+    /// Handles `ready`. One for an earlier `prepare` of a standby is ignored.
+    pub(super) fn ready(&mut self, id: &PartitionId, standby: Option<&str>) {
+        let since = self.holder.lifecycle.follows_since(id);
+        if standby.zip(since).is_none_or(|(named, since)| named == since.to_string()) {
+            self.holder.lifecycle.prepared(id, Instant::now());
+        }
+    }
+
+    /// Handles `unready`, of a standby or of the owner for one.
+    pub(super) fn unready(
+        &mut self,
+        id: &PartitionId,
+        epoch: Option<Epoch>,
+        worker: Option<&str>,
+    ) -> Result<(), String> {
+        match (epoch, worker) {
+            (Some(epoch), Some(worker)) => self.holder.lifecycle.standby_lags(id, epoch, worker),
+            (None, None) => self.holder.lifecycle.fell_behind(id),
+            _ => {
+                return Err(
+                    "an owner's `unready` needs its `epoch` and the standby's `worker`".to_owned()
+                );
+            }
+        }
         Ok(())
     }
 

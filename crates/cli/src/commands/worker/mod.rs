@@ -31,7 +31,9 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
         WorkerCommand::Evict { name } => {
             session::show_eviction(context, context.client()?.evict_worker(&name).await)
         }
-        WorkerCommand::WhatIfLost { name } => plan::what_if_lost(context, &name).await,
+        WorkerCommand::WhatIfLost { names, check } => {
+            plan::what_if_lost(context, names, check).await
+        }
         WorkerCommand::Leave { name } => leave(context, &name).await,
     }
 }

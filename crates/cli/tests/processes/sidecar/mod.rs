@@ -5,6 +5,7 @@
 mod counter;
 mod crashes;
 mod links;
+mod replicas;
 mod rig;
 mod store;
 

@@ -12,6 +12,7 @@
 //! goes back only while no directive is outstanding, so an answer cannot cross a directive of the same epoch. Any other
 //! handoff is therefore completed even if its move is cancelled.
 
+mod incoming;
 mod readiness;
 #[cfg(test)]
 mod tests;
@@ -61,7 +62,7 @@ pub enum Step {
 /// What the host must do.
 #[derive(Debug)]
 pub enum Directive {
-    /// Warm up. Answer `prepared` or `preload_failed`.
+    /// Warm up, or follow as a standby. Answer `prepared` or `preload_failed`. Repeated if a standby has a new owner.
     Prepare(IncomingPartition),
     /// Discard what was prepared.
     Cancel(IncomingPartition),
@@ -250,22 +251,6 @@ impl Lifecycle {
         self.progress = Some(now);
     }
 
-    /// The host has warmed up for a partition.
-    pub fn prepared(&mut self, id: &PartitionId, now: Instant) {
-        if self.incoming.contains_key(id) {
-            self.readiness.prepared(id, now);
-            self.notices.push(Notice::Ready(id.clone()));
-        }
-    }
-
-    /// The host cannot warm up for a partition.
-    pub fn preload_failed(&mut self, id: &PartitionId, error: &str, now: Instant) {
-        if self.incoming.contains_key(id) {
-            self.readiness.failed(id, now);
-            self.notices.push(Notice::Report(id.clone(), Report::PreloadFailed(error_text(error))));
-        }
-    }
-
     /// Hands off everything now, if a stop is waiting for warm-ups.
     pub fn hurry(&mut self, now: Instant) {
         if matches!(self.stop, Some(Stop::WarmingUp(_))) {
@@ -302,13 +287,16 @@ impl Lifecycle {
             }
             // A stop frees it by the drain, or by leaving.
             OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if self.stop.is_none() => {
-                self.incoming.remove(it.id());
+                self.promote(&it);
                 let id = it.id().clone();
                 self.entries.insert(id.clone(), Entry::new(it));
                 self.load(&id);
             }
             OwnershipEvent::ReleaseRequested(it) if holds(&it) => self.changed(it, true, now),
-            OwnershipEvent::ReleaseRequested(it) => self.notices.push(Notice::Release(it)),
+            OwnershipEvent::ReleaseRequested(it) => {
+                self.cancel_warm_up(it.id());
+                self.notices.push(Notice::Release(it));
+            }
             OwnershipEvent::Lost(it) if holds(&it) => self.lose(it, now),
             // Even if it was never loaded: it lists processes that left another partition.
             OwnershipEvent::Deleted(it) => self.lose(it, now),
@@ -317,15 +305,8 @@ impl Lifecycle {
                 all.into_iter().for_each(|it| self.lose(it, now));
                 self.cancel_warm_ups();
             }
-            OwnershipEvent::WarmUp(it) if self.stop.is_none() => {
-                self.readiness.began(it.id());
-                self.incoming.insert(it.id().clone(), it.clone());
-                self.directives.push_back(Directive::Prepare(it));
-            }
-            OwnershipEvent::WarmUpCancelled(id) => {
-                self.readiness.ended(&id);
-                self.directives.extend(self.incoming.remove(&id).map(Directive::Cancel));
-            }
+            OwnershipEvent::WarmUp(it) if self.stop.is_none() => self.prepare(it),
+            OwnershipEvent::WarmUpCancelled(id) => self.cancel_warm_up(&id),
             _ => {}
         }
     }
@@ -463,13 +444,6 @@ impl Lifecycle {
         self.stop = Some(Stop::HandingOff);
         for id in self.entries.keys().cloned().collect::<Vec<_>>() {
             self.hand_off(&id, now);
-        }
-    }
-
-    fn cancel_warm_ups(&mut self) {
-        for (id, partition) in std::mem::take(&mut self.incoming) {
-            self.readiness.ended(&id);
-            self.directives.push_back(Directive::Cancel(partition));
         }
     }
 

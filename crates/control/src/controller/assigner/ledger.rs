@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
-    Revision, SessionId, State, Worker, WorkerState, internal::policy,
+    Revision, SessionId, State, Worker, WorkerState,
+    internal::{policy, replicas::last_copy},
 };
 use quorate_plan::{
     cluster::{Candidate, ClusterView, Wish},
@@ -106,7 +107,14 @@ impl Ledger {
         }
         let (mut candidates, holds) = (self.candidates(state), Holds::of(state, now_ms));
         let Some(view) = self.view.current(state) else { return Vec::new() };
-        let grants = grant_within(view, state, (&self.waiting, &candidates), &holds);
+        // Apply takes the first valid grant of a partition.
+        let released = self.waiting.iter().filter(|(_, wish)| wish.target.is_some());
+        let rescued = released.filter_map(|(id, _)| {
+            Some(Grant { owner: last_copy(state, id)?, partition: id.clone() })
+        });
+        let grants: Vec<_> = rescued
+            .chain(grant_within(view, state, (&self.waiting, &candidates), &holds))
+            .collect();
         self.tried = None;
         if grants.is_empty() {
             let bytes = self.bytes_wanted(state);
@@ -156,7 +164,7 @@ impl Ledger {
     }
 
     fn add(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
-        if matches!(key.kind, Kind::Worker | Kind::Partition | Kind::Setting)
+        if matches!(key.kind, Kind::Worker | Kind::Partition | Kind::Replicas | Kind::Setting)
             || changes::is_options(key)
         {
             self.tried = None;

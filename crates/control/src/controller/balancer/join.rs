@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{
     Command, Key, Settings, State,
+    internal::policy::{Motion, digest},
     plan::{Basis, Move},
     rejection::Reason,
 };
@@ -44,6 +45,8 @@ pub(in crate::controller) struct JoinBalancer {
     views: Followed<FleetViews>,
     /// Whether the last plan was empty and nothing relevant has changed since.
     is_settled: bool,
+    /// The digest of the policy records, if moves of the last plan wait for their groups.
+    awaited: Option<u64>,
     batch: Batch<MOVES_MAX>,
 }
 
@@ -61,13 +64,17 @@ impl Controller for JoinBalancer {
         let changed = self.joins.follow(state, now.unix_ms);
         let joiners = self.joins.joiners(state, now.unix_ms);
         self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
+        self.is_settled &= self.awaited.is_none_or(|it| it == digest(state));
         self.joiners = joiners;
         !self.is_settled && !self.joiners.due.is_empty()
     }
 
-    fn plan(&mut self, state: &State, _: &Strategies, _: Now) -> Plan {
+    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
         let views = self.views.current(state);
-        let moves = views.map(|it| it.share_with(state, &self.joiners)).unwrap_or_default();
+        let mut moves = views.map(|it| it.share_with(state, &self.joiners)).unwrap_or_default();
+        let (mut motion, count) = (Motion::of(state), moves.len());
+        moves.retain(|it| motion.admit(state, &it.partition, now.unix_ms));
+        self.awaited = (moves.len() < count).then(|| digest(state));
         self.is_settled = moves.is_empty();
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
         Ok(batches.map(|moves| command(state, moves)).collect())

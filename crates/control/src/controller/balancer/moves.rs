@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Name, PartitionId, State,
+    internal::policy::Motion,
     plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
@@ -90,7 +91,7 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
 /// state. The `excluded` workers get no partitions. With `doubts_links`, nothing moves because of a link.
 ///
 /// # Errors
-/// Fails if nothing can move because a fleet's maximum number of moves is in flight.
+/// Fails if nothing can move because a fleet's maximum number of moves is in flight, or other members of groups are.
 pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
@@ -111,10 +112,16 @@ pub(super) fn plan(
     let in_flight = ledger.in_flight(state, now_ms);
     let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
     restraints.doubts_links = doubts_links;
-    let planned =
+    let mut planned =
         rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
+    let (mut motion, mut must_wait) = (Motion::of(state), false);
+    if let Some(wave) = planned.plan.waves.first_mut() {
+        let count = wave.len();
+        wave.retain(|it| it.from.is_none() || motion.admit(state, &it.partition, now_ms));
+        must_wait = wave.len() < count;
+    }
     let plan = MovePlan::of(&planned.plan);
-    if plan.moves.is_empty() && planned.is_out_of_budget {
+    if plan.moves.is_empty() && (planned.is_out_of_budget || must_wait) {
         return Err(HoldReason::UnderWay);
     }
     let reasons = [

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Command, Epoch, Event, Name, Partition, PartitionId, PartitionState, RecordValue as _,
-    RegisterWorker, Reply, Resources, SessionId,
+    RegisterWorker, Replicas, Reply, Resources, SessionId,
     fixtures::name,
     internal::{
         is_evicted,
         policy::{PolicyCommand, WARM_UP_LABEL},
-        status::Report,
+        status::{Abilities, Report},
     },
 };
 
@@ -28,6 +28,8 @@ pub(super) struct Agent {
     pub(super) warms_ms: Option<u64>,
     /// How long it takes to load. `None`: it reports neither loads nor errors.
     pub(super) loads_ms: Option<u64>,
+    /// How long it takes to catch up as a standby. `None`: it cannot be one.
+    pub(super) follows_ms: Option<u64>,
     /// Whether all its loads and preloads fail.
     pub(super) cannot_load: bool,
     pub(super) cannot_save: bool,
@@ -54,6 +56,8 @@ pub(super) struct Run {
     pub(super) stop: Option<(u64, Option<u64>)>,
     /// Since when it warms up for each partition.
     warming: BTreeMap<PartitionId, u64>,
+    /// When it has caught up with each partition, as the standby since an epoch.
+    pub(super) following: BTreeMap<(PartitionId, Epoch), u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -139,15 +143,23 @@ impl World {
                 panic!("no session")
             };
             let agent = self.agents.get_mut(&name).unwrap();
-            let (held, warming) = (BTreeMap::new(), BTreeMap::new());
-            agent.run = Some(Run { session, started_ms: self.now_ms, held, stop: None, warming });
+            let (held, warming, following) = Default::default();
+            agent.run = Some(Run {
+                session,
+                started_ms: self.now_ms,
+                held,
+                stop: None,
+                warming,
+                following,
+            });
             agent.starts_ms = None;
             let mut labels = agent.labels.clone();
             labels.extend(
                 agent.warms_ms.map(|_| (WARM_UP_LABEL.0.to_owned(), WARM_UP_LABEL.1.to_owned())),
             );
-            if agent.loads_ms.is_some() {
-                self.policy(PolicyCommand::Declare(session)).unwrap();
+            let abilities = Abilities::new(agent.loads_ms.is_some(), agent.follows_ms.is_some());
+            if abilities != Abilities::default() {
+                self.policy(PolicyCommand::Declare(session, abilities)).unwrap();
             }
             let (address, capacity) = ("127.0.0.1:1".to_owned(), Resources::default());
             let worker = RegisterWorker { name, session, address, capacity, labels };
@@ -166,6 +178,30 @@ impl World {
             {
                 let (is_served, granted_ms) = (false, self.now_ms);
                 run.held.entry(id).or_insert(Holding { epoch, is_served, granted_ms });
+            }
+        }
+    }
+
+    /// Standbys catch up, or fail.
+    pub(super) fn follow(&mut self) {
+        for (id, record) in self.state.clone().all::<Replicas>() {
+            for it in record.standbys.iter().filter(|it| !it.is_ready) {
+                let Some(agent) = self
+                    .agents
+                    .get_mut(&it.worker)
+                    .filter(|agent| agent.session() == Some(it.session))
+                else {
+                    continue;
+                };
+                let takes_ms =
+                    agent.follows_ms.expect("a worker of an earlier release is never a standby");
+                let following = agent.run.as_mut().unwrap().following.entry((id.clone(), it.since));
+                if agent.cannot_load {
+                    self.oracle.failed.insert((id.clone(), it.session));
+                    self.send(it.session, &id, Report::PreloadFailed(LOAD_ERROR.into()));
+                } else if *following.or_insert(self.now_ms + takes_ms) <= self.now_ms {
+                    self.send(it.session, &id, Report::Standby(it.since, true));
+                }
             }
         }
     }

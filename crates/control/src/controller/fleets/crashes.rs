@@ -58,6 +58,19 @@ fn a_poison_partition_is_isolated_and_named() {
 }
 
 #[test]
+fn a_poison_partition_is_found_although_each_worker_starts_alone() {
+    let mut world = World::new();
+    (world.poison, world.restart_ms) = ([partition("n/1")].into(), 3_000);
+    world.define("n", 6, 1, Default::default());
+    for worker in ["a", "b", "c"] {
+        world.add(worker, Agent { reports_death: true, loads_ms: Some(0), ..Agent::default() });
+        world.run(1_000);
+    }
+    world.run(90_000);
+    assert_eq!((named(&world), world.measure(30_000)), (vec![partition("n/1")], 0));
+}
+
+#[test]
 fn two_poison_partitions_take_turns() {
     let (poison, mut failed) = ([partition("n/7"), partition("n/8")], Vec::new());
     for (workers, supervisor) in [5, 12].into_iter().flat_map(|it| SUPERVISORS.map(|by| (it, by))) {

@@ -7,6 +7,7 @@ mod kills;
 mod links;
 mod oracle;
 mod policies;
+mod replicas;
 mod reports;
 mod world;
 

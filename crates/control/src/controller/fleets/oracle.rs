@@ -16,6 +16,7 @@ use quorate_core::{
     internal::{
         is_evicted,
         policy::{PolicyCommand, serves},
+        replicas::{of_partition, standbys_of},
         status,
     },
 };
@@ -34,6 +35,9 @@ const HOLD_MS: u64 = 300_000;
 const RETRY_MS: u64 = 8_000;
 /// How long a worker counts as just started.
 const RETURN_MS: u64 = 3_000;
+
+/// How long a new owner that reports nothing may need.
+const SETTLE_MS: u64 = 5_000;
 
 type Agents = BTreeMap<Name, Agent>;
 
@@ -73,6 +77,8 @@ pub(super) struct Oracle {
     /// By network: the number of its workers just before each recent exit.
     sizes: BTreeMap<Name, Vec<(u64, usize)>>,
     waiting: BTreeMap<PartitionId, Wait>,
+    /// When each partition entered its state.
+    changed_ms: BTreeMap<PartitionId, u64>,
     /// The revision and the number of loads at the last check of the statuses.
     checked: (Revision, usize),
     loads: usize,
@@ -104,6 +110,9 @@ impl Oracle {
                     assert_eq!(was, is.as_ref(), "20, 21: {id} changed hands without a release")
                 }
             }
+            if before.is_none_or(|it| it.state != after.state) {
+                self.changed_ms.insert(id.clone(), event.time_ms);
+            }
             if after.state == PartitionState::Assigned && after.target.is_none() {
                 self.waiting.remove(&id);
             } else if before.is_none_or(|it| it.state != after.state)
@@ -117,7 +126,12 @@ impl Oracle {
     fn granted(&mut self, state: &State, id: &PartitionId, partition: &Partition) {
         let (worker, epoch) = (&partition.owner.as_ref().unwrap().worker, partition.epoch.unwrap());
         assert!(!self.cordoned.contains(worker), "{id} was granted to the cordoned {worker}");
-        assert!(self.may_own(state, (id, partition), worker), "{id} may not be on {worker}");
+        // Who else may get one with standbys is checked in `replicas`.
+        let has_standbys = self.options.get(&id.network).is_some_and(|it| it.standbys > 0);
+        assert!(
+            has_standbys || self.may_own(state, (id, partition), worker),
+            "{id} may not be on {worker}"
+        );
         let session = partition.owner.as_ref().unwrap().session;
         assert!(!self.stopping.contains(&session), "{id} was granted to the stopping {worker}");
         self.given_back.remove(id);
@@ -226,6 +240,12 @@ impl Oracle {
                         "{id} is past its release deadline"
                     );
                 }
+                Some(_) if self.must_wait(state, (&id, partition), now_ms) => {
+                    self.waiting.insert(id, Wait { blocked_ms: now_ms + SLACK_MS, ..wait });
+                }
+                None if of_partition(state, &id).is_some_and(|it| it.parent.is_some()) => {
+                    self.waiting.insert(id, Wait { since_ms: now_ms, ..wait });
+                }
                 Some(_) => {
                     let is_late = self.is_late(wait, options.warm_up_ms.unwrap_or(0), now_ms);
                     assert!(!is_late, "{id} is past its warm-up");
@@ -252,6 +272,30 @@ impl Oracle {
                 }
             }
         }
+    }
+
+    /// Returns whether a move would now take a copy that is needed: no standby is ready for it, or a member of its group is
+    /// not served or has only just been granted.
+    fn must_wait(
+        &self,
+        state: &State,
+        (id, partition): (&PartitionId, &Partition),
+        now_ms: u64,
+    ) -> bool {
+        let is_unsettled = |(other, it): (PartitionId, &Partition)| {
+            let is_new =
+                self.changed_ms.get(&other).is_some_and(|at_ms| now_ms <= at_ms + SETTLE_MS);
+            let is_loading = status::of_partition(state, &other)
+                .is_some_and(|it| it.state == OwnerState::Loading);
+            other != *id
+                && !it.apart.is_disjoint(&partition.apart)
+                && (it.state != PartitionState::Assigned || is_new || is_loading)
+        };
+        let is_ready = standbys_of(state, id)
+            .iter()
+            .any(|it| it.is_ready && Some(&it.worker) == partition.target.as_ref());
+        self.options.get(&id.network).is_some_and(|it| it.standbys > 0 && !is_ready)
+            || state.all_in::<Partition>(&id.network).any(is_unsettled)
     }
 
     fn is_late(&self, wait: Wait, bound_ms: u64, now_ms: u64) -> bool {

@@ -12,13 +12,14 @@ use quorate_core::{
 use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;
 
-use super::{agent::Agent, oracle::Oracle};
+use super::{agent::Agent, oracle::Oracle, replicas};
 use crate::{
     activity::HoldReason,
     controller::{
         assigner::Assigner,
         balancer::{Balancer, JoinBalancer},
         deadlines::Deadlines,
+        replicator::Replicator,
         runner::{Controller, Now, Outcome, Pace},
     },
 };
@@ -32,6 +33,7 @@ pub(super) const ELECTION_MS: u64 = 2_000;
 struct Leader {
     assigner: Assigner,
     deadlines: Deadlines,
+    replicator: Replicator,
     balancer: Balancer,
     join_balancer: JoinBalancer,
 }
@@ -49,6 +51,8 @@ pub(super) struct World {
     /// Partitions whose loads and preloads fail on every worker.
     pub(super) unloadable: BTreeSet<PartitionId>,
     pub(super) deaths: usize,
+    /// Whether every event is checked against the guarantees of standbys, groups and resizes.
+    pub(super) checks_copies: bool,
     pub(super) oracle: Oracle,
     /// What the balancer's last pass reported.
     pub(super) held: Option<HoldReason>,
@@ -76,6 +80,7 @@ impl World {
             restart_ms: 1_000,
             unloadable: BTreeSet::new(),
             deaths: 0,
+            checks_copies: false,
             oracle: Oracle::default(),
             held: None,
             expiring: BTreeMap::new(),
@@ -114,10 +119,12 @@ impl World {
     }
 
     pub(super) fn try_apply(&mut self, request: Request) -> Result<Reply, Rejection> {
+        let before = self.checks_copies.then(|| self.state.clone());
         let applied =
             apply_request(&mut self.state, Stamp { time_ms: self.now_ms, term: Term(1) }, &request);
         if let Some(event) = &applied.event {
             self.oracle.read(&self.state, &request.command, event);
+            before.iter().for_each(|it| replicas::check_event(self, it, &request.command, event));
             self.deliver(event);
         }
         applied.outcome.result
@@ -193,6 +200,8 @@ impl World {
         self.pass(&mut leader.deadlines);
         self.held = self.pass(&mut leader.balancer).unwrap_or(self.held);
         self.pass(&mut leader.join_balancer);
+        self.follow();
+        self.pass(&mut leader.replicator);
         self.answer_moves();
         self.pass(&mut leader.assigner);
         self.leader = leader;

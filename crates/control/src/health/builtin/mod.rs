@@ -17,6 +17,7 @@
 //! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
 //! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network |
 //! | `worker_cannot_load` | a worker [fails more loads than it completes](docs/concepts/ownership.md#loading-serving-failed) |
+//! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
@@ -51,6 +52,7 @@ mod pool;
 mod quota;
 mod replica;
 mod security;
+mod standby;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -91,6 +93,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("partition_not_run", ownership::not_run)),
         Arc::new(OfState::new("partition_failed", status::partitions)),
         Arc::new(OfState::new("worker_cannot_load", status::workers)),
+        Arc::new(OfState::new("standby_missing", standby::missing)),
     ];
     all.extend(pipeline::checks());
     all

@@ -5,7 +5,7 @@ use quorate_core::{
     fixtures::{accept, chain, empty_state, name, partition, register_worker},
     internal::{
         policy::{PolicyCommand, PolicyRecord, Standing, of_partition},
-        status::Report,
+        status::{Abilities, Report},
     },
     plan::Basis,
 };
@@ -30,7 +30,8 @@ pub(super) fn add(golden: &mut Golden) {
     assert_eq!(of_partition(&state, &partition("n/4")).unwrap().evidence.deaths_alone, 1);
     let [owner, expired] = ["a", "b"].map(|worker| register_worker(&mut state, worker));
     accept(&mut state, &Command::ExpireSession { id: expired.session, term: Term(0) });
-    let (declare, session) = (PolicyCommand::Declare(owner.session), owner.session);
+    let (declare, session) =
+        (PolicyCommand::Declare(owner.session, Abilities::new(true, false)), owner.session);
     accept(&mut state, &Command::Policy(declare.clone()));
     grant(&mut state, &["n/0", "n/1", "n/2", "n/3"], &owner);
     let moves = vec![(partition("n/2"), None)];

@@ -302,6 +302,7 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
         }),
         lease_record(),
         link_record(),
+        replicas_record(),
         (name(), pool()).prop_map(|(id, it)| (Key::pool(&id), Record::Pool(Arc::new(it)))),
         (allocation_id(), allocation())
             .prop_map(|(id, it)| (Key::allocation(&id), Record::Allocation(Arc::new(it)))),
@@ -356,6 +357,25 @@ fn link_record() -> impl Strategy<Value = (Key, Record)> {
             (Key::of::<Link>(&LinkId::new(from, to)), Record::Link(Arc::new(link)))
         },
     )
+}
+
+fn replicas_record() -> impl Strategy<Value = (Key, Record)> {
+    use quorate_core::{Replicas, internal::replicas::standby};
+    let standby = (name(), session(), ".{0,12}", revision(), any::<(bool, bool)>()).prop_map(
+        |(worker, session, address, revision, flags)| {
+            let mut it = standby(worker, session, address, Default::default());
+            (it.since.revision, (it.is_ready, it.is_leaving)) = (revision, flags);
+            it
+        },
+    );
+    let copies = (option::of(name()), ".{0,12}", option::of(name()), vec(standby, 0..3), ".{0,12}");
+    let split = (vec(1..99_u32, 0..3), any::<Option<u32>>(), any::<Option<u32>>());
+    (partition_id(), copies, split).prop_map(|(id, copies, split)| {
+        let mut it = Replicas::default();
+        (it.owner, it.address, it.target, it.standbys, it.error) = copies;
+        (it.shard_counts, it.splits_into, it.parent) = split;
+        (Key::of::<Replicas>(&id), Record::Replicas(Arc::new(it)))
+    })
 }
 
 fn partition_status() -> impl Strategy<Value = PartitionStatus> {

@@ -3,7 +3,7 @@
 from quorate.sync.client import Client
 from quorate.sync.grants import Grant
 from quorate.sync.sessions import Leadership, Lock, Session
-from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, StatefulShards, WarmUp
+from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
 from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.watches import Changes, States
 
@@ -21,6 +21,7 @@ __all__ = [
     "Shards",
     "Singleton",
     "SingletonContext",
+    "Standby",
     "StatefulShards",
     "States",
     "WarmUp",

@@ -1,5 +1,5 @@
 # Made by make_sync.py from ../sharding.py.
-"""Shards: a fixed number of key groups, each owned by one copy of a service at a time."""
+"""Shards: groups of keys, each owned by one copy of a service at a time."""
 
 import logging
 from collections.abc import Iterator, Callable, Iterable
@@ -44,6 +44,22 @@ class Shard:
     def is_leaving(self) -> bool:
         """Whether its handoff has begun, or its ownership has ended. It turns false if a failed save cancels the move."""
         return self._native.is_leaving
+
+    @property
+    def lineage(self) -> list[str]:
+        """Its name and those of the shards that it was split from, such as `["5-of-8", "1"]`; before any resize, its number.
+
+        Save state under the first. Load it from the first that has any, and keep the keys that the shard `contains`.
+        """
+        return self._native.lineage
+
+    def contains(self, key: Text) -> bool:
+        """Whether a key is in this shard."""
+        return self._native.contains(key)
+
+    def report_lagging(self, standby: str) -> None:
+        """Reports that the ready standby at this address has fallen behind, so that it starts again."""
+        self._native.report_lagging(standby)
 
     def leaving(self, timeout: float | None = None) -> bool:
         """Waits up to `timeout` seconds until `is_leaving`, and returns whether that happened."""
@@ -117,6 +133,41 @@ class WarmUp:
         return is_granted
 
 
+class Standby:
+    """A shard that this copy follows, in order to take over from its owner. It has no epoch, and must write nothing."""
+
+    def __init__(self, standby: _native.Standby) -> None:
+        self._native = standby
+
+    @property
+    def number(self) -> int:
+        """From 0 to the count minus 1."""
+        return self._native.number
+
+    @property
+    def lineage(self) -> list[str]:
+        """The same as `Shard.lineage`."""
+        return self._native.lineage
+
+    @property
+    def owner(self) -> str | None:
+        """The address of the latest owner, or None before this standby has seen one."""
+        return self._native.owner
+
+    def contains(self, key: Text) -> bool:
+        """Whether a key is in this shard."""
+        return self._native.contains(key)
+
+    def set_ready(self, is_ready: bool = True) -> None:
+        """Says whether this standby has caught up. Only a change costs a write."""
+        self._native.set_ready(is_ready)
+
+    def ended(self, timeout: float | None = None) -> bool:
+        """Waits up to `timeout` seconds until this copy was promoted or dropped, and returns whether that happened."""
+        has_ended: bool = self._native.ended(timeout)
+        return has_ended
+
+
 class Route:
     """Where a key is served, within a `with`: here if `shard` is set, else at `address`. A handoff waits for the `with`."""
 
@@ -152,7 +203,7 @@ class Router:
         self._native = router
 
     def shard_of(self, key: Text) -> int:
-        """The shard of a key: `zlib.crc32` of its UTF-8 bytes, modulo the count. This never changes."""
+        """The shard of a key: `zlib.crc32` of its UTF-8 bytes, modulo the present count."""
         return self._native.shard_of(key)
 
     def route(self, key: Text) -> Route:
@@ -179,13 +230,14 @@ class Router:
 def _dispatch(calls: _native.CallQueue, functions: dict[str, Callable[..., Any]]) -> None:
     while call := calls.next():
         running = Task(_run, call, functions.get(call.kind))
-        if call.kind == "task":
+        if call.kind in ("task", "follow"):
             running.cancel_with(call)
 
 
 def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> None:
     shard, state = call.arguments()
-    arguments = (Shard(shard), state) if shard else (call.number,)
+    standby = call.standby()
+    arguments = (Shard(shard), state) if shard else (Standby(standby) if standby else call.number,)
     try:
         call.finish(function(*arguments) if function else None, None)
     except BaseException as error:
@@ -254,7 +306,8 @@ class Shards:
     def __init__(
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
-        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, "has_task": False, **options}
+        defaults = {"has_task": False, "resizable": False, "standbys": None}
+        options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **defaults, **options}
         self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
         self._last: _native.Shard | None = None
@@ -316,6 +369,8 @@ class Shards:
         *,
         preload: Callable[[int], Any] | None = None,
         task: Callable[[Shard, Any], Any] | None = None,
+        standbys: int | None = None,
+        follow: Callable[[Standby], Any] | None = None,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
@@ -324,19 +379,26 @@ class Shards:
         back, and a `save` or `preload` that keeps failing cancels an optional move. With the option `warm_up`,
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
         `task(shard, state)` runs between `load` and `save`, as in `with_task`.
+
+        With `standbys`, 0 to 4, that many other copies run `follow(standby)` for each shard. It builds the state, keeps it
+        current, calls `standby.set_ready()`, and returns it once `standby.ended()`. After a promotion, that is `preloaded`.
         """
         if self._joined is not None:
             raise RuntimeError("call with_state before the `with`")
         functions: dict[str, Callable[..., Any]] = {**self._functions, "load": load, "save": save}
         if task is not None:
             functions["task"] = task
+        if (standbys is None) != (follow is None):
+            raise ValueError("standbys and follow need each other")
+        if follow is not None:
+            functions["follow"] = follow
         if preload is not None:
             if self._options[3]["warm_up"] is None:
                 raise ValueError("preload needs the option warm_up")
             functions["preload"] = preload
         for name, function in functions.items():
             check_job(function, name, "a shard")
-        options = {**self._options[3], "has_task": "task" in functions}
+        options = {**self._options[3], "has_task": "task" in functions, "standbys": standbys}
         return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     def warm_ups(self) -> Iterator[WarmUp]:

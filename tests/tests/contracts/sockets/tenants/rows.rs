@@ -212,6 +212,8 @@ fn of_plans() -> Vec<Row> {
         Operators "partition/plan-balance" {}
         Operators "partition/balance" {}
         Operators "worker/what-if-lost" { "name": "wb" }
+        Operators "replica/preview-loss" { "workers": ["wb"] }
+        Operators "replica/resize" { "name": "payroll", "count": 8 }
     }
 }
 

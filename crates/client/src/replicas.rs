@@ -1,0 +1,128 @@
+//! The calls of `ReplicaService`, and the wait for a resize.
+
+use std::time::Duration;
+
+use quorate_core::{
+    Key, KeyRange, Kind, Name, OwnerState, PartitionStatus, RecordValue as _, Replicas, plan::Plan,
+};
+use quorate_proto::{ConvertError, v1};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    call::{Call, Carried, Operation, Read, Write, rpc},
+    client::Client,
+    error::Error,
+    plan::part,
+};
+
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// How often an unchanged progress is repeated.
+const REPEAT_EVERY: Duration = Duration::from_secs(10);
+
+/// Grows a shard set, and waits until each shard has split and is served. Calls `report` with a description of the progress.
+/// Cancelling it does not stop the resize.
+///
+/// # Errors
+/// Fails if the resize is refused, the cluster is unavailable at the start, or the set is deleted.
+pub async fn resize(
+    client: &Client,
+    set: &Name,
+    count: u32,
+    mut report: impl FnMut(&str),
+) -> Result<(), Error> {
+    Call::new(client, Resize(set.clone(), count)).await?;
+    let (mut last, mut reported_at) = (String::new(), Instant::now());
+    loop {
+        let progress = match progress(client, set).await {
+            Ok(Some(progress)) => progress,
+            Ok(None) => return client.get_network(set).await.map(drop),
+            Err(error) if error.is_retryable() => format!("cannot read the progress: {error}"),
+            Err(error) => return Err(error),
+        };
+        if progress != last || reported_at.elapsed() >= REPEAT_EVERY {
+            report(&progress);
+            (last, reported_at) = (progress, Instant::now());
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Describes what a resize waits for, if anything.
+async fn progress(client: &Client, set: &Name) -> Result<Option<String>, Error> {
+    let read = |kind| client.range(KeyRange::in_network(kind, set)).all();
+    let (shards, statuses) =
+        (read(Kind::Replicas).await?.value, read(Kind::PartitionStatus).await?.value);
+    let status = |key: &Key| {
+        let at = statuses.binary_search_by(|(other, _)| other.bytes.cmp(&key.bytes)).ok()?;
+        PartitionStatus::of(&statuses[at].1.value)
+    };
+    let open = shards.iter().filter(|(key, record)| {
+        Replicas::of(&record.value).is_some_and(|it| it.splits_into.is_some() || it.owner.is_none())
+            || status(key).is_some_and(|it| it.state != OwnerState::Serving)
+    });
+    let failure = open.clone().find_map(|(key, _)| {
+        status(key)
+            .filter(|it| !it.error.is_empty())
+            .map(|it| format!("; {}: {}", key.text(), it.error))
+    });
+    let (all, open) = (shards.len(), open.count());
+    Ok((open > 0)
+        .then(|| format!("{} of {all} shards are done{}", all - open, failure.unwrap_or_default())))
+}
+
+/// Returns the moves after the loss of workers, and the partitions at risk with the reasons.
+///
+/// # Errors
+/// Fails if a worker does not exist, or the cluster is unavailable or too old.
+pub async fn preview_loss(
+    client: &Client,
+    workers: Vec<Name>,
+) -> Result<(Plan, Vec<(String, String)>), Error> {
+    Ok(Call::new(client, PreviewLoss(workers)).await?.value)
+}
+
+#[derive(Debug, Clone)]
+struct Resize(Name, u32);
+
+impl Write for Resize {}
+
+impl Operation for Resize {
+    type Output = ();
+    rpc!(Repeatable, replica_service_client::ReplicaServiceClient.resize(ResizeRequest) -> ResizeResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::ResizeRequest::default();
+        (request.name, request.count, request.context) =
+            (self.0.to_string(), self.1, carried.context);
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone)]
+struct PreviewLoss(Vec<Name>);
+
+impl Read for PreviewLoss {}
+
+impl Operation for PreviewLoss {
+    const IS_LONG: bool = true;
+    type Output = (Plan, Vec<(String, String)>);
+    rpc!(Read, replica_service_client::ReplicaServiceClient.preview_loss(PreviewLossRequest) -> PreviewLossResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::PreviewLossRequest::default();
+        (request.workers, request.read) =
+            (self.0.iter().map(Name::to_string).collect(), Some(carried.read.into()));
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
+        Ok((
+            part(answer.plan, "plan")?,
+            answer.risks.into_iter().map(|it| (it.partition, it.reason)).collect(),
+        ))
+    }
+}

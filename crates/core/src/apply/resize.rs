@@ -1,0 +1,146 @@
+//! Multiplies the count of a shard set.
+//!
+//! ```text
+//! resize: the children exist, and wait --> their parent's ownership ends --> parent and children can be granted
+//! ```
+//!
+//! Invariant: a shard's keys change only while it has no owner, in the revision that frees its children. So every key is
+//! in exactly one shard that can be owned. Any end of an ownership splits, so a crash leaves nothing to undo.
+
+use super::{draft::Draft, network, replicas};
+use crate::{
+    command::ApplyNetwork,
+    key::{Key, PartitionId},
+    name::Name,
+    record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
+    rejection::{Reason, Rejection},
+    replicas::{
+        Replicas, of_partition,
+        resize::{RESIZABLE_LABEL, SHARDS_MAX, process_id},
+    },
+    reply::Reply,
+    served::shard_set_label,
+    state::State,
+};
+
+/// Starts a resize. Idempotent. Counts the shards that are added.
+pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<Reply, Rejection> {
+    let (state, key) = (draft.state(), Key::network(name));
+    let Some(Network { spec, .. }) = state.value(&key) else {
+        return Err(Rejection::new(Reason::NotFound, format!("no shard set {name}")));
+    };
+    let (mut model, before) = (model(state, name, spec)?.clone(), spec.policy.partitions);
+    if count == before {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    if count == 0 || !count.is_multiple_of(before) || count > SHARDS_MAX {
+        let rule =
+            format!("a multiple of the present {before}, and at most {SHARDS_MAX}, not {count}");
+        return Err(Rejection::invalid("count", rule));
+    }
+    if let Some((id, _)) = state.all_in::<Replicas>(name).find(|(_, it)| it.splits_into.is_some()) {
+        return Err(refusal(
+            name,
+            &format!("it is still growing to {before} shards, and {id} has yet to split"),
+        ));
+    }
+    check_copies(state, name, &model, count)?;
+    model.requires.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
+    let mut spec = spec.clone();
+    spec.processes = (0..count).map(|it| Process { id: process_id(it), ..model.clone() }).collect();
+    spec.policy.partitions = count;
+    let (assignment, basis) = ((0..count).collect(), state.get(&key).map(|it| it.modified));
+    network::make(draft, &ApplyNetwork { name: name.clone(), spec, assignment, basis })?;
+    let counts = shard_counts(state, name).map_or(vec![before], <[u32]>::to_vec);
+    for index in 0..count {
+        let id = PartitionId { network: name.clone(), index };
+        let mut record = Replicas { shard_counts: counts.clone(), ..replicas::get(draft, &id) };
+        if index < before {
+            record.splits_into = Some(count);
+        } else {
+            record.shard_counts.push(count);
+            record.parent = Some(index % before);
+        }
+        replicas::put(draft, &id, record);
+    }
+    Ok(Reply::Changed { changed: count - before })
+}
+
+/// Splits a shard that has no owner, if a resize waits for that. Its standbys follow keys that it no longer has.
+pub(super) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replicas) {
+    let Some((count, &before)) = record.splits_into.take().zip(record.shard_counts.last()) else {
+        return;
+    };
+    record.shard_counts.push(count);
+    record.standbys.clear();
+    for index in (id.index + before..count).step_by(before as usize) {
+        let child = PartitionId { index, ..id.clone() };
+        replicas::put(draft, &child, Replicas { parent: None, ..replicas::get(draft, &child) });
+    }
+}
+
+/// Rejects a new description of a resized set, in which a key could have two shards.
+pub(super) fn refuse_if_resized(state: &State, name: &Name) -> Result<(), Rejection> {
+    shard_counts(state, name).map_or(Ok(()), |_| {
+        let message =
+            format!("shard set {name} was resized, so only its options and its count can change");
+        Err(Rejection::new(Reason::PreconditionFailed, message))
+    })
+}
+
+fn shard_counts<'a>(state: &'a State, name: &Name) -> Option<&'a [u32]> {
+    let first = of_partition(state, &PartitionId { network: name.clone(), index: 0 })?;
+    Some(first.shard_counts.as_slice()).filter(|it| !it.is_empty())
+}
+
+/// Returns the process of a set's first shard, if every shard is the partition of its number.
+fn model<'a>(state: &State, name: &Name, spec: &'a NetworkSpec) -> Result<&'a Process, Rejection> {
+    let first =
+        spec.processes.first().filter(|it| it.requires.contains_key(&shard_set_label(name)));
+    let first = first.ok_or_else(|| refusal(name, "it is a network of another kind"))?;
+    let is_odd = |(id, it): &(PartitionId, &Partition)| {
+        it.state == PartitionState::Deleted
+            || !it.processes.iter().map(|it| &it.id).eq([&process_id(id.index)])
+    };
+    match state.all_in::<Partition>(name).find(is_odd) {
+        Some((id, _)) => {
+            Err(refusal(name, &format!("partition {id} was merged, split or deleted")))
+        }
+        None => Ok(first),
+    }
+}
+
+/// Checks that the running copies follow a resize, and have room for its shards.
+fn check_copies(state: &State, name: &Name, model: &Process, count: u32) -> Result<(), Rejection> {
+    let (label, mut room) = (shard_set_label(name), 0_u64);
+    let is_copy =
+        |it: &Worker| it.session.is_some() && it.labels.get(&label) == model.requires.get(&label);
+    for (worker, copy) in state.all::<Worker>().filter(|(_, it)| is_copy(it)) {
+        if !copy.labels.contains_key(RESIZABLE_LABEL.0) {
+            let why = format!(
+                "its copy {worker} is of an older release, was started before the cluster's upgrade, or lacks the option `resizable`"
+            );
+            return Err(refusal(name, &why));
+        }
+        let limited = model.needs.iter().filter(|(resource, _)| copy.capacity.get(resource) > 0);
+        let fit = limited
+            .filter_map(|(resource, need)| copy.capacity.get(resource).checked_div(need))
+            .min();
+        if copy.state == WorkerState::Active {
+            room = room.saturating_add(
+                fit.unwrap_or(u64::MAX).min(state.settings().worker_partitions_max),
+            );
+        }
+    }
+    match room {
+        0 => Err(refusal(name, "no copy of it accepts shards")),
+        room if room < count.into() => {
+            Err(refusal(name, &format!("its copies have the capacity for only {room} shards")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn refusal(name: &Name, why: &str) -> Rejection {
+    Rejection::new(Reason::PreconditionFailed, format!("cannot resize the shard set {name}: {why}"))
+}

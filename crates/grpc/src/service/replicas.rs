@@ -1,0 +1,63 @@
+//! `ReplicaService`: resizes of shard sets, and previews of losses.
+
+use quorate_core::{Command, Right, internal::policy::PolicyCommand};
+use quorate_proto::{
+    convert,
+    v1::{self, replica_service_server::ReplicaService},
+};
+use tonic::{Request, Response, Status, async_trait};
+
+use super::{
+    partitions::placement,
+    placement::PlacementQuery,
+    read::Reader,
+    write::{Sender, Writer},
+};
+
+/// Implements `ReplicaService`.
+pub(super) struct Replicas {
+    pub(super) reader: Reader,
+    pub(super) writer: Writer,
+}
+
+#[async_trait]
+impl ReplicaService for Replicas {
+    async fn resize(
+        &self,
+        request: Request<v1::ResizeRequest>,
+    ) -> Result<Response<v1::ResizeResponse>, Status> {
+        let (request, caller) = self.writer.open(request);
+        let command = Command::Policy(PolicyCommand::Resize(
+            convert::name(&request.name, "name")?,
+            request.count,
+        ));
+        let sender = Sender::new(request.context, &command, caller)?;
+        let mut response = v1::ResizeResponse::default();
+        response.header = Some(self.writer.commit(command, &sender).await?.0.into());
+        Ok(Response::new(response))
+    }
+
+    async fn preview_loss(
+        &self,
+        request: Request<v1::PreviewLossRequest>,
+    ) -> Result<Response<v1::PreviewLossResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        let workers = request
+            .workers
+            .iter()
+            .map(|it| convert::name(it, "workers"))
+            .collect::<Result<_, _>>()?;
+        let (view, header) =
+            self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
+        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
+        let (plan, risks) = question.workers_lost(workers, "workers").await?;
+        let mut response = v1::PreviewLossResponse::default();
+        (response.header, response.plan) = (Some(header.into()), Some((&plan).into()));
+        for (id, reason) in risks {
+            let mut risk = v1::Risk::default();
+            (risk.partition, risk.reason) = (id.to_string(), reason);
+            response.risks.push(risk);
+        }
+        Ok(Response::new(response))
+    }
+}

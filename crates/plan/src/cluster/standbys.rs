@@ -1,0 +1,261 @@
+//! Places standbys: where the partition could be granted, apart from its other copies, and evenly.
+//!
+//! Invariants: a ready standby is dropped only after its replacement is ready, or if there can be none. A standby is
+//! replaced for spread or balance only while all copies of its partition are ready and none is moving.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, Standby, State,
+    definition::{OwnershipOptions, Spread},
+    internal::{
+        policy::{self, is_warming_up},
+        replicas::{ReplicaStep, keeps_standbys, standbys_of},
+        status,
+    },
+};
+
+use super::{holds::Holds, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterView};
+
+/// The pause before a worker that has failed with a partition becomes its standby again.
+const RETRY_MS: u64 = 8_000;
+
+/// The next changes of standbys.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StandbyPlan {
+    /// The steps, in order.
+    pub steps: Vec<(PartitionId, ReplicaStep)>,
+    /// When there may be more although the state has not changed.
+    pub next_ms: Option<u64>,
+}
+
+/// Plans for the networks that ask for standbys. The view must count partitions at their owners.
+#[must_use]
+pub fn place_standbys(
+    view: &mut ClusterView,
+    state: &State,
+    networks: &BTreeMap<Name, OwnershipOptions>,
+    now_ms: u64,
+) -> StandbyPlan {
+    let holds = Holds::of(state, now_ms);
+    view.tie(state, &holds);
+    let mut placer = Placer::new(view, state, now_ms);
+    placer.plan.next_ms = holds.next_ms;
+    for (network, options) in networks {
+        for (id, partition) in state.all_in::<Partition>(network) {
+            if let Some(number) = view.partition(&id)
+                && let Some(owner) =
+                    placer.usage.of(number).filter(|_| partition.state == PartitionState::Assigned)
+            {
+                placer.place(&Subject { id: &id, partition, number, owner, options });
+            }
+        }
+    }
+    placer.plan
+}
+
+/// An owned partition, with its and its owner's numbers in the view.
+struct Subject<'a> {
+    id: &'a PartitionId,
+    partition: &'a Partition,
+    number: u32,
+    owner: u32,
+    options: &'a OwnershipOptions,
+}
+
+/// A standby with its worker's number.
+type Placed<'a> = (u32, &'a Standby);
+
+struct Placer<'a> {
+    state: &'a State,
+    now_ms: u64,
+    usage: Usage<'a>,
+    /// The workers that can be standbys, each after the number that it has.
+    takers: BTreeSet<(usize, u32)>,
+    /// By worker: that number, and what those standbys need of each resource.
+    loads: Vec<(usize, Vec<u128>)>,
+    /// How many standbys each owner has on each other worker. Even numbers spread its failover.
+    pairs: BTreeMap<(u32, u32), usize>,
+    plan: StandbyPlan,
+}
+
+impl<'a> Placer<'a> {
+    fn new(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
+        let takes = |it: &u32| {
+            let worker = state.worker(&view.workers[*it as usize].name);
+            view.is_active(*it) && worker.is_some_and(|it| keeps_standbys(state, it))
+        };
+        let mut placer = Self {
+            state,
+            now_ms,
+            usage: Usage::without_traffic(view),
+            takers: view.worker_numbers().filter(takes).map(|it| (0, it)).collect(),
+            loads: vec![(0, vec![0; view.resources.len()]); view.workers.len()],
+            pairs: BTreeMap::new(),
+            plan: StandbyPlan::default(),
+        };
+        for (id, record) in state.all::<Replicas>() {
+            let stays =
+                |it: &&Standby| !it.is_leaving && Some(&it.worker) != record.target.as_ref();
+            let places = record
+                .standbys
+                .iter()
+                .filter(stays)
+                .filter_map(|it| view.partition(&id).zip(view.worker(&it.worker)));
+            places.for_each(|(partition, worker)| placer.count(partition, worker, 1));
+        }
+        placer
+    }
+
+    fn place(&mut self, it: &Subject<'_>) {
+        let (view, state, wanted) = (self.usage.view, self.state, it.options.standbys as usize);
+        let all = standbys_of(state, it.id)
+            .iter()
+            .filter_map(|one| Some((view.worker(&one.worker)?, one)));
+        let (mut kept, spare): (Vec<Placed<'_>>, Vec<_>) = all.partition(|(worker, one)| {
+            !one.is_leaving && self.usage.rule(it.number, *worker).is_none()
+        });
+        let mut places: Vec<u32> = kept.iter().map(|(worker, _)| *worker).collect();
+        // The move may be older than the option.
+        let target = it.partition.target.as_ref().and_then(|name| view.worker(name));
+        let is_missing = |worker: &u32| {
+            self.takers.contains(&(self.loads[*worker as usize].0, *worker))
+                && kept.iter().chain(&spare).all(|it| it.0 != *worker)
+        };
+        if let Some(target) = target.filter(is_missing) {
+            return self.step(it, ReplicaStep::Add, target);
+        }
+        while places.len() < wanted
+            && let Some(worker) = self.filler(it, &places, &spare)
+        {
+            self.step(it, ReplicaStep::Add, worker);
+            self.count(it.number, worker, 1);
+            places.push(worker);
+        }
+        let is_served =
+            status::of_partition(state, it.id).is_none_or(|it| it.state == OwnerState::Serving);
+        if places.len() > kept.len() || !is_served || is_warming_up(state, it.partition) {
+            return;
+        }
+        let are_ready = kept.iter().all(|(_, one)| one.is_ready);
+        for (worker, _) in spare.iter().filter(|(_, one)| are_ready || !one.is_ready) {
+            self.step(it, ReplicaStep::Drop, *worker);
+        }
+        kept.sort_by_key(|(worker, one)| {
+            (!one.is_ready, self.crowding(it, &places, *worker), self.loads[*worker as usize].0)
+        });
+        let Some(&(worst, _)) = kept.last() else { return };
+        places.retain(|worker| *worker != worst);
+        if kept.len() > wanted {
+            self.step(it, ReplicaStep::Drop, worst);
+            self.count(it.number, worst, -1);
+        } else if are_ready
+            && spare.is_empty()
+            && let Some(better) = self.better(it, &places, worst)
+        {
+            self.step(it, ReplicaStep::Add, better);
+            self.step(it, ReplicaStep::Retire, worst);
+            self.count(it.number, better, 1);
+            self.count(it.number, worst, -1);
+        }
+    }
+
+    /// Returns the best worker for a missing standby. One that was leaving has its copy already.
+    fn filler(&mut self, it: &Subject<'_>, places: &[u32], spare: &[Placed<'_>]) -> Option<u32> {
+        let rank = |&(count, worker): &(usize, u32)| {
+            let is_cold = !spare.iter().any(|(other, one)| *other == worker && one.is_ready);
+            let aversion = self.usage.view.aversion(it.number, worker);
+            (
+                aversion,
+                is_cold,
+                self.crowding(it, places, worker),
+                self.pair(it, worker),
+                count,
+                worker,
+            )
+        };
+        let (aversion, .., worker) =
+            self.takers.iter().filter(|one| self.fits(it, places, one.1)).map(rank).min()?;
+        let retry_ms =
+            policy::of_partition(self.state, it.id).map_or(0, |it| it.failures.last_ms + RETRY_MS);
+        if aversion > 0 && self.now_ms < retry_ms {
+            self.plan.next_ms = self.plan.next_ms.into_iter().chain([retry_ms]).min();
+            return None;
+        }
+        Some(worker)
+    }
+
+    /// Returns a worker on which a standby is less crowded than on `from`, or evens out the numbers.
+    fn better(&self, it: &Subject<'_>, others: &[u32], from: u32) -> Option<u32> {
+        let here = (self.crowding(it, others, from), self.loads[from as usize].0);
+        let takers = self
+            .takers
+            .iter()
+            .take_while(|(count, _)| here.0 != [0; DOMAIN_LEVELS] || count + 1 < here.1);
+        let ranked =
+            takers.map(|&(count, worker)| ((self.crowding(it, others, worker), count + 1), worker));
+        let is_open = |worker| {
+            self.usage.view.aversion(it.number, worker) == 0 && self.fits(it, others, worker)
+        };
+        let better = ranked.filter(|&(there, worker)| there < here && is_open(worker));
+        better
+            .min_by_key(|&(there, worker)| (there, self.pair(it, worker)))
+            .map(|(_, worker)| worker)
+    }
+
+    /// Returns whether a worker could own the partition, together with all that it owns and follows.
+    fn fits(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> bool {
+        let (usage, view) = (&self.usage, self.usage.view);
+        let used =
+            usage.used(worker).iter().zip(&self.loads[worker as usize].1).map(|(a, b)| a + b);
+        let mut resources = view.needs(it.number).iter().zip(used).zip(view.capacity(worker));
+        let zone = |worker: u32| view.workers[worker as usize].labels.get("zone");
+        let is_apart = |other: &u32| {
+            *other != worker
+                && (it.options.spread != Spread::Required || zone(*other) != zone(worker))
+        };
+        places.iter().chain([&it.owner]).all(is_apart)
+            && usage.rule(it.number, worker).is_none()
+            && resources
+                .all(|((need, used), capacity)| *need == 0 || used + u128::from(*need) <= *capacity)
+    }
+
+    /// Returns how many other copies share a worker's zone, and its rack, as far as there are several.
+    fn crowding(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> [usize; DOMAIN_LEVELS] {
+        let topology = &self.usage.view.topology;
+        std::array::from_fn(|level| {
+            let counts = topology.domains.get(level).is_some_and(|it| *it > 1);
+            let others =
+                places.iter().chain([&it.owner]).filter(|other| counts && **other != worker);
+            others
+                .filter(|other| topology.path(**other)[level] == topology.path(worker)[level])
+                .count()
+        })
+    }
+
+    fn pair(&self, it: &Subject<'_>, worker: u32) -> usize {
+        self.pairs.get(&(it.owner, worker)).copied().unwrap_or(0)
+    }
+
+    /// Counts one standby more or less on a worker.
+    fn count(&mut self, partition: u32, worker: u32, change: i8) {
+        let (count, needs) = &mut self.loads[worker as usize];
+        let takes = self.takers.remove(&(*count, worker));
+        *count = count.saturating_add_signed(change.into());
+        self.takers.extend(takes.then_some((*count, worker)));
+        for (sum, need) in needs.iter_mut().zip(self.usage.view.needs(partition)) {
+            *sum = sum.saturating_add_signed(i128::from(*need) * i128::from(change));
+        }
+        if let Some(owner) = self.usage.of(partition) {
+            let pair = self.pairs.entry((owner, worker)).or_default();
+            *pair = pair.saturating_add_signed(change.into());
+        }
+    }
+
+    fn step(&mut self, it: &Subject<'_>, step: fn(Name) -> ReplicaStep, worker: u32) {
+        self.plan
+            .steps
+            .push((it.id.clone(), step(self.usage.view.workers[worker as usize].name.clone())));
+    }
+}
