@@ -14,8 +14,10 @@ use crate::{
         Transaction,
     },
     connection::ConnectionPolicy,
+    definition::NetworkOptions,
     described::DescribedPartitions,
     id::{ClusterId, MemberId, RestoreEpoch, SessionId},
+    internal::define_network,
     key::{ConnectionId, Key, LoadId, PartitionId},
     kind::Record,
     lease::{Acquire, PoolChange, PoolCommand},
@@ -24,10 +26,11 @@ use crate::{
     policy::PolicyCommand,
     pool::{Holder, Pool, PoolPolicy, Tenant},
     record::{Load, NetworkSpec, Owner, PartitionPolicy, Process, ProcessEdge},
+    replicas::ReplicaStep,
     reply::Reply,
     resources::Resources,
     state::{Identity, State},
-    status::Report,
+    status::{Abilities, Report},
 };
 
 /// Parses a name.
@@ -178,7 +181,22 @@ pub fn every_kind() -> State {
     let network = ApplyNetwork { basis, ..chain("m", 3) };
     let described = DescribedPartitions { count: 2, shares: vec![] };
     accept(&mut state, &Command::ReshapeNetwork(ReshapeNetwork { network, described }));
+    add_standby(&mut state, &owners[1]);
     state
+}
+
+/// Makes a worker the standby of `n/0`.
+fn add_standby(state: &mut State, standby: &Owner) {
+    let (mut options, basis) =
+        (NetworkOptions::default(), state.get(&Key::network(&name("n"))).map(|it| it.modified));
+    options.ownership.standbys = 1;
+    accept(state, &define_network(ApplyNetwork { basis, ..chain("n", 3) }, None, options));
+    accept(
+        state,
+        &Command::Policy(PolicyCommand::Declare(standby.session, Abilities::new(false, true))),
+    );
+    let steps = vec![(partition("n/0"), ReplicaStep::Add(standby.worker.clone()))];
+    accept(state, &Command::Policy(PolicyCommand::Replicate(steps)));
 }
 
 #[cfg(test)]

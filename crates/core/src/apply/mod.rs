@@ -54,7 +54,7 @@ use crate::{
     key::Key,
     kind::Kind,
     lease::PoolCommand,
-    level::{WITH_LARGE_DELETES, WITH_LINKS},
+    level::{Level, WITH_LARGE_DELETES, WITH_LINKS},
     policy::PolicyCommand,
     rejection::Rejection,
     reply::{Outcome, Reply},
@@ -271,12 +271,7 @@ fn evaluate(
         Command::SetAlerts { raise, clear } => alert::set(&mut draft, raise, clear)?,
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
         // `run` raises the level.
-        Command::RaiseLevel { to } => {
-            if state.level() < WITH_LINKS && *to >= WITH_LINKS {
-                link::adopt(&mut draft);
-            }
-            Reply::Done
-        }
+        Command::RaiseLevel { to } => migrate(&mut draft, *to),
         Command::Link(command) => link::run(&mut draft, command)?,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
@@ -289,6 +284,14 @@ fn evaluate(
     let effects = Effects { changes: draft.into_changes(), policies, deadlines };
     check_changes(state, command, origin, &effects)?;
     Ok((reply, effects))
+}
+
+/// Creates the records that a higher feature level expects.
+fn migrate(draft: &mut Draft<'_>, to: Level) -> Reply {
+    if draft.state().level() < WITH_LINKS && to >= WITH_LINKS {
+        link::adopt(draft);
+    }
+    Reply::Done
 }
 
 /// Checks the permissions, limits and quotas that depend on a command's changes.

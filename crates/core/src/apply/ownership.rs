@@ -43,7 +43,7 @@ use crate::{
     mutation::{Mutation, planted},
     name::Name,
     plan::{Basis, counts_on},
-    policy::{PolicyId, PolicyRecord},
+    policy::{PROBATION_CRASHES, PolicyId, PolicyRecord, of_partition as policy_of},
     record::{Owner, Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{of_partition as replicas_of, promotable, standbys_of},
@@ -111,16 +111,14 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     Ok(Reply::Changed { changed })
 }
 
-/// Returns the standby that a partition was released for, if that has begun to drain since and is its last ready copy. It
-/// is granted the partition all the same, and its drain waits for the next standby.
+/// Returns a ready standby of an unowned partition, if all such are on draining workers. It is granted the partition all the
+/// same, unless that is a suspect, and its drain waits for the next standby.
 #[must_use]
 pub fn last_copy(state: &State, id: &PartitionId) -> Option<Owner> {
-    let record = replicas_of(state, id)?;
-    let standby = record
-        .standbys
-        .iter()
-        .find(|it| it.is_ready && Some(&it.worker) == record.target.as_ref())?;
-    (promotable(state, id).is_empty() && !is_evicted(state, standby.session))
+    let standby =
+        standbys_of(state, id).iter().find(|it| it.is_ready && !is_evicted(state, it.session))?;
+    let is_sound = policy_of(state, id).is_none_or(|it| it.crashes < PROBATION_CRASHES);
+    (is_sound && promotable(state, id).is_empty())
         .then(|| Owner { worker: standby.worker.clone(), session: standby.session })
 }
 

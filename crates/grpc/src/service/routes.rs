@@ -162,12 +162,10 @@ pub fn routes_with(
     let senders = Senders::new(reader.clone(), security);
     let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
-
     let leases = Leases::new(context, sessions.clone(), watches.clone());
     let layer = call_layer(context, audit.clone(), memory);
     let shared = |sessions, watches, layer| SharedServices { sessions, watches, audit, layer };
-    let shared = shared(sessions.clone(), watches.clone(), layer.clone());
-    let etcd = etcd.map_or_else(etcd_off, |router| router(shared));
+    let etcd = etcd.map(|router| router(shared(sessions.clone(), watches.clone(), layer.clone())));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
     let expiry = ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max);
     let routes = Dispatch::default()
@@ -194,7 +192,8 @@ pub fn routes_with(
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let own = layer.layer(add_reflection(add_health(routes, context)));
-    (Routes::from(etcd.fallback_service(own.clone())).prepare(), own, direct)
+    let all = etcd.unwrap_or_else(etcd_off).fallback_service(own.clone());
+    (Routes::from(all).prepare(), own, direct)
 }
 
 fn cluster_service(context: &Context, reader: Reader, vitals: Vitals) -> Cluster {

@@ -100,7 +100,7 @@ impl ClusterView {
     /// Replaces what the view knows of the policies.
     pub(super) fn tie(&mut self, state: &State, holds: &Holds) {
         self.tie_records(state, holds, of_partitions(state));
-        self.tie_replicas(state.all());
+        self.tie_replicas(state, state.all());
     }
 
     /// Like `tie`, but only for what affects grants: the unowned partitions, and the suspects that they avoid.
@@ -114,16 +114,28 @@ impl ClusterView {
         let suspects = of_partitions_where(state, |it| it.crashes >= SUSPECT_CRASHES);
         let records: Vec<_> = unowned.chain(suspects).collect();
         self.tie_records(state, holds, records);
-        self.tie_replicas(copies);
+        self.tie_replicas(state, copies);
     }
 
-    fn tie_replicas<'a>(&mut self, records: impl IntoIterator<Item = (PartitionId, &'a Replicas)>) {
+    fn tie_replicas<'a>(
+        &mut self,
+        state: &State,
+        records: impl IntoIterator<Item = (PartitionId, &'a Replicas)>,
+    ) {
         for (id, record) in records {
             let Some(partition) = self.partition(&id) else { continue };
+            // A target that has restarted since the release, or was named after it, has no copy.
+            let cold = record.target.iter().filter(|name| {
+                record.standbys.iter().all(|it| it.worker != **name)
+                    && state.worker(name).is_some_and(|it| replicas::keeps_standbys(state, it))
+            });
             let standbys = record
                 .standbys
                 .iter()
-                .filter_map(|it| Some((self.worker(&it.worker)?, it.is_ready)))
+                .map(|it| (&it.worker, it.is_ready))
+                .chain(cold.map(|it| (it, false)));
+            let standbys = standbys
+                .filter_map(|(name, is_ready)| Some((self.worker(name)?, is_ready)))
                 .collect();
             let tie = self.ties.of.entry(partition).or_default();
             (tie.standbys, tie.has_parent) = (standbys, record.parent.is_some());
@@ -223,7 +235,9 @@ impl ClusterView {
             let home = self.partitions[partition as usize].worker.as_ref();
             let was_there = tie.failed_ms.is_some_and(|at_ms| it.registered_ms <= at_ms);
             let is_home = home == Some(&self.workers[worker as usize].name);
-            !it.serves && (tie.given_back > 0 || was_there && !is_home)
+            !it.serves
+                && !tie.standbys.contains(&(worker, true))
+                && (tie.given_back > 0 || was_there && !is_home)
         };
         let is_hopeless = |Loader { session, .. }: &Loader| {
             // Failures on workers that serve nothing say little about the partition, until it could have tried them all.

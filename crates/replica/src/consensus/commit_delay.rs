@@ -42,7 +42,7 @@ impl Interested {
         }
     }
 
-    async fn wait_for(&self, member: MemberId) {
+    async fn until_shown_by(&self, member: MemberId) {
         loop {
             let added = self.added.notified();
             if self.last.lock().get(&member).is_some_and(|at| at.elapsed() < INTEREST) {
@@ -87,7 +87,7 @@ impl Delay {
         while !*OFF && self.is_busy && request.entries.is_empty() {
             tokio::select! {
                 biased;
-                () = self.interested.wait_for(self.member) => break,
+                () = self.interested.until_shown_by(self.member) => break,
                 Some(next) = self.source.next() => request = next,
                 () = sleep_until(now + DELAY) => self.is_busy = false,
             }

@@ -41,7 +41,9 @@ fn a_shard_splits_after_its_release_and_a_gateway_follows() {
         (copy(&cluster, "a", "--resizable"), Scripted::start(&cluster, "s --shards 1 --follow"));
     assert_eq!(a.receives("gained")["lineage"], json!(["0"]));
     std::thread::scope(|scope| {
-        scope.spawn(|| operate(&cluster, "network resize s 2"));
+        scope.spawn(|| {
+            crate::harness::run(&cluster.endpoints, &["network", "resize", "s", "2"], b"").text(0);
+        });
         let leaving = a.receives("leaving");
         assert_eq!(leaving["shards"], 1);
         a.reply("released", leaving);

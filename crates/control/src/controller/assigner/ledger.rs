@@ -108,10 +108,11 @@ impl Ledger {
         let (mut candidates, holds) = (self.candidates(state), Holds::of(state, now_ms));
         let Some(view) = self.view.current(state) else { return Vec::new() };
         // Apply takes the first valid grant of a partition.
-        let released = self.waiting.iter().filter(|(_, wish)| wish.target.is_some());
-        let rescued = released.filter_map(|(id, _)| {
-            Some(Grant { owner: last_copy(state, id)?, partition: id.clone() })
-        });
+        let has_copies = state.records_of(Kind::Replicas).next().is_some();
+        let rescued =
+            self.waiting.keys().take_while(|_| has_copies).filter_map(|id| {
+                Some(Grant { owner: last_copy(state, id)?, partition: id.clone() })
+            });
         let grants: Vec<_> = rescued
             .chain(grant_within(view, state, (&self.waiting, &candidates), &holds))
             .collect();

@@ -9,7 +9,7 @@ use quorate_core::{
     fixtures::{chain, name},
     internal::{
         define_network,
-        policy::{PolicyCommand, is_stopping, shard_set_label},
+        policy::{self, PolicyCommand, is_stopping, shard_set_label},
         replicas::{RESIZABLE_LABEL, of_partition, process_id, promotable, standbys_of},
         status::Report,
     },
@@ -116,7 +116,9 @@ fn check_grant(world: &World, before: &State, id: &PartitionId, old: &Partition)
     };
     assert!(
         passed_over.is_none() || is_isolating(),
-        "{id} went cold to {owner:?} although {passed_over:?} was ready"
+        "{id} went cold to {owner:?} although {passed_over:?} was ready: {:?} {:?}",
+        old.target,
+        policy::of_partition(before, id)
     );
 }
 

@@ -1,6 +1,7 @@
 //! A worker under one session: runs the partitions that it owns, and stops those that it loses.
 
 mod granted;
+mod linked;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -535,34 +536,6 @@ impl Incarnation {
         self.surroundings.flow.with(|flow| flow.cancel_move(&others));
         // The sources have stopped reading. They restart from their stored offsets.
         self.stop(sources, &mut |_| {}).await;
-    }
-
-    /// Maintains links to the workers that own the receivers of local processes, and to those that the cluster names.
-    fn connect_peers(&mut self) {
-        let mut wanted = BTreeMap::new();
-        for name in self.running.keys() {
-            for (_, peer) in self.directory.receivers(name) {
-                if peer != self.own
-                    && let Some(address) = self.directory.address(&peer)
-                {
-                    let address = address.to_owned();
-                    wanted.insert(peer, address);
-                }
-            }
-        }
-        wanted.append(&mut self.reports.peers());
-        self.peers.set(wanted);
-        let needs_statuses = self.reports.needs_statuses();
-        self.watches.retain(|feed, _| needs_statuses || !matches!(feed, Feed::Statuses(_)));
-        let networks = self.placements.keys().filter(|_| needs_statuses).cloned();
-        networks.collect::<Vec<_>>().into_iter().for_each(|it| self.watch(Feed::Statuses(it)));
-    }
-
-    fn on_link_news(&mut self, has_new_links: bool) {
-        if has_new_links {
-            self.connect_peers();
-        }
-        self.reports.send(&self.directory, &self.peers);
     }
 
     fn watch(&mut self, feed: Feed) {
