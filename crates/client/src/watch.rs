@@ -323,6 +323,7 @@ impl Watch {
         // The stream's authentication token is no longer valid, but a new one may be available.
         let may_go_on = error.is_retryable()
             || self.connection.is_some() && error.code() == Code::Unauthenticated;
+        let was_connected = self.connection.is_some();
         let error = match self.connection.take() {
             Some(Connection { index, .. }) => {
                 self.cursor.lost();
@@ -341,12 +342,15 @@ impl Watch {
         }
         let now = Instant::now();
         let out_of_contact = now.duration_since(self.attempts.since);
-        if self.options.give_up_after.is_some_and(|limit| out_of_contact >= limit) {
+        let has_tried_all = self.only.is_some() || self.attempts.tried.len() >= pool.len();
+        // The silence of one coordinator says nothing about the others.
+        let is_failover = was_connected && !has_tried_all && self.attempts.rounds == 0;
+        if !is_failover && self.options.give_up_after.is_some_and(|limit| out_of_contact >= limit) {
             self.attempts.since = now;
             return Err(error);
         }
         let mut wait = Duration::ZERO;
-        if self.only.is_some() || self.attempts.tried.len() >= pool.len() {
+        if has_tried_all {
             wait = delay(self.client.config().backoff, self.attempts.rounds);
             self.attempts.rounds += 1;
         }

@@ -171,7 +171,8 @@ async fn connections_follow_a_moved_partition_at_the_same_revision() {
     assert!(after.to.epoch > before.to.epoch);
     let granted = view.state.history().get(after.to.epoch.revision).unwrap();
     let kinds = granted.changes.iter().map(|change| change.key.kind);
-    let expected = [Kind::Partition, Kind::ConnectionStatus, Kind::ConnectionStatus];
+    let expected =
+        [Kind::Partition, Kind::ConnectionStatus, Kind::ConnectionStatus, Kind::Link, Kind::Link];
     assert_eq!(kinds.collect::<Vec<_>>(), expected, "both its connections, at that revision");
 
     // A report with the old epochs is ignored.

@@ -45,6 +45,7 @@ fn shares(endpoint: SocketAddr, expected: &[usize]) -> Result<()> {
         let mut owners: Vec<_> = listed
             .stdout
             .lines()
+            .filter(|it| it.starts_with("carts/"))
             .filter_map(|it| it.split_whitespace().find(|it| it.starts_with("carts.")))
             .collect();
         owners.sort_unstable();

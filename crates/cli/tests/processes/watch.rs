@@ -114,7 +114,7 @@ fn a_workers_stream_has_its_connections_on_request() {
     assert_eq!(keys(grant), json!(["net/0", "net/1", "net/1->net/0"]));
     for (kinds, expected) in [
         (" --kind partition,connection", json!(["net/0", "net/1", "net/1->net/0"])),
-        ("", json!(["w1", "net/0", "net/1"])),
+        ("", json!(["w1", "net/0", "net/1", "w1/w1"])),
     ] {
         let late = start(&format!("watch --snapshot --worker w1{kinds}"));
         assert_eq!(keys(late.json_where(|line| line["type"] == "snapshot")), expected);

@@ -12,6 +12,7 @@ use crate::{
     command::ApplyNetwork,
     key::{Key, PartitionId},
     name::Name,
+    policy::PolicyId,
     record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{
@@ -34,8 +35,9 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         return Ok(Reply::Changed { changed: 0 });
     }
     if count == 0 || !count.is_multiple_of(before) || count > SHARDS_MAX {
-        let rule =
-            format!("a multiple of the present {before}, and at most {SHARDS_MAX}, not {count}");
+        let rule = format!(
+            "must be a multiple of the present {before}, and at most {SHARDS_MAX}, not {count}"
+        );
         return Err(Rejection::invalid("count", rule));
     }
     if let Some((id, _)) = state.all_in::<Replicas>(name).find(|(_, it)| it.splits_into.is_some()) {
@@ -75,6 +77,10 @@ pub(super) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replic
     record.standbys.clear();
     for index in (id.index + before..count).step_by(before as usize) {
         let child = PartitionId { index, ..id.clone() };
+        let pinned = draft.policy(id).pinned;
+        draft.remember(PolicyId::Partition(child.clone()), |it| {
+            it.pinned = it.pinned.take().or(pinned)
+        });
         replicas::put(draft, &child, Replicas { parent: None, ..replicas::get(draft, &child) });
     }
 }

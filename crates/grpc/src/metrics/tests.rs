@@ -186,12 +186,15 @@ fn the_bounds_are_those_of_the_configuration() {
 }
 
 #[test]
-fn an_empty_state_has_no_samples_but_that_there_are_no_workers() {
+fn an_empty_state_has_no_samples_but_that_there_are_no_workers_or_links() {
     let text = render(&tally_families(&state()));
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples: Vec<_> = samples.filter(|line| !line.contains("_left_out{")).collect();
     let none = ["joining", "active", "draining", "down"];
-    assert_eq!(samples, none.map(|state| format!("quorate_workers{{state=\"{state}\"}} 0")));
+    let workers = none.map(|state| format!("quorate_workers{{state=\"{state}\"}} 0"));
+    let links =
+        ["unknown", "up", "broken"].map(|state| format!("quorate_links{{state=\"{state}\"}} 0"));
+    assert_eq!(samples, [&links[..], &workers].concat());
 }
 
 #[test]

@@ -86,10 +86,12 @@ impl PlacementQuery<'_> {
     }
 }
 
-/// Returns the owner of a partition that is being released.
+/// Returns the owner of a partition that is being released, or waits for its target.
 fn releasing_owner(state: &State, id: &PartitionId) -> Option<Name> {
     match &state.get(&Key::partition(id))?.value {
-        Record::Partition(partition) if partition.state == PartitionState::Releasing => {
+        Record::Partition(partition)
+            if partition.state == PartitionState::Releasing || partition.target.is_some() =>
+        {
             partition.owner.as_ref().map(|owner| owner.worker.clone())
         }
         _ => None,

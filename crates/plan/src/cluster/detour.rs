@@ -15,7 +15,7 @@ use std::{
 
 use quorate_core::{LinkId, internal::link::Trust, plan::MoveReason};
 
-use super::{links::Cut, rebalance::Draft, rules::Rule};
+use super::{links::Cut, rebalance::Draft, rules::Rule, usage::Usage};
 
 /// The longest chain of moves.
 const CHAIN_MAX: usize = 6;
@@ -33,31 +33,52 @@ struct Stranded {
 /// Makes the moves.
 pub(super) fn detour(draft: &mut Draft<'_>) {
     let (stranded, moves) = (stranded(draft), draft.moves.len());
-    for one in &stranded {
+    // In a swap, a member of a group passes a worker with more broken links. A partial repair would move it back.
+    move_singly(draft, &stranded, |usage, partition, to| {
+        usage.view.groups.hard(partition).next().is_none() || usage.cuts(partition, to).broken == 0
+    });
+    if draft.moves.len() == moves
+        && draft.usage.view.sums.leaving.is_empty()
+        && !move_chain(draft, &stranded)
+    {
+        move_singly(draft, &stranded, |_, _, _| true);
+    }
+}
+
+/// Moves each partition to a better worker, if `accepts` holds for the two.
+fn move_singly(
+    draft: &mut Draft<'_>,
+    stranded: &[Stranded],
+    accepts: fn(&Usage<'_>, u32, u32) -> bool,
+) {
+    for one in stranded {
         let is_open = may_move(draft, one.partition) && !draft.is_out_of_budget(one.home);
         let is_dead = |it: Cut| it.trust == Trust::Dead;
         if is_open
             && draft.usage.each_cut(one.partition, one.home).any(is_dead)
             && let Some(to) = better_worker(draft, *one)
+            && accepts(&draft.usage, one.partition, to)
         {
             draft.shift_within_budget(one.partition, to, reason(draft, *one));
         }
     }
-    if draft.moves.len() > moves || !draft.usage.view.sums.leaving.is_empty() {
-        return;
-    }
+}
+
+/// Plans the shortest chain. Returns whether there is one.
+fn move_chain(draft: &mut Draft<'_>, stranded: &[Stranded]) -> bool {
     let mut search = Search { draft, chain: Vec::new(), tries: 0 };
     let mut starts =
         (2..=CHAIN_MAX).flat_map(|length| stranded.iter().map(move |it| (length, *it)));
     let Some((_, one)) = starts.find(|(length, it)| search.relocate(it.partition, *length)) else {
-        return;
+        return false;
     };
     // Half a chain may be worse than none, so the whole needs only the budget for its first move.
     let (chain, reason) = (search.undo(), reason(draft, one));
-    let [(first, to), rest @ ..] = chain.as_slice() else { return };
+    let [(first, to), rest @ ..] = chain.as_slice() else { return false };
     if draft.shift_within_budget(*first, *to, reason.clone()) {
         rest.iter().for_each(|(partition, to)| draft.shift(*partition, *to, reason.clone()));
     }
+    true
 }
 
 fn reason(draft: &Draft<'_>, Stranded { link: (from, to), .. }: Stranded) -> MoveReason {

@@ -172,7 +172,7 @@ impl Definition {
         let present = if is_resized { network.spec.policy.partitions } else { first };
         if !count.is_multiple_of(first) {
             return Err(Error::Invalid(format!(
-                "shard set {name} has {present} shards, not {count}. It can grow to a multiple: see `quorate network resize`"
+                "shard set {name} has {present} shards, not {count}. It can grow to a multiple: see `quorate network resize --help`"
             )));
         }
         Ok(Some((Self { name: name.clone(), count: first }, present)))

@@ -14,7 +14,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use crate::released::{exceptions::Broken, member::Member};
+use crate::released::{exceptions::Broken, member::Member, migration::Migration};
 
 /// Fields that differ from run to run, or are sentences: these keep their type.
 const VARIABLE: &[&str] = &[
@@ -48,6 +48,8 @@ pub(crate) enum Compare {
 pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Vec<Broken>> {
     let mut broken = Vec::new();
     let list = format!("\n{list}");
+    let is_of_running_store = compare == Compare::Values && list.contains("\n$ status\n");
+    let migration = if is_of_running_store { Migration::of(member)? } else { None };
     for block in list.split("\n$ ").skip(1) {
         let (line, answer) = block.split_once('\n').context("a command has an answer")?;
         let (shown, code) = answer.rsplit_once("exit ").context("an answer ends with its code")?;
@@ -60,6 +62,7 @@ pub(crate) fn replay(member: &Member, list: &str, compare: Compare) -> Result<Ve
         }
         let mut today = objects(&today.stdout);
         let shown = objects(shown);
+        migration.iter().for_each(|it| it.undo(&mut today, &shown));
         if line == "settings list" {
             // Later releases add settings.
             today.retain(|now| shown.iter().any(|was| was["name"] == now["name"]));

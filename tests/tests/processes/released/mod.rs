@@ -14,6 +14,7 @@ mod job;
 mod lines;
 mod member;
 mod metrics;
+mod migration;
 mod policies;
 #[expect(deprecated, reason = "written before anything was")]
 mod program;

@@ -42,7 +42,7 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
                     .await
                     .is_ok_and(|it| it.value.options.wait_for_grant)
                 {
-                    tracing::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, start it with `quorate pool run`");
+                    tracing::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
                 }
                 false
             }
@@ -63,7 +63,7 @@ fn check_count(args: &Args, first: u32, present: u32) -> Result<(), Error> {
         _ if args.resizable || args.follow && count <= present => return Ok(()),
         true if count == first => return Ok(()),
         true => format!(
-            "has {present} shards, not {count}. To grow it, see --resizable and `quorate network resize`"
+            "has {present} shards, not {count}. To grow it, see --resizable and `quorate network resize --help`"
         ),
         false => format!(
             "was resized to {present} shards, so the program must follow that: see --resizable"

@@ -259,3 +259,13 @@ async fn a_watch_fails_over_from_a_coordinator_at_its_stream_limit() {
     let client = client(&[first.endpoint(), second.endpoint()]);
     assert_eq!(next(&mut client.watch(from(1)), 1).await, ["c3"]);
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_watch_tries_the_others_before_it_gives_up_on_a_frozen_coordinator() {
+    let sends =
+        |at| Coordinator::new([Step::Stream(vec![message(vec![change(at)], Some(at))], End::Hang)]);
+    let (first, second) = (sends(3), sends(4));
+    let options = WatchOptions { give_up_after: Some(Duration::from_secs(1)), ..from(1) };
+    let mut watch = client(&[first.endpoint(), second.endpoint()]).watch(options);
+    assert_eq!(next(&mut watch, 2).await, ["c3", "c4"]);
+}

@@ -356,6 +356,7 @@ fn a_resize_is_refused_with_its_reason_and_waits_for_a_shard_that_cannot_be_save
 
     let kept = world.owned_by("w0");
     world.agent("w0").cannot_save = true;
+    world.policy(PolicyCommand::Pin(kept.clone(), Some(name("w0")))).unwrap();
     world.policy(PolicyCommand::Resize(name("s"), 8)).unwrap();
     world.add("old", old);
     world.run(60_000);
@@ -365,7 +366,9 @@ fn a_resize_is_refused_with_its_reason_and_waits_for_a_shard_that_cannot_be_save
     let former = define_set(&mut world, 4, 0);
     assert!(world.try_apply(former.into()).unwrap_err().message.contains("was resized"));
     world.agent("w0").cannot_save = false;
+    let child = PartitionId { index: kept[0].index + 4, ..kept[0].clone() };
     world.policy(PolicyCommand::Resume(kept)).unwrap();
     world.run(5_000);
+    assert_eq!(policy::of_partition(&world.state, &child).unwrap().pinned, Some(name("w0")));
     assert_eq!((world.unserved(), world.owned_by("old").len()), (0, 0));
 }
