@@ -250,7 +250,8 @@ impl Client {
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
         let set = self.hosted(py, options.ttl)?.shards(name, count);
-        let (warm_up, more) = (options.warm_up.map(seconds).transpose()?, (options.has_task, options.standbys));
+        let (warm_up, more) =
+            (options.warm_up.map(seconds).transpose()?, (options.has_task, options.standbys));
         let set = options.apply(set)?;
         self.face.run(py, StatefulShards::serve(set, address, warm_up, more, self.face))
     }

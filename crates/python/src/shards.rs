@@ -67,7 +67,7 @@ impl ShardOptions {
     pub(crate) fn apply(self, set: ShardSet) -> PyResult<ShardSet> {
         let duration = |value: Option<f64>| value.map(seconds).transpose();
         let set = set.handoff_timeout(seconds(self.handoff_timeout)?);
-let set = if self.resizable { set.resizable() } else { set };
+        let set = if self.resizable { set.resizable() } else { set };
         let set = self.identity.into_iter().fold(set, ShardSet::identity);
         let set = self.capacity.into_iter().fold(set, ShardSet::capacity);
         let set = self.zone.into_iter().fold(set, ShardSet::zone);

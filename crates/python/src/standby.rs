@@ -5,7 +5,7 @@ use std::time::Duration;
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
-use crate::{face::CallAdapter, runtime::InRuntime, client::seconds, text::Text};
+use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::Text};
 
 /// The argument of `follow`.
 #[pyclass(frozen, module = "quorate")]

@@ -12,7 +12,8 @@ use crate::{
     error::CallError,
     face::CallAdapter,
     runtime::InRuntime,
-    shards::{Router, Shard}, standby::Standby,
+    shards::{Router, Shard},
+    standby::Standby,
 };
 
 type Outcome = Result<Py<PyAny>, String>;
@@ -31,7 +32,7 @@ pub(crate) struct StateCall {
     face: CallAdapter,
     #[pyo3(get)]
     kind: &'static str,
-subject: InRuntime<Subject>,
+    subject: InRuntime<Subject>,
     state: Option<Arc<Py<PyAny>>>,
     reply: InRuntime<Mutex<Option<oneshot::Sender<Outcome>>>>,
     /// Cancelled when Rust no longer waits for the call.
@@ -78,7 +79,7 @@ impl Calls {
     async fn call(
         self,
         kind: &'static str,
-subject: Subject,
+        subject: Subject,
         state: Option<Arc<Py<PyAny>>>,
     ) -> Result<Py<PyAny>, JobError> {
         let (reply, outcome) = oneshot::channel();
@@ -94,8 +95,13 @@ subject: Subject,
 #[pymethods]
 impl StateCall {
     fn arguments(&self, py: Python<'_>) -> PyResult<(Option<Shard>, Option<Py<PyAny>>)> {
-        let Subject::Shard(shard) = self.subject.checked()?.clone() else { return Ok((None, None)) };
-        Ok((Some(Shard::new(shard, self.face)), self.state.as_ref().map(|state| state.clone_ref(py))))
+        let Subject::Shard(shard) = self.subject.checked()?.clone() else {
+            return Ok((None, None));
+        };
+        Ok((
+            Some(Shard::new(shard, self.face)),
+            self.state.as_ref().map(|state| state.clone_ref(py)),
+        ))
     }
 
     fn standby(&self) -> PyResult<Option<Standby>> {
@@ -159,7 +165,7 @@ impl StatefulShards {
         set: ShardSet,
         address: String,
         warm_up: Option<std::time::Duration>,
-(has_task, standbys): (bool, Option<u32>),
+        (has_task, standbys): (bool, Option<u32>),
         face: CallAdapter,
     ) -> Result<(Self, CallQueue), CallError> {
         let (calls, queue) = Calls::new(face);
@@ -178,7 +184,11 @@ impl StatefulShards {
                 preload.clone().call("preload", Subject::Number(number), None)
             });
         }
-if let Some(count) = standbys { set = set.standbys(count, move |it| follow.clone().call("follow", Subject::Standby(it), None)); }
+        if let Some(count) = standbys {
+            set = set.standbys(count, move |it| {
+                follow.clone().call("follow", Subject::Standby(it), None)
+            });
+        }
         if has_task {
             set = set.with_task(move |shard, state| calls.clone().task(shard, Some(state)));
         }

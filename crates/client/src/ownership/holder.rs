@@ -15,12 +15,11 @@ use quorate_core::{
     internal::status::{Abilities, Report},
 };
 use quorate_proto::Reason;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{
     Ownership, OwnershipEvent, Stage,
     calls::{AnnounceStop, end_crashed, if_supported},
-    is_in_doubt,
     lifecycle::{Directive, Lifecycle, Notice},
     outbox::{Fact, Loads, Outbox},
     registration::RETRY_AFTER,
@@ -69,7 +68,6 @@ pub struct Holder {
     registered: Option<(Session, Outbox)>,
     /// A lost session, until the host has stopped its partitions.
     lost: Option<Session>,
-    closing: Option<BoxFuture<'static, ()>>,
     announcing: Option<BoxFuture<'static, bool>>,
     name_taken_since: Option<Instant>,
     retry_at: Option<Instant>,
@@ -89,7 +87,7 @@ impl Holder {
             ownership,
             registered: None,
             lost: None,
-            closing: None,
+
             announcing: None,
             name_taken_since: None,
             retry_at: None,
@@ -116,7 +114,7 @@ impl Holder {
     pub async fn advance(&mut self, takes_events: bool) -> Result<(), Error> {
         self.notify();
         if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.holds_any()) {
-            self.closing = Some(close(lost).boxed());
+            self.ownership.registration.predecessor = Some(lost);
         }
         let (ownership, retry_at) = (&mut self.ownership, self.retry_at);
         let event = async move {
@@ -130,7 +128,6 @@ impl Holder {
             biased;
             () = when_some(self.lifecycle.wake_at().map(sleep_until)) => self.lifecycle.tick(Instant::now()),
             facts = when_some(refused) => facts.into_iter().for_each(|it| self.do_without(it)),
-            () = when_some(self.closing.as_mut()) => self.closing = None,
             is_drained = when_some(self.announcing.as_mut()) => {
                 self.announcing = None;
                 let has_standbys = matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
@@ -227,7 +224,7 @@ impl Holder {
                 tracing::info!(worker = %self.worker(), session = %id, "the worker is registered");
                 let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
                 self.registered = self.ownership.session().cloned().map(|it| (it, outbox));
-                self.name_taken_since = None;
+                (self.name_taken_since, self.ownership.registration.predecessor) = (None, None);
             }
             OwnershipEvent::SessionLost(loss) => {
                 tracing::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
@@ -296,13 +293,6 @@ impl Holder {
         }
         tracing::warn!(%worker, %error, "the session ended before it was registered; opening another");
         Ok(())
-    }
-}
-
-/// Closes a lost session, which would hold the name and the partitions for a TTL after an outage.
-async fn close(session: Session) {
-    while session.close().await.is_err_and(|error| is_in_doubt(&error)) {
-        sleep(RETRY_AFTER).await;
     }
 }
 

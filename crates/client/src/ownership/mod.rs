@@ -140,6 +140,7 @@ impl Client {
         let (client, worker) = (self.clone(), worker.clone());
         let registration = Registration {
             client,
+            predecessor: None,
             worker,
             profile,
             options,

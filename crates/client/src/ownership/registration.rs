@@ -35,6 +35,8 @@ pub(super) struct Registration {
     pub(super) options: SessionOptions,
     pub(super) lock: Option<Arc<RunLock>>,
     pub(super) abilities: Abilities,
+    /// A lost session whose partitions have stopped. After an outage, it would hold them and the name for a TTL.
+    pub(super) predecessor: Option<Session>,
 }
 
 impl Registration {
@@ -56,7 +58,7 @@ impl Registration {
         pause: Duration,
         name_wait_timeout: Duration,
     ) -> BoxFuture<'static, Result<bool, Error>> {
-        let Self { client, worker, mut profile, lock, abilities, .. } = self.clone();
+        let Self { client, worker, mut profile, lock, abilities, predecessor, .. } = self.clone();
         let session = session.clone();
         let register = async move {
             sleep(pause).await;
@@ -79,6 +81,13 @@ impl Registration {
                             profile.labels.remove(RESIZABLE_LABEL.0);
                         }
                         is_declared = true;
+                    }
+                    // Only now, so that the leader expects this worker back and keeps its partitions for it.
+                    if let Some(lost) = &predecessor
+                        && let Err(error) = lost.close().await
+                        && is_in_doubt(&error)
+                    {
+                        return Err(error);
                     }
                     // Idempotent for the same session.
                     client.register_worker(&worker, &session, profile.clone()).await

@@ -27,7 +27,7 @@ use crate::{
     level::{WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
     link::ConnectionFaults,
     name::Name,
-    record::{Partition, PartitionState, Record, Versioned, Worker, WorkerState},
+    record::{Partition, PartitionState, Record, Session, Versioned, Worker, WorkerState},
     replicas::{ReplicaStep, is_replicated, may_hand_over},
     state::State,
     status::{self, Abilities, OwnerState, Report},
@@ -293,6 +293,14 @@ pub fn due(
     // Two members of a group that are to move again would otherwise wait for each other.
     step.filter(|_| pruned.moved_ms == record.moved_ms)
         .or((pruned != *record).then_some(PolicyStep::Forget))
+}
+
+/// Returns whether a session has declared its worker's abilities, and has yet to register it. Reads all sessions.
+#[must_use]
+pub fn expects_worker(state: &State) -> bool {
+    let mut empty =
+        state.all::<Session>().filter(|(id, _)| state.bound_to(*id).is_none_or(|it| it.is_empty()));
+    empty.any(|(id, _)| state.policy(&PolicyId::Session(id)).is_some_and(|it| !it.is_stopping))
 }
 
 pub(crate) fn warms_up(worker: &Worker) -> bool {

@@ -8,7 +8,7 @@ use quorate_core::{
     Name, Partition, PartitionId, State, Worker, WorkerState,
     internal::{
         owned_by,
-        policy::{MISSED_MS, lifetime, of_partition},
+        policy::{MISSED_MS, expects_worker, lifetime, of_partition},
         unsettled,
     },
 };
@@ -27,6 +27,8 @@ const LARGE_FLEET: usize = 10;
 const SHARES_MAX: u64 = 2;
 /// How long a worker that is back from an outage leaves the partitions of the others to them.
 const RETURN_MS: u64 = 3_000;
+/// How long a worker may take from closing its lost session to registering again.
+const REJOIN_MS: u64 = 1_000;
 
 impl Holds {
     pub(super) fn find_mass_losses(&mut self, state: &State, now_ms: u64) {
@@ -69,6 +71,22 @@ impl Holds {
         }
     }
 
+    /// Keeps the partitions of a worker that is replacing its session. After an outage, the sessions of the others only
+    /// look alive, and each would pass them on with its own.
+    fn find_rejoins(&mut self, state: &State, unowned: &[Remembered<'_>], now_ms: u64) {
+        let mut is_expected = None;
+        for (id, _, record) in unowned {
+            if let Some(last) =
+                record.former.last().filter(|it| record.may_wait && now_ms < it.left_ms + REJOIN_MS)
+                && state.worker(&last.worker).is_some_and(|it| it.session.is_none())
+                && lifetime(state, &last.worker).died_ms.is_none()
+                && *is_expected.get_or_insert_with(|| expects_worker(state))
+            {
+                self.hold(id, Cause::Outage, last.left_ms + REJOIN_MS, now_ms);
+            }
+        }
+    }
+
     /// Keeps workers that have just registered from the partitions of others that are likely to follow.
     pub(super) fn find_outages(&mut self, state: &State, now_ms: u64) {
         let unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
@@ -78,6 +96,7 @@ impl Holds {
             Some((id, partition, record))
         });
         let unowned: Vec<Remembered<'_>> = unowned.collect();
+        self.find_rejoins(state, &unowned, now_ms);
         let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + RETURN_MS;
         if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
             return;
