@@ -39,8 +39,6 @@ pub(super) async fn run(args: Serve) -> Result<()> {
     let (services, (done, result)) = (Handle::current(), oneshot::channel());
     let runtime = Builder::new_current_thread().enable_all().build()?;
     thread::Builder::new().name("quorate-raft".into()).spawn(move || {
-        let services =
-            if std::env::var_os("ONE").is_some() { runtime.handle().clone() } else { services };
         let served = runtime.block_on(serve(args, services));
         runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
         drop(done.send(served));

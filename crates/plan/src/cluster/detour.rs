@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! single moves that leave fewer connections broken, or leave an isolated worker
-//!     \--> if there is none: the shortest chain of moves after which all moved partitions are free of broken links
+//!     \--> if there is none: the shortest chain of moves that frees the moved partitions and their groups of broken links
 //! ```
 //!
 //! Invariants: a partition leaves only for a worker on which it fits, so none becomes unowned. Only a dead link starts a
@@ -30,16 +30,48 @@ struct Stranded {
     link: (u32, u32),
 }
 
+/// The stranded members of each anti-affinity group.
+struct Groups(BTreeMap<u32, Vec<u32>>);
+
+impl Groups {
+    fn of(usage: &Usage<'_>, stranded: &[Stranded]) -> Self {
+        let mut members = BTreeMap::<_, Vec<_>>::new();
+        for Stranded { partition, .. } in stranded {
+            usage
+                .view
+                .groups
+                .hard(*partition)
+                .for_each(|it| members.entry(it).or_default().push(*partition));
+        }
+        Self(members)
+    }
+
+    /// Returns those of a partition's groups.
+    fn with(&self, usage: &Usage<'_>, partition: u32) -> impl Iterator<Item = u32> {
+        usage.view.groups.hard(partition).filter_map(|it| self.0.get(&it)).flatten().copied()
+    }
+}
+
+/// Returns the partitions to which a partition's connections are on broken links.
+fn cut_off(usage: &Usage<'_>, partition: u32) -> impl Iterator<Item = u32> {
+    let cuts = usage.of(partition).into_iter().flat_map(move |it| usage.each_cut(partition, it));
+    cuts.filter(|it| it.trust > Trust::Doubtful).map(|it| it.neighbor)
+}
+
 /// Makes the moves.
 pub(super) fn detour(draft: &mut Draft<'_>) {
     let (stranded, moves) = (stranded(draft), draft.moves.len());
-    // In a swap, a member of a group passes a worker with more broken links. A partial repair would move it back.
+    let groups = Groups::of(&draft.usage, &stranded);
+    // In a swap, a member of a group passes a worker with broken links. A partial repair of the group would move it back.
     move_singly(draft, &stranded, |usage, partition, to| {
-        usage.view.groups.hard(partition).next().is_none() || usage.cuts(partition, to).broken == 0
+        let others = groups.with(usage, partition).filter(|it| *it != partition);
+        usage.view.groups.hard(partition).next().is_none()
+            || usage.cuts(partition, to).broken == 0
+                && others.flat_map(|it| cut_off(usage, it)).all(|it| it == partition)
     });
     if draft.moves.len() == moves
         && draft.usage.view.sums.leaving.is_empty()
-        && !move_chain(draft, &stranded)
+        && !move_chain(draft, &stranded, &groups)
     {
         move_singly(draft, &stranded, |_, _, _| true);
     }
@@ -49,7 +81,7 @@ pub(super) fn detour(draft: &mut Draft<'_>) {
 fn move_singly(
     draft: &mut Draft<'_>,
     stranded: &[Stranded],
-    accepts: fn(&Usage<'_>, u32, u32) -> bool,
+    accepts: impl Fn(&Usage<'_>, u32, u32) -> bool,
 ) {
     for one in stranded {
         let is_open = may_move(draft, one.partition) && !draft.is_out_of_budget(one.home);
@@ -65,8 +97,8 @@ fn move_singly(
 }
 
 /// Plans the shortest chain. Returns whether there is one.
-fn move_chain(draft: &mut Draft<'_>, stranded: &[Stranded]) -> bool {
-    let mut search = Search { draft, chain: Vec::new(), tries: 0 };
+fn move_chain(draft: &mut Draft<'_>, stranded: &[Stranded], groups: &Groups) -> bool {
+    let mut search = Search { draft, groups, chain: Vec::new(), tries: 0 };
     let mut starts =
         (2..=CHAIN_MAX).flat_map(|length| stranded.iter().map(move |it| (length, *it)));
     let Some((_, one)) = starts.find(|(length, it)| search.relocate(it.partition, *length)) else {
@@ -150,6 +182,7 @@ type Hop = (u32, u32, u32);
 /// A depth-first search, which tries its moves in the draft's usage.
 struct Search<'a, 'b> {
     draft: &'a mut Draft<'b>,
+    groups: &'a Groups,
     chain: Vec<Hop>,
     tries: usize,
 }
@@ -163,10 +196,9 @@ impl Search<'_, '_> {
 
     fn complete(&mut self, length: usize) -> bool {
         let usage = &self.draft.usage;
-        let cut = self.chain.iter().find_map(|&(partition, ..)| {
-            let mut cuts = usage.each_cut(partition, usage.of(partition)?);
-            Some([cuts.find(|it| it.trust > Trust::Doubtful)?.neighbor, partition])
-        });
+        let moved = self.chain.iter().map(|it| it.0);
+        let members = moved.clone().flat_map(|it| self.groups.with(usage, it));
+        let cut = moved.chain(members).find_map(|it| Some([cut_off(usage, it).next()?, it]));
         cut.is_none_or(|ends| ends.into_iter().any(|it| self.relocate(it, length)))
     }
 

@@ -79,7 +79,7 @@ impl Holds {
             if let Some(last) =
                 record.former.last().filter(|it| record.may_wait && now_ms < it.left_ms + REJOIN_MS)
                 && state.worker(&last.worker).is_some_and(|it| it.session.is_none())
-                && lifetime(state, &last.worker).died_ms.is_none()
+                && record.crashed_ms != last.left_ms
                 && *is_expected.get_or_insert_with(|| expects_worker(state))
             {
                 self.hold(id, Cause::Outage, last.left_ms + REJOIN_MS, now_ms);

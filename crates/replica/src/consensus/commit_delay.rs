@@ -82,9 +82,7 @@ impl Delay {
             self.is_busy = self.committed_at.take().map_or(self.is_busy, |at| now - at < DELAY);
             return Some(request);
         }
-        static OFF: std::sync::LazyLock<bool> =
-            std::sync::LazyLock::new(|| std::env::var_os("NODELAY").is_some());
-        while !*OFF && self.is_busy && request.entries.is_empty() {
+        while self.is_busy && request.entries.is_empty() {
             tokio::select! {
                 biased;
                 () = self.interested.until_shown_by(self.member) => break,

@@ -2,8 +2,8 @@
 
 use quorate_core::{
     Command, PartitionId,
-    fixtures::{accept, chain, empty_state, name, partition},
-    internal::policy::PolicyCommand,
+    fixtures::{accept, chain, empty_state, name, open_session, partition},
+    internal::{policy::PolicyCommand, status::Abilities},
 };
 use quorate_plan::internal::{Cause, Holds};
 
@@ -182,6 +182,21 @@ fn after_an_outage_the_first_worker_back_does_not_get_everything() {
         assert_eq!(world.unserved(), 0);
         world.run(30_000);
         assert_eq!(world.owners(), before);
+    }
+}
+
+#[test]
+fn partitions_wait_a_second_for_a_worker_that_replaces_its_session_but_not_after_a_crash() {
+    for (has_crashed, held) in [(false, 4), (true, 0)] {
+        let mut world = fleet(3, 12, |_| {});
+        let (id, next) =
+            (world.agent("w0").session().unwrap(), open_session(&mut world.state, "w0"));
+        world.policy(PolicyCommand::Declare(next, Abilities::new(true, false))).unwrap();
+        let crash = has_crashed.then_some(Command::Policy(PolicyCommand::Crashed(id)));
+        world.apply(crash.unwrap_or(Command::CloseSession { id }));
+        assert_eq!(holds(&world).held.len(), held);
+        world.now_ms += 1_001;
+        assert_eq!(holds(&world).held.len(), 0);
     }
 }
 
