@@ -59,6 +59,10 @@ fn is_ready(cluster: &SimCluster, id: MemberId) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
+    #[cfg(feature = "mutations")]
+    if std::env::var_os("QUORATE_LATE_PROBES").is_some() {
+        quorate_core::mutation::InternalMutation::ProbeStampedLate.plant();
+    }
     for seed in 0..5 {
         let (cluster, old, others) = start(3, seed).await;
         let (network, began) = (cluster.network(), Instant::now());
@@ -79,6 +83,17 @@ async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
         assert!(!is_read && !matches!(kept, Ok(Ok(_))), "seed {seed}: {is_read}, {kept:?}");
         cluster.shutdown().await;
     }
+}
+
+/// In a process of its own, since a mutation affects all its threads.
+#[cfg(feature = "mutations")]
+#[test]
+fn that_schedule_finds_a_probe_that_is_stamped_late() {
+    let mut test = std::process::Command::new(std::env::current_exe().unwrap());
+    test.arg("delayed_acknowledgements_confirm_no_read").env("QUORATE_LATE_PROBES", "1");
+    let said =
+        String::from_utf8(test.env_remove("RUST_TEST_NOCAPTURE").output().unwrap().stdout).unwrap();
+    assert!(said.contains(": true, "), "no read was stale: {said}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -97,7 +97,10 @@ fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.only.is_empty() {
         let (first, step) = arguments.turn.map_or((0, 1), |turn| (turn.into(), 3));
-        arguments.only = mutants().skip(first).step_by(step).collect();
+        // Random faults rarely reach this one. A test in `schedules.rs` plants it.
+        let is_random =
+            |it: &Mutant| !matches!(it.bug, Bug::Internal(InternalMutation::ProbeStampedLate));
+        arguments.only = mutants().filter(is_random).skip(first).step_by(step).collect();
     }
     let mut valid = true;
     eprintln!("{} seeds with nothing planted", arguments.sound);
