@@ -143,7 +143,12 @@ impl<'a> Placer<'a> {
             self.step(it, ReplicaStep::Drop, *worker);
         }
         kept.sort_by_key(|(worker, one)| {
-            (!one.is_ready, self.crowding(it, &places, *worker), self.loads[*worker as usize].0)
+            (
+                !one.is_ready,
+                self.crowding(it, &places, *worker),
+                self.pair(it, *worker),
+                self.loads[*worker as usize].0,
+            )
         });
         let Some(&(worst, _)) = kept.last() else { return };
         places.retain(|worker| *worker != worst);
@@ -186,22 +191,21 @@ impl<'a> Placer<'a> {
         Some(worker)
     }
 
-    /// Returns a worker on which a standby is less crowded than on `from`, or evens out the numbers.
+    /// Returns a worker on which a standby is less crowded than on `from`, or evens out its owner's failover, or else the numbers.
     fn better(&self, it: &Subject<'_>, others: &[u32], from: u32) -> Option<u32> {
-        let here = (self.crowding(it, others, from), self.loads[from as usize].0);
-        let takers = self
-            .takers
-            .iter()
-            .take_while(|(count, _)| here.0 != [0; DOMAIN_LEVELS] || count + 1 < here.1);
-        let ranked =
-            takers.map(|&(count, worker)| ((self.crowding(it, others, worker), count + 1), worker));
+        let here =
+            (self.crowding(it, others, from), self.pair(it, from), self.loads[from as usize].0);
+        let takers = self.takers.iter().take_while(|(count, _)| {
+            here.0 != [0; DOMAIN_LEVELS] || here.1 > 1 || count + 1 < here.2
+        });
+        let ranked = takers.map(|&(count, worker)| {
+            ((self.crowding(it, others, worker), self.pair(it, worker) + 1, count + 1), worker)
+        });
         let is_open = |worker| {
             self.usage.view.aversion(it.number, worker) == 0 && self.fits(it, others, worker)
         };
         let better = ranked.filter(|&(there, worker)| there < here && is_open(worker));
-        better
-            .min_by_key(|&(there, worker)| (there, self.pair(it, worker)))
-            .map(|(_, worker)| worker)
+        better.min().map(|(_, worker)| worker)
     }
 
     /// Returns whether a worker could own the partition, together with all that it owns and follows.

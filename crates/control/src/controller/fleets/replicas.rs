@@ -293,6 +293,20 @@ fn owners_and_standbys_are_even_after_growth_and_a_rolling_restart() {
 }
 
 #[test]
+fn a_failover_is_spread_evenly_although_the_copies_started_one_by_one() {
+    let mut world = set(0, 40, 1);
+    for number in 0..5 {
+        world.add(&format!("w{number}"), copy(0, 40));
+        world.run(20_000);
+    }
+    world.kill(&name("w0"), Some(10_000));
+    world.run(500);
+    assert_eq!(shares(world.owners().values().flatten()), [10; 4]);
+    world.run(30_000);
+    assert_eq!(shares(world.owners().values().flatten()), [8; 5]);
+}
+
+#[test]
 fn a_move_swaps_roles_and_two_drains_leave_a_ready_copy() {
     let (mut world, id) = (set(2, 1, 1), PartitionId { network: name("s"), index: 0 });
     assert_eq!([at_risk(&world, &["w0"]), at_risk(&world, &["w0", "w1"])], [0, 1]);
