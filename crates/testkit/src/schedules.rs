@@ -59,10 +59,6 @@ fn is_ready(cluster: &SimCluster, id: MemberId) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
-    #[cfg(feature = "mutations")]
-    if std::env::var_os("QUORATE_LATE_PROBES").is_some() {
-        quorate_core::mutation::InternalMutation::ProbeStampedLate.plant();
-    }
     for seed in 0..5 {
         let (cluster, old, others) = start(3, seed).await;
         let (network, began) = (cluster.network(), Instant::now());
@@ -85,15 +81,38 @@ async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_delayed_probe_confirms_no_later_read() {
+    #[cfg(feature = "mutations")]
+    if std::env::var_os("QUORATE_LATE_PROBES").is_some() {
+        quorate_core::mutation::InternalMutation::ProbeStampedLate.plant();
+    }
+    let (cluster, old, others) = start(3, 1).await;
+    let (network, began) = (cluster.network(), Instant::now());
+    let until = |ms: u32| Hold { percent: 100, until: began + ms * MS..=began + ms * MS };
+    others.iter().for_each(|id| network.hold(*id, old, until(400)));
+    assert!(!read(&cluster, old, 20 * MS).await);
+    for id in &others {
+        network.hold(old, *id, until(5_000));
+        network.block(*id, old);
+    }
+    sleep(20 * MS).await;
+    others.iter().for_each(|id| cluster.doubt_leader(*id).unwrap());
+    sleep_until(began + 300 * MS).await;
+    assert!(write(&cluster, others[0], 1, 80 * MS).await, "no new leader");
+    assert!(!read(&cluster, old, 300 * MS).await, "the read is stale");
+    cluster.shutdown().await;
+}
+
 /// In a process of its own, since a mutation affects all its threads.
 #[cfg(feature = "mutations")]
 #[test]
 fn that_schedule_finds_a_probe_that_is_stamped_late() {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-    test.arg("delayed_acknowledgements_confirm_no_read").env("QUORATE_LATE_PROBES", "1");
+    test.arg("a_delayed_probe_confirms").env("QUORATE_LATE_PROBES", "1");
     let said =
         String::from_utf8(test.env_remove("RUST_TEST_NOCAPTURE").output().unwrap().stdout).unwrap();
-    assert!(said.contains(": true, "), "no read was stale: {said}");
+    assert!(said.contains("the read is stale"), "no read was stale: {said}");
 }
 
 #[tokio::test(start_paused = true)]
