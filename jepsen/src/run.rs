@@ -48,7 +48,8 @@ use crate::{
 const UP_WITHIN: Duration = Duration::from_secs(60);
 
 /// How long it may take, once healed, until all coordinators take writes and are the same.
-const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
+/// Three crashes in a row can put a healthy partition on probation, which keeps a worker from its share for 70 s.
+const CONVERGE_WITHIN: Duration = Duration::from_secs(120);
 
 /// So many faults of a mixed run are at work at once.
 const MIXED_AT_ONCE: usize = 3;
