@@ -5,14 +5,38 @@
       "rules": [
         {
           "alert": "QuorateNoLeader",
-          "expr": "(max by (job) (last_over_time(quorate_in_contact[1d])) unless max by (job) (quorate_in_contact) == 1) or on () absent(quorate_in_contact == 1)",
+          "expr": "max by (job) (quorate_in_contact) < 1",
           "for": "30s",
           "labels": {
             "severity": "critical"
           },
           "annotations": {
-            "summary": "No coordinator answers, or none is in contact with a quorum",
+            "summary": "No coordinator that responds is in contact with a quorum",
             "description": "Writes and linearizable reads fail. Start the coordinators that are down: `quorate status` shows which ones answer."
+          }
+        },
+        {
+          "alert": "QuorateScrapeFailing",
+          "expr": "(max by (job) (last_over_time(quorate_in_contact[1d])) unless max by (job) (quorate_in_contact)) or on () absent(quorate_in_contact)",
+          "for": "30s",
+          "labels": {
+            "severity": "critical"
+          },
+          "annotations": {
+            "summary": "Prometheus can scrape no coordinator",
+            "description": "All are down, or the scrape's token or certificate has expired. Prometheus's page of targets has the error."
+          }
+        },
+        {
+          "alert": "QuorateTargetDown",
+          "expr": "up == 0 and on (job) max by (job) (quorate_in_contact)",
+          "for": "5m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "Prometheus cannot scrape a coordinator",
+            "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error."
           }
         },
         {
@@ -241,6 +265,18 @@
           "annotations": {
             "summary": "The certificate chain of {{ $labels.instance }} expires soon",
             "description": "`quorate health` shows which certificate to renew. Its connections end when it expires."
+          }
+        },
+        {
+          "alert": "QuorateTokenExpires",
+          "expr": "min by (job, account, token) (quorate_token_valid_until_seconds) - time() < 14 * 86400 > -86400",
+          "for": "10m",
+          "labels": {
+            "severity": "warning"
+          },
+          "annotations": {
+            "summary": "Token {{ $labels.token }} of account {{ $labels.account }} expires soon, or just has",
+            "description": "Create another one, give it to the clients, and revoke this one. `quorate account list` shows its last use."
           }
         },
         {

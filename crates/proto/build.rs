@@ -5,7 +5,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 15] = [
+const EXTENSIBLE: [&str; 17] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
@@ -21,6 +21,8 @@ const EXTENSIBLE: [&str; 15] = [
     "quorate/v1/roster.proto",
     "quorate/v1/seed.proto",
     "quorate/v1/sender.proto",
+    "quorate/v1/token.proto",
+    "quorate/v1/export.proto",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -37,7 +39,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     // Ordered maps, so that equal messages are equal bytes.
-    let mut builder = tonic_prost_build::configure().bytes(".").btree_map(".");
+    let mut builder = tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .codec_path("crate::codec::SmallBuffers");
     for file in descriptors.file.iter().filter(|file| EXTENSIBLE.contains(&file.name())) {
         for message in &file.message_type {
             let path = format!(".{}.{}", file.package(), message.name());

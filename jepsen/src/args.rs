@@ -13,10 +13,10 @@ use clap::{Args, Parser, Subcommand};
 use quorate_core::duration;
 
 use crate::{
-    cluster::node::Program,
     history::Minimum,
     nemesis::fault::FaultClass,
-    net::NODES_MAX,
+    net::{NODES_MAX, tool},
+    program::args::ProgramArgs,
     workload::{Workload, client::Reads},
 };
 
@@ -43,13 +43,14 @@ Exit codes: 0 valid, 1 invalid, 2 unknown (not a pass), 3 this machine cannot ru
 64 wrong usage. The last line of `run` and `check` is always
 verdict=valid|invalid|unknown ops=N faults=N leader_changes=N
 
-Example:
-  quorate-jepsen run --workload register --nemesis partition,kill --time 60 --nodes 5 --seed 1";
+Examples:
+  quorate-jepsen run --workload register --nemesis partition,kill --time 60 --nodes 5 --seed 1
+  quorate-jepsen run --workers 3 --shards 16 --nemesis partition,kill,pause -- node worker.mjs";
 
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Runs a workload under faults and checks its history. Needs Linux; no root.
+    /// Runs a workload, or your own program, under faults and checks its history. Needs Linux; no root.
     Run(Box<RunArgs>),
     /// Runs every workload under every class of faults, one after the other.
     Matrix(Box<MatrixArgs>),
@@ -72,9 +73,9 @@ pub(crate) struct RunArgs {
     /// time.
     #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds)]
     pub(crate) time: u64,
-    /// Number of coordinators.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
-    pub(crate) nodes: u64,
+    /// Number of coordinators [default: 5, or 3 with your own program].
+    #[arg(long, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
+    nodes: Option<u64>,
     /// Seeds the choice of faults and operations [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
@@ -133,6 +134,8 @@ pub(crate) struct RunArgs {
     /// place]. Unless it is 0, each class that should cause elections must cause one.
     #[arg(long)]
     pub(crate) min_leader_changes: Option<u64>,
+    #[command(flatten)]
+    program: ProgramArgs,
 }
 
 /// Arguments of `matrix`.
@@ -177,7 +180,7 @@ pub(crate) struct MatrixArgs {
 /// Arguments of `check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// The history: history.jsonl of a run.
+    /// The history: history.jsonl of a run, or its directory.
     pub(crate) history: PathBuf,
     /// Also write it as Jepsen's EDN to this file.
     #[arg(long, value_name = "FILE")]
@@ -219,6 +222,33 @@ impl MatrixArgs {
 }
 
 impl RunArgs {
+    /// The user's program, if one is tested instead of a workload.
+    pub(crate) fn program(&self) -> Option<&ProgramArgs> {
+        (!self.program.command.is_empty()).then_some(&self.program)
+    }
+
+    /// The workload's name in the history.
+    pub(crate) fn name(&self) -> &'static str {
+        self.program().map_or(self.workload.name(), |_| "program")
+    }
+
+    /// The number of coordinators.
+    pub(crate) fn nodes(&self) -> u64 {
+        self.nodes.unwrap_or_else(|| {
+            self.program().map_or(5, |it| if it.embedded { it.workers } else { 3 })
+        })
+    }
+
+    /// Whether the coordinators run inside the copies of a program.
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.program.embedded || self.workload == Workload::Shards
+    }
+
+    /// Whether the run can have faults of this class.
+    pub(crate) fn supports(&self, class: FaultClass) -> bool {
+        self.program().map_or_else(|| self.workload.supports(class), |it| it.supports(class))
+    }
+
     /// How long faults are made.
     pub(crate) const fn length(&self) -> Duration {
         Duration::from_secs(self.time)
@@ -233,7 +263,7 @@ impl RunArgs {
     pub(crate) fn clients(&self) -> u64 {
         // A paused owner must have requests in flight, or its fencing is not tested.
         let each = if self.workload == Workload::Shards { 10 } else { 2 };
-        self.clients.unwrap_or(each * self.nodes)
+        self.clients.unwrap_or(each * self.nodes())
     }
 
     /// The classes of faults, each once; a mixed run has no others.
@@ -252,7 +282,7 @@ impl RunArgs {
     pub(crate) fn minimum(&self) -> Minimum {
         let classes = self.classes();
         // Half of the faults of a service outlast a session.
-        let is_service = self.workload.program() == Program::Service;
+        let is_service = self.is_embedded() || self.program().is_some();
         let seconds =
             if is_service || classes.iter().any(|class| class.takes_long()) { 30 } else { 12 };
         // `cpu` suspends the workload for most of a run, and one of its faults can outlast the run.
@@ -267,11 +297,13 @@ impl RunArgs {
         let changes = changes.map(|changes| if is_service { changes.min(1) } else { changes });
         // A short run that needs no fault tests only the start.
         let is_start_only = self.time < 15 && self.min_faults == Some(0);
-        let leader_changes = if is_start_only { 0 } else { changes.unwrap_or(0) };
+        // A program is judged by its own shards and operations.
+        let rate =
+            self.program().map_or_else(|| self.rate.min(self.workload.rate_expected()), |_| 0);
+        let leader_changes =
+            if is_start_only || self.program().is_some() { 0 } else { changes.unwrap_or(0) };
         Minimum {
-            ops: self
-                .min_ops
-                .unwrap_or(self.time * self.rate.min(self.workload.rate_expected()) / 20 / thinned),
+            ops: self.min_ops.unwrap_or(self.time * rate / 20 / thinned),
             faults: self.min_faults.unwrap_or(faults),
             leader_changes: self.min_leader_changes.unwrap_or(leader_changes),
         }
@@ -279,11 +311,20 @@ impl RunArgs {
 
     /// Rejects options that the workload does not support.
     pub(crate) fn validate(&self) -> anyhow::Result<()> {
-        let workload = self.workload.name();
-        if let Some(class) = self.nemesis.iter().find(|class| !self.workload.supports(**class)) {
+        let workload = self.name();
+        if let Some(program) = self.program.command.first() {
+            let exists = if program.contains('/') {
+                Path::new(program).is_file()
+            } else {
+                program == "quorate" || tool::is_installed(program)
+            };
+            anyhow::ensure!(exists, "the program {program} was not found");
+            anyhow::ensure!(self.nodes() >= 3, "--embedded needs at least three workers");
+        }
+        if let Some(class) = self.nemesis.iter().find(|class| !self.supports(**class)) {
             bail!("the workload {workload} does not run under --nemesis {}", class.name());
         }
-        if self.tls && self.workload.program() == Program::Service {
+        if self.tls && self.is_embedded() {
             bail!("the workload {workload} does not run with --tls");
         }
         Ok(())
@@ -291,9 +332,9 @@ impl RunArgs {
 
     /// The binary under test.
     pub(crate) fn binary(&self) -> anyhow::Result<PathBuf> {
-        let (name, flag, given) = match self.workload.program() {
-            Program::Coordinator => ("quorate", "--quorate", &self.quorate),
-            Program::Service => ("example_carts", "--service", &self.service),
+        let (name, flag, given) = match self.workload {
+            Workload::Shards => ("example_carts", "--service", &self.service),
+            _ => ("quorate", "--quorate", &self.quorate),
         };
         let own = std::env::current_exe().context("find the program itself")?;
         let beside = own.parent().map(|dir| dir.join(name));

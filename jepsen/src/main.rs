@@ -23,7 +23,9 @@ mod matrix;
 mod nemesis;
 mod net;
 mod page;
+mod program;
 mod progress;
+mod repeat;
 mod report;
 mod run;
 mod workload;
@@ -143,12 +145,13 @@ fn cannot_run(reason: &impl std::fmt::Display) -> anyhow::Result<ExitCode> {
 }
 
 fn check_command(args: &CheckArgs) -> anyhow::Result<ExitCode> {
-    let lines = history::record::read(&args.history)?;
+    let inside = args.history.join("history.jsonl");
+    let lines = history::record::read(if args.history.is_dir() { &inside } else { &args.history })?;
     if let Some(path) = &args.edn {
         report::save_edn(path, &lines)?;
     }
     let judgement = check::judge(&lines);
-    report::tell(&judgement, &[]).context("write to standard output")?;
+    report::tell(&lines, &judgement, &[]).context("write to standard output")?;
     Ok(ExitCode::from(exit_code(judgement.verdict)))
 }
 

@@ -13,7 +13,11 @@ use anyhow::Context;
 use serde::Serialize;
 
 use crate::{
-    check::{Finding, Judgement, Verdict, progress::Counts},
+    check::{
+        Finding, Judgement, Verdict,
+        progress::Counts,
+        witness::{Witness, grouped},
+    },
     history::{Line, Start, What, edn},
     page::{
         self, Content,
@@ -23,6 +27,9 @@ use crate::{
 
 /// How many findings the summary shows in full.
 const FINDINGS_SHOWN: usize = 10;
+
+/// results.json has the rest of a longer finding.
+const FINDING_LINES_MAX: usize = 40;
 
 /// The content of results.json.
 #[derive(Serialize)]
@@ -48,14 +55,14 @@ pub(crate) fn save(
         What::Start(start) => Some(start),
         _ => None,
     });
-    let (series, evidence) = (series::read(lines), evidence(judgement));
+    let (series, witness) = (series::read(lines), Witness::of(lines, judgement));
     let content = Content {
         verdict: judgement.verdict.to_string(),
         title: run.map_or_else(|| "a run".to_owned(), title),
-        command: run.map(command).unwrap_or_default(),
+        command: run.map(|run| run.command.clone()).unwrap_or_default(),
         counts: &judgement.counts,
-        findings: judgement.findings.iter().map(told).collect(),
-        evidence: &evidence,
+        findings: findings(judgement, witness.as_ref()),
+        witness: witness.as_ref(),
         notes,
     };
     write(&dir.join("report.html"), &page::render(&content, &series))?;
@@ -65,7 +72,7 @@ pub(crate) fn save(
         counts: &judgement.counts,
         registers: judgement.registers,
         findings: &judgement.findings,
-        evidence,
+        evidence: evidence(judgement, witness.as_ref()),
         notes,
         numbers: series.numbers(),
     };
@@ -74,17 +81,23 @@ pub(crate) fn save(
     write(&dir.join("nemesis.log"), &nemesis_log(lines))
 }
 
+/// Notes on the first workers that exited. That is safe, but may be a bug.
+pub(crate) fn exits(lines: &[Line], coordinators: u64) -> impl Iterator<Item = String> {
+    let exits = lines.iter().filter_map(move |line| match &line.what {
+        What::Ended(end) if end.node.get() > coordinators => Some(format!(
+            "a copy exited at {:.1}s (see nodes/node{}/log), {}",
+            line.time.seconds(),
+            end.node,
+            end.detail
+        )),
+        _ => None,
+    });
+    exits.take(FINDINGS_SHOWN / 2)
+}
+
 fn title(run: &Start) -> String {
     let (workload, nodes) = (&run.workload, run.nodes);
     format!("{workload} under {}, {nodes} coordinators, seed {}", nemeses(run), run.seed)
-}
-
-fn command(run: &Start) -> String {
-    let (workload, nodes, seed) = (&run.workload, run.nodes, run.seed);
-    let nemeses = nemeses(run);
-    format!(
-        "quorate-jepsen run --workload {workload} --nemesis {nemeses} --nodes {nodes} --seed {seed}"
-    )
 }
 
 fn nemeses(run: &Start) -> String {
@@ -92,8 +105,16 @@ fn nemeses(run: &Start) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(",") }
 }
 
-fn told(finding: &Finding) -> [String; 3] {
-    [finding.verdict.to_string(), finding.check.to_string(), finding.message.clone()]
+/// The verdict, checker and message of each kind of finding.
+fn findings(judgement: &Judgement, witness: Option<&Witness>) -> Vec<[String; 3]> {
+    let describe = |(finding, others): (&Finding, usize)| {
+        let more = if others > 0 { format!("\n    and {others} similar") } else { String::new() };
+        let is_shown = witness.is_some_and(|it| finding.message.starts_with(&it.title));
+        let message: Vec<&str> =
+            finding.message.lines().take(if is_shown { 1 } else { FINDING_LINES_MAX }).collect();
+        [finding.verdict.to_string(), finding.check.to_string(), message.join("\n") + &more]
+    };
+    grouped(&judgement.findings).into_iter().map(describe).collect()
 }
 
 /// Writes a history as EDN.
@@ -102,13 +123,18 @@ pub(crate) fn save_edn(path: &Path, lines: &[Line]) -> anyhow::Result<()> {
 }
 
 /// Tells people on standard output, and programs on its last line.
-pub(crate) fn tell(judgement: &Judgement, notes: &[String]) -> io::Result<()> {
+pub(crate) fn tell(lines: &[Line], judgement: &Judgement, notes: &[String]) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let counts = &judgement.counts;
+    let registers = if counts.is_of_program {
+        String::new()
+    } else {
+        format!(", on {} registers", judgement.registers)
+    };
     writeln!(
         out,
-        "operations: {} ok, {} failed, {} unknown, on {} registers",
-        counts.ok, counts.fail, counts.info, judgement.registers
+        "operations: {} ok, {} failed, {} unknown{registers}",
+        counts.ok, counts.fail, counts.info
     )?;
     for (name, done) in &counts.work {
         writeln!(out, "{name}: {done}")?;
@@ -117,20 +143,22 @@ pub(crate) fn tell(judgement: &Judgement, notes: &[String]) -> io::Result<()> {
         counts.faults_by_kind.iter().map(|(kind, count)| format!("{kind} x{count}")).collect();
     writeln!(out, "faults: {}", if kinds.is_empty() { "none".into() } else { kinds.join(", ") })?;
     writeln!(out, "checkpoints: {} made, {} installed", counts.checkpoints, counts.installs)?;
-    for finding in judgement.findings.iter().take(FINDINGS_SHOWN) {
-        writeln!(out, "{} ({}): {}", finding.verdict, finding.check, finding.message)?;
-    }
-    if judgement.findings.len() > FINDINGS_SHOWN {
-        writeln!(out, "and {} more findings", judgement.findings.len() - FINDINGS_SHOWN)?;
-    }
-    if let Some(shortest) = &judgement.evidence {
-        writeln!(out, "shortest evidence, {}: no order explains these:", shortest.key)?;
-        for line in evidence(judgement) {
-            writeln!(out, "  {line}")?;
+    let witness = Witness::of(lines, judgement);
+    if let Some(witness) = &witness {
+        writeln!(out, "shortest evidence, {}:", printable(&witness.title))?;
+        for event in &witness.events {
+            writeln!(out, "  {}", printable(&event.to_string()))?;
         }
     }
+    let findings = findings(judgement, witness.as_ref());
+    for [verdict, check, message] in findings.iter().take(FINDINGS_SHOWN) {
+        writeln!(out, "{verdict} ({check}): {}", printable(message))?;
+    }
+    if findings.len() > FINDINGS_SHOWN {
+        writeln!(out, "and {} more findings", findings.len() - FINDINGS_SHOWN)?;
+    }
     for note in notes {
-        writeln!(out, "note: {note}")?;
+        writeln!(out, "note: {}", printable(note))?;
     }
     writeln!(out, "{}", last_line(judgement.verdict, counts))?;
     out.flush()
@@ -152,9 +180,16 @@ fn last_line(verdict: Verdict, counts: &Counts) -> String {
     )
 }
 
-fn evidence(judgement: &Judgement) -> Vec<String> {
-    let operations = judgement.evidence.iter().flat_map(|evidence| &evidence.operations);
-    operations.map(ToString::to_string).collect()
+fn evidence(judgement: &Judgement, witness: Option<&Witness>) -> Vec<String> {
+    match &judgement.evidence {
+        Some(evidence) => evidence.operations.iter().map(ToString::to_string).collect(),
+        None => witness.iter().flat_map(|it| &it.events).map(ToString::to_string).collect(),
+    }
+}
+
+/// Keeps a program's keys and output from controlling the terminal.
+fn printable(text: &str) -> String {
+    text.replace(|it: char| it.is_control() && !"\n\t".contains(it), "\u{fffd}")
 }
 
 fn nemesis_log(lines: &[Line]) -> String {
@@ -169,7 +204,7 @@ fn nemesis_log(lines: &[Line]) -> String {
                 What::Heal => "no fault is left".to_owned(),
                 What::Healed => "healed for good".to_owned(),
                 What::Interrupted => "interrupted".to_owned(),
-                What::Ended(end) => format!("coordinator {}: {}", end.node, end.detail),
+                What::Ended(end) => format!("host {}: {}", end.node, end.detail),
                 What::Crash(crash) => format!("coordinator {}: {}", crash.node, crash.detail),
                 _ => return None,
             };

@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     args::RunArgs,
     check::{self, Verdict, convergence},
-    cluster::{Cluster, Plan, config::Tuning, monitor::Monitor, node::Program, volume::Data},
-    history::{KeyId, Start, Step, What, record::Recorder},
+    cluster::{Cluster, Plan, config::Tuning, monitor::Monitor, volume::Data},
+    history::{KeyId, Start, Step, What, program::Copies, record::Recorder},
     nemesis::{
         self, Ended, Nemesis, ability,
         bootstrap::{self, Round},
@@ -32,11 +32,12 @@ use crate::{
         schedule::Schedule,
         world::World,
     },
-    net::{dns::NameServer, namespace, nft::Firewall, secured},
+    net::{Port, dns::NameServer, endpoint, namespace, nft::Firewall, secured},
+    program::{self, UserProgram},
     progress::Progress,
-    report,
+    repeat, report,
     workload::{
-        Load, Patience,
+        Load, Patience, Workload,
         bench::{Bench, Habit},
         client::{Api, Client},
         probe::Probes,
@@ -61,7 +62,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Result<Verdict> {
     let seed = args.seed.unwrap_or_else(rand::random);
     let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let store = args.store_dir(&format!("{}-{seed}-{began}", args.workload.name()))?;
+    let store = args.store_dir(&format!("{}-{seed}-{began}", args.name()))?;
     let binary = args.binary()?;
     eprintln!("seed {seed}, results in {}", store.display());
 
@@ -70,13 +71,22 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
     }
     let recorder = Recorder::create(&store.join("history.jsonl"))?;
     recorder.add(What::Start(Start {
-        workload: args.workload.name().to_owned(),
+        workload: args.name().to_owned(),
         nemeses: args.classes(),
-        nodes: args.nodes,
+        nodes: args.nodes(),
         seed,
         minimum: args.minimum(),
+        command: repeat::command(std::env::args_os(), seed).unwrap_or_default(),
+        copies: args.program().zip(program::launch(args, &binary, &store)).map(
+            |(program, launch)| Copies {
+                hosts: launch.hosts,
+                embedded: program.embedded,
+                unserved_ms_max: program.max_unserved,
+            },
+        ),
     }));
     let mut run = Run::prepare(args, seed, &binary, &store, recorder).await?;
+    tokio::spawn(program::stop_when_broken(run.recorder.clone(), stop.clone()));
     let mut faults = run.work(&stop).await;
     let mut notes = Vec::new();
     if matches!(faults, Ok(Ended::InTime)) {
@@ -92,6 +102,9 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
         run.recorder.add(What::Interrupted);
     }
     notes.extend(run.finish().await?);
+    if args.program().is_some() {
+        run.recorder.with_lines(|lines| notes.extend(report::exits(lines, args.nodes())));
+    }
     run.recorder.flush()?;
     if faults.is_err() {
         run.nemesis.world.cluster.close(Data::Stays).await?;
@@ -111,6 +124,7 @@ struct Run {
     /// The faults while the copies of a service first start.
     bootstrap: Option<Vec<Round>>,
     wipes: bool,
+    is_embedded: bool,
     _progress: Progress,
 }
 
@@ -123,9 +137,9 @@ impl Run {
         store: &Path,
         recorder: Recorder,
     ) -> anyhow::Result<Self> {
-        let nodes: Vec<MemberId> = (1..=args.nodes).map(MemberId).collect();
+        let nodes: Vec<MemberId> = (1..=args.nodes()).map(MemberId).collect();
         let classes = classes(args).await;
-        let is_service = args.workload.program() == Program::Service;
+
         let bench = Arc::new(Bench::new(
             recorder.clone(),
             nodes.clone(),
@@ -138,15 +152,25 @@ impl Run {
         let registers = Registers::new(bench.clone());
         let probes = Probes::new(bench.clone(), &registers);
         let nemesis = make_nemesis(args, &classes, seed, store, &bench, probes).await?;
+        let load = match args.program().zip(program::launch(args, binary, store)) {
+            Some((program, launch)) => Box::new(UserProgram::new(
+                program.clone(),
+                launch,
+                bench.clone(),
+                nemesis.world.clone(),
+            )?),
+            None => args.workload.load(&registers, &bench),
+        };
         nemesis.world.cluster.start_missing()?;
         Ok(Self {
             nodes,
             length: args.length(),
-            load: args.workload.load(&registers, &bench),
+            load,
+            is_embedded: args.is_embedded(),
             registers,
             bench,
             nemesis,
-            bootstrap: is_service.then(|| bootstrap::plan(seed, &classes)),
+            bootstrap: (args.workload == Workload::Shards).then(|| bootstrap::plan(seed, &classes)),
             wipes: classes.contains(&FaultClass::Wipe),
             _progress: Progress::start(recorder.clone()),
             recorder,
@@ -172,7 +196,13 @@ impl Run {
             self.await_replacement(stop).await?;
         }
         if !start_first {
+            let Some(prepared) = stop.run_until_cancelled(self.load.prepare()).await else {
+                return Ok(Ended::Interrupted);
+            };
+            prepared?;
             self.load.start(&mut clients, &clients_stop);
+        }
+        if !self.is_embedded {
             // Not for a service: it chooses its own voters, so the liveness check knows no majority.
             self.nemesis.world.probes.start(&mut clients, &clients_stop);
         }
@@ -201,7 +231,8 @@ impl Run {
                 }
                 if Instant::now() > until {
                     let words = self.nemesis.world.cluster.last_words();
-                    bail!("coordinator {node} took no write within {UP_WITHIN:?}\n{words}");
+                    let at = endpoint(node, Port::Client);
+                    bail!("coordinator {node} took no write at {at} within {UP_WITHIN:?}\n{words}");
                 }
                 sleep(LOOK_EVERY).await;
             }
@@ -243,6 +274,9 @@ impl Run {
         if let Some(at) = self.fresh_write(&mut clients[0], fresh).await {
             last = last.max(at);
         }
+        // Settling may have used up the time.
+        let until = until.max(Instant::now() + UP_WITHIN);
+        let goes_on = || Instant::now() < until && !stop.is_cancelled();
         let nodes = self.nodes.len() as u64;
         let same = || self.recorder.with_lines(|lines| convergence::same(lines, nodes));
         while goes_on() && same().is_none_or(|index| index < last) {
@@ -287,7 +321,7 @@ impl Run {
         self.nemesis.world.cluster.close(data).await?;
         let mut notes = notes.to_vec();
         notes.push(format!("history, results and logs are in {}", shown(store)));
-        report::tell(&judgement, &notes).context("write to standard output")?;
+        report::tell(&lines, &judgement, &notes).context("write to standard output")?;
         Ok(judgement.verdict)
     }
 }
@@ -296,7 +330,7 @@ impl Run {
 async fn classes(args: &RunArgs) -> Vec<FaultClass> {
     let mixed = args.classes().contains(&FaultClass::Mixed);
     let mut classes = if mixed { ability::all_here().await } else { args.classes() };
-    classes.retain(|class| args.workload.supports(*class));
+    classes.retain(|class| args.supports(*class));
     classes
 }
 
@@ -311,19 +345,13 @@ async fn make_nemesis(
 ) -> anyhow::Result<Nemesis> {
     let Bench { binary, nodes, recorder, .. } = bench;
     let mixed = args.classes().contains(&FaultClass::Mixed);
-    let program = args.workload.program();
+
     let needs = ability::Needs::of(classes);
-    let spare = classes.contains(&FaultClass::Membership).then(|| nemesis::spare(args.nodes));
+    let spare = classes.contains(&FaultClass::Membership).then(|| nemesis::spare(args.nodes()));
     let hosts: Vec<MemberId> = nodes.iter().copied().chain(spare).collect();
-    namespace::build(&hosts).await.context("build the hosts")?;
-    let firewall = Firewall::install().await.context("install the filter")?;
-    let mut names = None;
-    if classes.contains(&FaultClass::Dns) {
-        names = Some(NameServer::start().await.context("start the name server")?);
-    }
     let plan = Plan {
         binary: binary.to_owned(),
-        program,
+        launch: program::launch(args, binary, store),
         dir: store.join("nodes"),
         founders: nodes.to_vec(),
         spare,
@@ -331,12 +359,19 @@ async fn make_nemesis(
         faketime: needs.faketime,
         tuning: Tuning { raft: needs.raft, serves_etcd: args.workload.api() == Api::Etcd },
     };
+    namespace::build(&plan.hosts()).await.context("build the hosts")?;
+    let firewall = Firewall::install().await.context("install the filter")?;
+    let mut names = None;
+    if classes.contains(&FaultClass::Dns) {
+        names = Some(NameServer::start().await.context("start the name server")?);
+    }
     let cluster = Cluster::prepare(&plan).await?;
     let monitor = Monitor::start(&hosts, recorder)?;
     Ok(Nemesis {
         world: Arc::new(World::new(cluster, firewall, names, monitor, recorder.clone(), probes)),
         schedule: Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
-            .outlasting_sessions(program == Program::Service),
+            .outlasting_sessions(args.is_embedded())
+            .with_workers(&plan.workers()),
         at_once: if mixed { MIXED_AT_ONCE } else { 1 },
     })
 }

@@ -4,12 +4,15 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -163,6 +166,11 @@ func main() {
 	flag.Parse()
 	// The dial timeout also bounds the wait for the first renewal of a lease.
 	config := clientv3.Config{Endpoints: flag.Args(), DialTimeout: ttlSeconds * time.Second}
+	if ca := os.Getenv("ETCDCTL_CACERT"); ca != "" {
+		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		config.TLS.RootCAs.AppendCertsFromPEM(must(os.ReadFile(ca)))
+		config.Username, config.Password, _ = strings.Cut(os.Getenv("ETCDCTL_USER"), ":")
+	}
 	client = must(clientv3.New(config))
 	// 60 MB, so that a member takes time to load.
 	value := string(make([]byte, 100_000))

@@ -11,7 +11,7 @@ import time
 import uuid
 
 CTL = ["etcdctl", "--endpoints", sys.argv[1], "--command-timeout", "20s"]
-ENV = {k: v for k, v in os.environ.items() if not k.startswith("ETCDCTL_")}
+ENV = {k: v for k, v in os.environ.items() if not k.startswith("ETCDCTL_") or k in ("ETCDCTL_CACERT", "ETCDCTL_USER")}
 P = f"/case-{uuid.uuid4().hex[:8]}/"
 passed, failed, children = 0, 0, []
 work = tempfile.TemporaryDirectory()

@@ -31,6 +31,10 @@ os.chdir(work.name)
 log = os.open("log", os.O_WRONLY | os.O_CREAT, 0o600)
 passed, server = 0, None
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+CREDENTIALS = []
+if CA := os.environ.get("ETCDCTL_CACERT"):
+    OWN = Path(CA).with_name("app")
+    CREDENTIALS = [f"--etcd-cafile={CA}", f"--etcd-certfile={OWN}.pem", f"--etcd-keyfile={OWN}.key"]
 NS = "/api/v1/namespaces/case"
 MAPS = NS + "/configmaps"
 
@@ -108,6 +112,7 @@ def start(name, *flags):
             "kube-apiserver",
             "--etcd-servers",
             ENDPOINT,
+            *CREDENTIALS,
             "--etcd-prefix",
             PREFIX,
             "--bind-address",

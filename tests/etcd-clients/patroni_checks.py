@@ -38,6 +38,10 @@ class Server:
                 },
             },
         }
+        if ca := os.environ.get("ETCDCTL_CACERT"):
+            user, password = os.environ["ETCDCTL_USER"].split(":", 1)
+            readable = shutil.copyfile(ca, f"{folder}/ca.pem")
+            config["etcd3"].update(protocol="https", cacert=readable, username=user, password=password)
         path = Path(folder, f"{name}.yml")
         path.write_text(json.dumps(config))
         self.log = path.with_suffix(".log")

@@ -37,6 +37,11 @@ pub fn is_long() -> bool {
 #[doc = include_str!("../../docs/guides/embedding.md")]
 pub struct Embedding;
 
+/// The example of docs/guides/keys.md.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/guides/keys.md")]
+pub struct Keys;
+
 /// The example of docs/guides/pools.md.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/pools.md")]

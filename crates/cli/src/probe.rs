@@ -6,11 +6,15 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
-    MemberStatus, Response, internal::status_with_log, quotas::Quota, roster, security::Security,
+    MemberStatus, Response,
+    internal::{status_with_log, token_uses},
+    quotas::Quota,
+    roster,
+    security::Security,
     vitals::vitals,
 };
 use quorate_core::MemberId;
-use quorate_proto::v1::{MemberRole, MemberVitals};
+use quorate_proto::v1::{ListTokenUsesResponse, MemberRole, MemberVitals};
 
 use crate::output::cluster::StatusRow;
 
@@ -98,6 +102,17 @@ impl Probe {
                 Err(error) => _ = row.error.get_or_insert(error),
             }
         }
+    }
+
+    /// Asks all endpoints when tokens were last used there.
+    pub(crate) async fn token_uses(
+        &self,
+        timeout: Duration,
+    ) -> Vec<(&Endpoint, Result<ListTokenUsesResponse, Error>)> {
+        let ask = |at| async move {
+            (at, token_uses(&self.0, at).timeout(timeout).await.map(|it| it.value))
+        };
+        join_all(self.0.endpoints().iter().map(ask)).await
     }
 
     fn find(&self, endpoint: &str) -> Option<&Endpoint> {

@@ -14,6 +14,7 @@ pub use crate::{
         submit, submit_once,
     },
     endpoint_pool::delay,
+    export::{Export, ExportEntries, export},
     leases::{
         calls::report_use,
         view::{GrantView, Observed},
@@ -33,6 +34,7 @@ pub use crate::{
         take_deleted,
     },
     replicas::{preview_loss, resize},
+    tokens::token_uses,
 };
 use crate::{
     client::Client,

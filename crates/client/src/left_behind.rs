@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
 use quorate_core::Name;
+use quorate_core::internal::network_key;
 
 use crate::{
     Client, Error,
@@ -53,7 +54,7 @@ async fn warning(
     process: &Name,
     change: Change,
 ) -> Result<Option<String>, Error> {
-    let key = |area: &str| format!("networks/{network}/{area}/{process}");
+    let key = |area: &str| network_key(&network, format_args!("{area}/{process}"));
     let has = async |area| Ok::<_, Error>(client.count(entries(key(area) + "/")).await?.value > 0);
     let remedy = format!(
         "`quorate network rename {network} {process} NEW --replace` moves it, and `quorate network reset {network} {process}` \

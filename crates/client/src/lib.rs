@@ -33,6 +33,7 @@ pub mod error;
 pub mod evictions;
 mod exactly_once;
 pub mod expiry;
+mod export;
 #[doc(hidden)]
 pub mod internal;
 pub mod leases;
@@ -64,6 +65,7 @@ pub mod session;
 pub mod sessions;
 pub mod snapshot;
 mod token_file;
+mod tokens;
 pub mod transaction;
 #[doc(hidden)]
 pub mod vitals;

@@ -15,7 +15,7 @@
 //! | `network` | planning of networks, splits and merges |
 //! | `coordinator` | [`Coordinator`](coordinator::Coordinator): a store with a planner and counters |
 //! | `compat` | adapters for released APIs, and deprecated names |
-//! | `controller` | the leader's seven controllers, which share one reconcile loop |
+//! | `controller` | the leader's controllers, which share one reconcile loop |
 //! | `health` | health checks, alerts and the log of events |
 //! | `start` | starts all of this on a replica |
 

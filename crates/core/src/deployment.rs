@@ -21,6 +21,7 @@ use crate::{
     level::WITH_DEPLOYMENTS,
     name::Name,
     record::{Entry, NetworkSpec, Record, Versioned},
+    reserved::network_key,
     state::State,
 };
 
@@ -135,7 +136,7 @@ pub fn has_deployments(state: &State) -> bool {
 /// The prefix of the keys that are deleted with their network.
 #[must_use]
 pub fn deploy_prefix(network: &Name) -> String {
-    format!("networks/{network}/deploy/")
+    network_key(&network, "deploy/")
 }
 
 /// The key of a network's [`Deployment`].
@@ -153,7 +154,7 @@ pub fn paths_key(network: &Name) -> String {
 /// Returns the prefix of the keys that instruct workers to drain or stop.
 #[must_use]
 pub fn orders_prefix(network: &Name) -> String {
-    format!("networks/{network}/suspend/")
+    network_key(&network, "suspend/")
 }
 
 /// The key of a network's lock.
@@ -177,7 +178,7 @@ pub fn pause_key(network: &Name) -> String {
 /// Returns the prefix of workers' confirmation keys. The worker's name follows it.
 #[must_use]
 pub fn confirmations_prefix(network: &Name) -> String {
-    format!("networks/{network}/suspended/")
+    network_key(&network, "suspended/")
 }
 
 /// Returns the id of a source in messages and deduplication records. The highest bit is clear: it

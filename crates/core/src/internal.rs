@@ -15,25 +15,34 @@ pub use crate::{
     invisible::invisible_character,
     notice::record::ACTION_PREFIX,
     quota::{
-        QuotaId, QuotaUsage,
+        QuotaUsage, check_memory,
         disk::{
             DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
             reported_disks, store_capacity,
         },
-        last_backup_ms, prefix_quotas, reported_memory,
-        roster::{
-            Presence, check_memory, exclude, has_presences, is_excluded, presence, report_presence,
+        facts::{
+            Presence, exclude, has_presences, is_excluded, last_backup_ms, limit_prefix, presence,
+            refuse_write, report_backup, report_disk, report_memory, report_presence,
+            reported_memory,
         },
-        set_quota, store_quota,
+        prefix_quotas, record_bytes, store_quota,
     },
+    reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
     rewind::rewound,
     setting::table::SettingTable,
     shard::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
         shard_of, sharded_spec,
     },
+    units::{parse_bytes, parse_named},
     unsettled::{owned_by, unsettled},
 };
+
+/// Returns the records that a need is about, if it is not about a whole area.
+#[must_use]
+pub fn needed_range(need: &crate::Need) -> Option<&crate::KeyRange> {
+    need.range.as_ref()
+}
 
 /// Returns all settings in effect, including those that [`Settings`](crate::Settings) has no field
 /// for.

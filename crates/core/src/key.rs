@@ -193,8 +193,48 @@ impl PartitionId {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (network, index) = text.split_once('/')?;
-        let id = Self { network: Name::new(network).ok()?, index: index.parse().ok()? };
-        (id.to_string() == text).then_some(id)
+        Some(Self { index: parse_index(index)?, network: Name::new(network).ok()? })
+    }
+}
+
+/// Parses a partition's number, which has no sign and no leading zero.
+fn parse_index(text: &str) -> Option<u32> {
+    (text == "0" || !text.starts_with(['0', '+'])).then(|| text.parse().ok())?
+}
+
+/// Builds `net/0` or `net/0->net/1` with one allocation, since every lookup by id does it.
+fn partitions_key(network: &Name, indexes: &[u32]) -> Bytes {
+    let digits = |index: u32| index.checked_ilog10().unwrap_or(0) + 1;
+    let length = |index: &u32| network.as_str().len() + digits(*index) as usize + "/->".len();
+    let mut key = Vec::with_capacity(indexes.iter().map(length).sum::<usize>() - "->".len());
+    for index in indexes {
+        if !key.is_empty() {
+            key.extend_from_slice(b"->");
+        }
+        key.extend_from_slice(network.as_str().as_bytes());
+        key.push(b'/');
+        key.extend((0..digits(*index)).rev().map(|at| b'0' + (index / 10_u32.pow(at) % 10) as u8));
+    }
+    key.into()
+}
+
+impl RecordId for PartitionId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        Self::parse(str::from_utf8(bytes).ok()?)
+    }
+
+    fn to_key(&self) -> Bytes {
+        partitions_key(&self.network, &[self.index])
+    }
+}
+
+impl RecordId for ConnectionId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        Self::parse(str::from_utf8(bytes).ok()?)
+    }
+
+    fn to_key(&self) -> Bytes {
+        partitions_key(&self.network, &[self.from, self.to])
     }
 }
 
@@ -305,13 +345,10 @@ impl ConnectionId {
     /// Parses `net/0->net/1`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let (from, to) = text.split_once("->")?;
-        let (from, to) = (PartitionId::parse(from)?, PartitionId::parse(to)?);
-        (from.network == to.network).then_some(Self {
-            network: from.network,
-            from: from.index,
-            to: to.index,
-        })
+        let (from, to) = text.split_once('>')?;
+        let PartitionId { network, index: from } = PartitionId::parse(from.strip_suffix('-')?)?;
+        let to = parse_index(to.strip_prefix(network.as_str())?.strip_prefix('/')?)?;
+        Some(Self { network, from, to })
     }
 }
 
@@ -431,5 +468,18 @@ impl KeyRange {
                 Key { kind: *kind, bytes: bytes.clone() }
             }
         }
+    }
+}
+
+#[test]
+fn keys_of_partitions_and_connections_are_their_canonical_text() {
+    for from in [0, 1, 9, 10, 99, 100, 12_345, u32::MAX] {
+        let id = ConnectionId { network: Name::new("a-").unwrap(), from, to: from / 2 };
+        assert_eq!(id.to_key(), id.to_string());
+        assert_eq!(id.ends()[0].to_key(), id.ends()[0].to_string());
+        assert_eq!(ConnectionId::from_key(&id.to_key()), Some(id));
+    }
+    for text in ["a/01->a/1", "a/1->a/+1", "a/1>a/2", "a/1->ab/2", "a/->a/1", "a/1->a/00"] {
+        assert_eq!(ConnectionId::parse(text), None, "{text}");
     }
 }

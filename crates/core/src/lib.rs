@@ -57,6 +57,8 @@ pub mod filter;
 #[doc(hidden)]
 pub mod fixtures;
 mod hash;
+mod reserved;
+mod units;
 
 pub mod history;
 pub mod id;

@@ -9,6 +9,7 @@ use crate::{
     name::Name,
     record::{NetworkSpec, PartitionPolicy, Process, ProcessEdge},
     rejection::Rejection,
+    reserved::network_key,
     resources::Resources,
     setting::Settings,
 };
@@ -181,7 +182,7 @@ fn add_demand(
 /// scaling and worker configuration.
 #[must_use]
 pub fn options_key(network: &Name) -> String {
-    format!("networks/{network}/options")
+    network_key(&network, "options")
 }
 
 /// Returns the total demand of the processes at their minimum parallelism.

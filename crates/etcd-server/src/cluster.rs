@@ -27,14 +27,16 @@ impl Cluster for Etcd {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let is_secured = request
-            .extensions()
-            .get::<ConnectionContext>()
-            .is_some_and(|it| it.peer_identity.is_secured);
+        let peer = request.extensions().get::<ConnectionContext>().map(|it| &it.peer_identity);
+        let is_secured = peer.is_some_and(|it| it.is_secured);
+        let is_open = peer.is_some_and(|it| it.auth_policy.is_member_list_open);
         let (request, caller) = self.reader.open(request);
         let freshness =
             if request.linearizable { Freshness::Linearizable } else { Freshness::Local };
-        let view = self.view(freshness, &caller, &[]).await?;
+        let view = match is_open {
+            true => self.reader.read(freshness, &caller).await?,
+            false => self.view(freshness, &caller, &[]).await?,
+        };
         let url =
             |address| vec![format!("{}://{address}", if is_secured { "https" } else { "http" })];
         let member = |MemberInfo { id, peer, client, standing }| {

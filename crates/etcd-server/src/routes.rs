@@ -21,11 +21,14 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::{
     metrics::RpcMetricsExt,
-    service::{Context, SharedServices, admission::AUTHENTICATE},
+    service::{
+        Context, SharedServices,
+        admission::{AUTHENTICATE, MEMBER_LIST_HINT},
+    },
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::config::EtcdLimits;
-use tonic::{Code, Status};
+use tonic::{Code, Status, metadata::MetadataValue};
 use tower::{Layer as _, Service, service_fn, util::MapResponse};
 
 use super::{Etcd, Shared};
@@ -69,7 +72,10 @@ pub fn router(
         .route_service("/etcdserverpb.KV/{*method}", served!(KvServer, bytes_max))
         .route_service("/etcdserverpb.Watch/{*method}", served!(WatchServer, bytes_max))
         .route_service("/etcdserverpb.Lease/{*method}", served!(LeaseServer, bytes_max))
-        .route_service("/etcdserverpb.Cluster/{*method}", served!(ClusterServer, bytes_max))
+        .route_service(
+            "/etcdserverpb.Cluster/{*method}",
+            served!(ClusterServer, AUTHENTICATE_BYTES_MAX),
+        )
         .route_service("/etcdserverpb.Maintenance/{*method}", served!(MaintenanceServer, bytes_max))
         .route_service("/v3lockpb.Lock/{*method}", served!(LockServer, bytes_max))
         .route_service("/v3electionpb.Election/{*method}", served!(ElectionServer, bytes_max))
@@ -101,6 +107,12 @@ async fn translate_call(
         // No client can recover from these, and etcd's texts would hide the cause.
         Code::Unauthenticated if status.message().contains("TLS") => status,
         Code::Unauthenticated if uri.path() == AUTHENTICATE => Error::AuthenticationFailed.into(),
+        // Clients log in when they see exactly etcd's text, so the hint goes beside it.
+        Code::Unauthenticated if status.message() == MEMBER_LIST_HINT => {
+            let mut status = Status::from(Error::NoUser);
+            status.metadata_mut().insert("hint", MetadataValue::from_static(MEMBER_LIST_HINT));
+            status
+        }
         Code::Unauthenticated if token.is_none() => Error::NoUser.into(),
         _ => translate(status),
     };

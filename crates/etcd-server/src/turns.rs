@@ -62,9 +62,8 @@ impl Place {
 
     /// Builds a transaction that runs `op` only if this contender's key still exists.
     fn guard(&self, op: Op) -> Txn {
-        let has_contact =
-            Compare::new(self.keys(), Relation::Equal, Operand::Created(self.created));
-        Txn::new(vec![has_contact], vec![op], vec![])
+        let exists = Compare::new(self.keys(), Relation::Equal, Operand::Created(self.created));
+        Txn::new(vec![exists], vec![op], vec![])
     }
 
     fn leave(&self) -> Txn {

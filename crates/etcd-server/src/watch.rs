@@ -174,7 +174,12 @@ impl Stream {
         };
         let (etcd, request) = (&self.etcd, request?.request_union);
         let deadline = Instant::now() + deadline::allowed(None, &etcd.context.config.limits);
-        let caller = Caller { identity: self.identity.clone(), deadline, share: Share::default() };
+        let caller = Caller {
+            identity: self.identity.clone(),
+            deadline,
+            share: Share::default(),
+            trace: Default::default(),
+        };
         let view = etcd.view(etcd.serializable(), &caller, &[]).await?;
         match request {
             Some(RequestUnion::CreateRequest(request)) => {

@@ -93,12 +93,12 @@ impl PeerIdentity {
 
     /// Returns the identity of a caller on this connection with these credentials.
     pub fn shown(&self, account: Option<AccountName>, token: Option<[u8; 32]>) -> Identity {
-        Identity(Some(Credentials {
+        Identity(Some(Arc::new(Credentials {
             account,
             token,
             auth_policy: self.auth_policy.clone(),
             from: self.from,
-        }))
+        })))
     }
 }
 
@@ -108,7 +108,7 @@ const NOBODY: &str = "authentication required: provide a client certificate (--c
 
 /// The identity of a caller. The default is this process itself, which has every permission.
 #[derive(Debug, Clone, Default)]
-pub struct Identity(Option<Credentials>);
+pub struct Identity(Option<Arc<Credentials>>);
 
 /// The credentials that a remote caller presented.
 #[derive(Debug, Clone)]
@@ -127,7 +127,7 @@ impl Identity {
         token: Option<[u8; 32]>,
         auth_policy: AuthPolicy,
     ) -> Self {
-        Self(Some(Credentials { account, token, auth_policy, from: None }))
+        Self(Some(Arc::new(Credentials { account, token, auth_policy, from: None })))
     }
 
     /// Returns the hash of the caller's token, if it authenticated with one.
@@ -157,16 +157,17 @@ impl Identity {
     /// # Errors
     /// Fails if the token is expired, revoked or unknown, or if required credentials are missing.
     pub fn attribution(&self, state: &State) -> Result<Option<Attribution>, Status> {
-        let Some(Credentials { account, token, auth_policy, .. }) = &self.0 else {
+        let Some(Credentials { account, token, auth_policy, .. }) = self.0.as_deref() else {
             return Ok(None);
         };
         let known = account.as_ref().and_then(|name| state.account(name));
         if let Some(token) = token {
             let now = SystemClock.unix_ms();
             let mut tokens = known.into_iter().flat_map(|account| account.tokens.values());
-            if !tokens.any(|it| it.sha256 == *token && it.ends_ms > now) {
+            let Some(token) = tokens.find(|it| it.sha256 == *token && it.ends_ms > now) else {
                 return Err(unknown("the token has expired, was revoked, or is unknown"));
-            }
+            };
+            auth_policy.token_uses.note(token, now);
         }
         let of = |account: AccountName, is_limited| Ok(Some(Attribution { account, is_limited }));
         let anonymous = || state.has_accounts().then(AccountName::anonymous);
@@ -208,7 +209,7 @@ impl Identity {
     /// Returns when the caller's token expires, in milliseconds since 1970. `None`: the caller has
     /// no known token.
     pub(crate) fn ends_ms(&self, state: &State) -> Option<u64> {
-        let Credentials { account, token, .. } = self.0.as_ref()?;
+        let Credentials { account, token, .. } = self.0.as_deref()?;
         let (account, token) = (state.account(account.as_ref()?)?, (*token)?);
         account.tokens.values().find(|it| it.sha256 == token).map(|it| it.ends_ms)
     }

@@ -284,7 +284,7 @@ impl Node {
         };
         let _services = services.enter();
         let (routes, direct, vitals) =
-            servers.start_services(&coordinator, stop_clients.clone())?;
+            servers.start_services(&coordinator, server.slow_request_ms, stop_clients.clone())?;
         replica.inner.set_introspection(Arc::new(vitals));
         replica.inner.fail_after(memory::report(coordinator.store().clone(), memory_bytes));
         let reloading = security.clone().reload_periodically();

@@ -15,7 +15,7 @@ use quorate_control::{
 };
 use quorate_grpc::{
     http::{self, Shown},
-    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector},
+    metrics::{CertificateCollector, Metrics, StateCollector, StorageCollector, TokenCollector},
     rpc::response_memory::ResponseMemory,
     service::{
         Context, OwnServices, WaitsFor,
@@ -210,11 +210,15 @@ impl Servers {
     pub(crate) fn start_services(
         &self,
         coordinator: &Coordinator,
+        slow_request_ms: Option<u64>,
         stop: CancellationToken,
     ) -> Result<(Routes, DirectStore, Vitals), StartError> {
         let limits = self.config.metrics.clone();
         let collector = StateCollector::new(coordinator.clone(), limits);
         self.metrics.add(collector).map_err(metrics_error)?;
+        let tokens =
+            TokenCollector::new(coordinator.store().published(), self.security.token_uses());
+        self.metrics.add(tokens).map_err(metrics_error)?;
         self.security.use_accounts(coordinator.store().published());
         self.panics.get_or_init(|| coordinator.panics().clone());
         let tasks = self.service_tasks.clone();
@@ -233,7 +237,7 @@ impl Servers {
         };
         let data_dir = self.config.node.data_dir.clone();
         let vitals = Vitals::new(coordinator.store(), data_dir, self.page.clone());
-        let (routes, own, direct) = self.client_routes(&context, vitals.clone());
+        let (routes, own, direct) = self.client_routes(&context, vitals.clone(), slow_request_ms);
         #[cfg(feature = "web")]
         self.site.connect(&context, routes.clone(), vitals.clone());
         let with_gateway = self.with_gateway(routes.clone(), Some(&context));
@@ -257,13 +261,14 @@ impl Servers {
         &self,
         context: &Context,
         vitals: Vitals,
+        slow_request_ms: Option<u64>,
     ) -> (Routes, OwnServices, DirectStore) {
         #[cfg(feature = "etcd")]
         if let Some(limits) = self.etcd {
             let etcd = |shared| quorate_etcd_server::router(context, limits, shared);
-            return routes_with(context, vitals, &self.security, Some(&etcd));
+            return routes_with(context, vitals, (&self.security, slow_request_ms), Some(&etcd));
         }
-        routes_with(context, vitals, &self.security, None)
+        routes_with(context, vitals, (&self.security, slow_request_ms), None)
     }
 
     pub(crate) fn warn_of_few_descriptors(&self) {

@@ -2,6 +2,8 @@
 //!
 //! Source: the Linux kernel's `filesystems/proc.rst`. The fallback knows only the limit of descriptors.
 
+use std::time::Duration;
+
 use rustix::process::{Resource, getrlimit};
 
 /// Returns the resident memory in bytes, or `None` if it is unknown.
@@ -32,4 +34,35 @@ pub fn open_descriptors() -> Option<u64> {
 #[must_use]
 pub fn descriptors_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
+}
+
+/// What the kernel has counted for this process.
+#[derive(Debug, Clone, Copy)]
+pub struct Statistics {
+    /// User and system time.
+    pub cpu: Duration,
+    /// When it started, since 1970.
+    pub started: Duration,
+    /// The number of threads.
+    pub threads: u64,
+    /// The size of its address space.
+    pub virtual_bytes: u64,
+}
+
+/// Returns the statistics, or `None` if the system has no `/proc`.
+#[must_use]
+pub fn statistics() -> Option<Statistics> {
+    let [own, system] = ["/proc/self/stat", "/proc/stat"].map(std::fs::read_to_string);
+    let (own, system) = (own.ok()?, system.ok()?);
+    // The second field is the program's name in parentheses, and may contain spaces.
+    let field = |number: usize| own.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok();
+    // `USER_HZ` is 100 on every architecture that Rust supports.
+    let ticks = |number| field(number).map(|it: u64| Duration::from_millis(it * 10));
+    let boot = system.lines().find_map(|it| it.strip_prefix("btime "))?.parse().ok()?;
+    Some(Statistics {
+        cpu: ticks(14)? + ticks(15)?,
+        started: Duration::from_secs(boot) + ticks(22)?,
+        threads: field(20)?,
+        virtual_bytes: field(23)?,
+    })
 }

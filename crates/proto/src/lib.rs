@@ -6,6 +6,7 @@
 //!
 //! Names of services end in `Service`: a service and a message of one package cannot share a name.
 
+mod codec;
 pub mod convert;
 pub mod decoded;
 pub mod encoded;

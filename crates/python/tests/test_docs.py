@@ -20,7 +20,7 @@ from quorate.testing import binary
 
 # Generous: waited for only when something is wrong.
 PATIENCE_S = 180
-PAGE = pathlib.Path(__file__).parents[3] / "docs/guides/python.md"
+PAGES = [pathlib.Path(__file__).parents[3] / f"docs/guides/{name}.md" for name in ("keys", "python")]
 MODULES = ["builtin_components", "client", "components", "grants", "network", "sessions", "sharding", "singletons"]
 MODULES += ["sync.client", "sync.sessions", "sync.sharding", "sync.singletons"]
 
@@ -60,8 +60,8 @@ def test_an_example_gives_what_it_says(test, quorate_cluster, client):
 
 def blocks():
     """The fenced blocks of the page: what stands behind the fence, and the lines."""
-    for block in re.findall(r"^```(.*?)\n(.*?)^```", PAGE.read_text(), re.DOTALL | re.MULTILINE):
-        yield block[0].split(), block[1]
+    for block in re.findall(r"^```(.*?)\n(.*?)^```", "".join(it.read_text() for it in PAGES), re.DOTALL | re.MULTILINE):
+        yield re.split("[ ,]", block[0]), block[1]
 
 
 def test_the_page_is_typed_word_for_word(quorate_cluster, client, tmp_path):

@@ -195,3 +195,19 @@ def test_a_program_ends_well_though_handlers_work(client, quorate_cluster, way):
         # No signal but that of Ctrl-C ended it.
         assert process.returncode in (0, 1, 130, -signal.SIGINT), said
     client.delete_network("busy")
+
+
+def test_a_batch_that_saves_fails_its_messages(client):
+    @quorate.process(batch=5, wait=0.01)
+    def total(messages):
+        messages[0].save(1)
+
+    with running(client, quorate.Network("saving").add(total)), pytest.raises(quorate.MessageFailed, match="state"):
+        client.send("saving", "total", "x")
+
+
+def test_generated_stubs_are_importable_beside_the_package(tmp_path):
+    (tmp_path / "quorate/v1").mkdir(parents=True)
+    (tmp_path / "quorate/v1/store_pb2.py").write_text("NAME = 'stub'")
+    (tmp_path / "main.py").write_text("from quorate.v1 import store_pb2\nfrom quorate import Client\nprint(store_pb2.NAME)")
+    assert subprocess.check_output([sys.executable, tmp_path / "main.py"], text=True) == "stub\n"

@@ -104,6 +104,8 @@ pub mod store {
 /// For the Python package, the sidecar and the simulation only. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "coordinator-core")]
+    pub use crate::node::{kill, wrap_transport};
     pub use crate::{
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,

@@ -5,15 +5,16 @@ use std::{ops::Deref, time::Duration};
 use bytes::Bytes;
 use quorate_client::{Error, Leader, LeaderWatch, Leadership, Lock, LockError, SessionOptions};
 use quorate_core::SessionId;
+use quorate_core::internal::{ELECTIONS, LOCKS};
 
 use crate::Client;
 
 fn lock_prefix(name: &str) -> String {
-    format!("lock/{name}")
+    format!("{LOCKS}{name}")
 }
 
 pub(crate) fn election_prefix(name: &str) -> String {
-    format!("elections/{name}")
+    format!("{ELECTIONS}{name}")
 }
 
 /// A session (a lease) that is kept alive until it is closed or its last clone is dropped.

@@ -8,8 +8,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_core::{
     Command, LogIndex, MemberId, Origin, Reply, Request,
     internal::{
-        DiskBudget, QuotaId, disk_budget, disk_history_bytes_max, reported_disks, set_quota,
-        store_quota,
+        DiskBudget, disk_budget, disk_history_bytes_max, report_disk, reported_disks, store_quota,
     },
 };
 use quorate_platform::task;
@@ -64,7 +63,7 @@ impl Reporter {
         let previous = self.previous.replace(bytes);
         let (reported, is_voter, majority, used) = {
             let view = self.store.view();
-            if view.state.admits(&set_quota(QuotaId::Disk(own.member), None)).is_err() {
+            if view.state.admits(&report_disk(own.member, None)).is_err() {
                 return false;
             }
             let in_state = reported_disks(&view.state).find(|it| it.member == own.member);
@@ -91,7 +90,7 @@ impl Reporter {
     }
 
     async fn send(&mut self, own: DiskBudget) {
-        let command = set_quota(QuotaId::Disk(own.member), Some(own.bytes));
+        let command = report_disk(own.member, Some(own.bytes));
         let Some(committed) = self.propose(command, "its disk budget").await else { return };
         self.sent = Some((own.bytes, committed.index));
         if own.bytes == DiskBudget::EXHAUSTED {
@@ -115,7 +114,7 @@ impl Reporter {
             members.filter(|id| !is_voter(&view, *id) || matters && unheard.contains(id)).collect()
         };
         for member in absent {
-            self.propose(set_quota(QuotaId::Disk(member), None), "it is no reachable voter").await;
+            self.propose(report_disk(member, None), "it is no reachable voter").await;
         }
     }
 

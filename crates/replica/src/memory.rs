@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{
     MemberId, Origin, Request,
-    internal::{QuotaId, check_memory, has_presences, reported_memory, set_quota},
+    internal::{check_memory, has_presences, report_memory, reported_memory},
 };
 use quorate_platform::memory::{self, MemoryLimit};
 use quorate_storage::View;
@@ -86,7 +86,7 @@ fn next_report(
     if learners().any(|learner| learner == me) {
         return check_memory(state, bytes).map(|()| None);
     }
-    let is_admitted = state.admits(&set_quota(QuotaId::Memory(me), Some(bytes))).is_ok();
+    let is_admitted = state.admits(&report_memory(me, Some(bytes))).is_ok();
     if is_admitted && reported_memory(state, me) != Some(bytes) {
         return Ok(Some((me, Some(bytes))));
     }
@@ -95,7 +95,7 @@ fn next_report(
 }
 
 async fn propose(store: &Store, member: MemberId, memory: Option<MemoryLimit>) {
-    let command = set_quota(QuotaId::Memory(member), memory.map(|it| it.bytes));
+    let command = report_memory(member, memory.map(|it| it.bytes));
     let request = Request { origin: Origin::new("member", "its memory limit"), ..command.into() };
     let committed = store.propose(request, Instant::now() + CHECK_INTERVAL).await;
     match (committed.map(|committed| committed.outcome.result), memory) {

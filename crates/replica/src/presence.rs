@@ -169,7 +169,7 @@ impl Lifecycle {
 
     fn running(&self, is_new: bool) -> Option<Presence> {
         let context = self.seeds.as_ref()?;
-        let seeds = u8::try_from(context.seeds.distinct().len()).unwrap_or(u8::MAX);
+        let seeds = u8::try_from(context.seeds().len()).unwrap_or(u8::MAX);
         Some(Presence::Running { seeds, is_seed: context.is_seed(), is_new })
     }
 

@@ -3,6 +3,8 @@
 //!
 //! Owns the mapping from certificates to accounts, and the expiry times of the certificate chain.
 
+mod token_uses;
+
 use std::{
     sync::{Arc, OnceLock},
     time::{Duration, SystemTime},
@@ -18,6 +20,7 @@ use quorate_tls_core::{
 };
 use tokio::time::sleep;
 
+pub use self::token_uses::TokenUses;
 use crate::{
     config::{ServerConfig, open_certificates},
     log,
@@ -53,6 +56,10 @@ pub struct AuthPolicy {
     pub admin: Option<AccountName>,
     /// How a certificate names its account.
     pub naming: Naming,
+    /// Whether etcd's `MemberList` needs no authentication.
+    pub is_member_list_open: bool,
+    /// When each token was last used.
+    pub token_uses: Arc<TokenUses>,
     /// The published state, which holds the accounts. Set once this coordinator has a cluster.
     pub(crate) published: Arc<OnceLock<Arc<Published>>>,
 }
@@ -72,7 +79,14 @@ pub struct Expiry {
 impl AuthPolicy {
     /// Returns a policy that allows everything.
     pub fn open() -> Self {
-        Self { is_open: true, admin: None, naming: Naming::Auto, published: Arc::default() }
+        Self {
+            is_open: true,
+            admin: None,
+            naming: Naming::Auto,
+            is_member_list_open: false,
+            token_uses: Arc::default(),
+            published: Arc::default(),
+        }
     }
 
     /// The account of a certificate's holder. None: it has no valid account name.
@@ -103,12 +117,30 @@ impl Security {
             log::warn!("{warning}");
         }
         let (mode, admin, naming) = (config.mode(), config.admin(), config.naming());
-        let auth_policy =
-            AuthPolicy { is_open: mode != Mode::Tls, admin, naming, ..AuthPolicy::open() };
+        let auth_policy = AuthPolicy {
+            is_open: mode != Mode::Tls,
+            admin,
+            naming,
+            is_member_list_open: config.open_member_list,
+            ..AuthPolicy::open()
+        };
         Ok(Self {
             secured: Some(Arc::new(Secured { mode, members, auth_policy })),
             is_exposed: false,
         })
+    }
+
+    /// Replaces `security.members`.
+    ///
+    /// # Errors
+    /// Fails, and changes nothing, if the other members would reject this one.
+    pub fn set_members(&self, names: &[String]) -> Result<(), TlsError> {
+        self.secured.iter().try_for_each(|it| it.members.set_names(names, it.auth_policy.naming))
+    }
+
+    /// Returns when each token was last used. Tokens need TLS.
+    pub fn token_uses(&self) -> Arc<TokenUses> {
+        self.secured.as_ref().map(|it| it.auth_policy.token_uses.clone()).unwrap_or_default()
     }
 
     /// Makes the cluster's accounts known, for [`AuthPolicy::account`].

@@ -5,6 +5,7 @@
 //! was definitely not applied. It must not depend on who the caller is.
 
 mod membership;
+mod peers;
 mod restored;
 
 use std::{
@@ -34,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     consensus::{
         Raft,
+        acknowledgements::Acknowledgements,
         contact::Contact,
         membership::{Members, is_before_first_raise, rivals::Rivals},
         proposer::{Answer, Origin, Proposer},
@@ -69,6 +71,7 @@ pub(crate) struct Parts {
     pub(crate) proposer: Proposer,
     pub(crate) reads: Reads,
     pub(crate) contact: Contact,
+    pub(crate) acknowledgements: Arc<Acknowledgements>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) members: Members,
     pub(crate) rivals: Arc<Rivals>,

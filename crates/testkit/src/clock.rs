@@ -19,13 +19,13 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// A clock that is right.
+    /// A clock without skew.
     #[must_use]
     pub fn new() -> Self {
         Self { started: Instant::now(), skew_ms: Arc::default() }
     }
 
-    /// From now on the clock is wrong by so many milliseconds; negative: behind.
+    /// Sets the skew in milliseconds. A negative one puts the clock behind.
     pub fn set_skew_ms(&self, skew_ms: i64) {
         self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }

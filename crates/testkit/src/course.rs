@@ -12,11 +12,11 @@ thread_local! {
     static ESCAPED: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// Runs a simulation to its end. On one machine and one build, equal seeds and equal futures take
-/// equal courses; give each run a thread of its own.
+/// Runs a future in simulated time. On one machine and build, a seed determines the execution if each
+/// run has a thread of its own.
 ///
 /// # Errors
-/// When the runtime cannot be made.
+/// Fails if the runtime cannot be created.
 pub fn simulate<T>(seed: u64, simulation: impl Future<Output = T>) -> io::Result<T> {
     Ok(seeded_runtime(seed)?.block_on(simulation))
 }
@@ -118,7 +118,7 @@ pub mod simulated {
     }
 }
 
-/// Whether this build repeats courses: whether tokio was built so that its order can be seeded.
+/// Whether simulations are deterministic, which needs `--cfg tokio_unstable` to seed tokio's scheduler.
 #[must_use]
 pub const fn repeats() -> bool {
     cfg!(tokio_unstable)

@@ -1,12 +1,10 @@
 //! A Quorate cluster in one process, with faults to inject.
 //!
-//! [`TestCluster`] is for tests of what is built on Quorate: real coordinators, on sockets and disk,
-//! in the test's own process.
+//! [`TestService`] runs copies of your service on embedded nodes with production defaults. [`TestCluster`]
+//! runs coordinators alone. Both use real sockets, disks and time.
 //!
-//! [`SimCluster`] runs coordinators without sockets, threads or files: consensus, storage,
-//! controllers and services are the real ones, behind them are a [`SimNetwork`], disks in memory that lose power,
-//! and a clock that a test sets. On a tokio runtime with paused time, minutes of elections pass in
-//! milliseconds.
+//! [`SimCluster`] runs the real coordinators on a simulated network ([`SimNetwork`]), disk and clock, and
+//! [`SimProgram`] runs your client code beside them. With paused time, minutes pass in milliseconds.
 //!
 //! ```
 //! use std::time::Duration;
@@ -20,7 +18,7 @@
 //! let mut cluster = SimCluster::start(SimOptions::default()).await?;
 //! let leader = cluster.leader(Duration::from_secs(10)).await?;
 //!
-//! // Write through a member that does not lead, while the third one has lost its power.
+//! // Write through a follower, while the other one has crashed.
 //! let mut others = cluster.members().filter(|id| *id != leader);
 //! let (writer, victim) = (others.next().unwrap(), others.next().unwrap());
 //! drop(others);
@@ -37,18 +35,14 @@
 //! # }
 //! ```
 //!
-//! [`Proxy`] is for clusters with sockets: it stands before a coordinator and loses replies, or
-//! holds everything back.
+//! [`Proxy`] is a TCP proxy in front of a real coordinator, which drops or delays traffic.
 //!
-//! [`simulation`] uses such clusters: programs that use the real client library work while faults are made,
-//! and what they saw is checked. `cargo run --release -p quorate-testkit --bin simulate -- --seeds
-//! 200 --time 120` runs many seeds; equal seeds take equal courses ([`simulate`], [`repeats`]). That it
-//! finds faults is shown by the command `mutants`, which plants known ones (`MUTATIONS.md`).
+//! [`simulation`] is Quorate's own randomized test: clients run under faults, and their history is checked.
+//! `cargo run --release -p quorate-testkit --bin simulate -- --seeds 200 --time 120` runs many seeds, each
+//! deterministically ([`simulate`], [`repeats`]). The command `mutants` plants known bugs (`MUTATIONS.md`).
 //!
 //! The simulation has crashes, lost power, cut, blocked, held and throttled links, broken connections,
 //! slow and hung disks, paused processes, and clocks that jump or drift. It has no full disks.
-//!
-//! Must not know what the commands do.
 
 mod clock;
 mod cluster;
@@ -75,5 +69,6 @@ pub use clock::SimClock;
 pub use cluster::{Agreed, NoLeader, NotConverged, NotRunning, SimCluster, SimOptions, put};
 pub use course::{repeats, simulate};
 pub use network::{Conditions, Counts, SimNetwork};
+pub use program::SimProgram;
 pub use proxy::{Faults, Proxy};
-pub use test_cluster::{TestCluster, TestClusterError};
+pub use test_cluster::{TestCluster, TestClusterError, TestService};

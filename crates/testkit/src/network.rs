@@ -36,17 +36,17 @@ const SEGMENT_BYTES: u32 = 16 << 10;
 /// Programs have the ids from here on.
 const FIRST_PROGRAM: u64 = 1_001;
 
-/// How good all links are.
+/// The latency and reliability of all links.
 #[derive(Debug, Clone, Copy)]
 pub struct Conditions {
-    /// The shortest time from sender to receiver.
+    /// The minimum one-way delay.
     pub delay_min: Duration,
-    /// The longest.
+    /// The maximum one-way delay.
     pub delay_max: Duration,
-    /// How many of a million messages find their connection broken: the sender learns of it, and
-    /// cannot know whether the message arrived.
+    /// How many messages per million break their connection. The sender gets an error, and cannot know
+    /// whether the message arrived.
     pub breaks_ppm: u32,
-    /// How long a unary call waits for its answer.
+    /// The timeout of a unary call.
     pub call_max: Duration,
     /// How long a stream waits at a cut link before it breaks.
     pub patience: Duration,
@@ -64,7 +64,7 @@ impl Default for Conditions {
     }
 }
 
-/// What passed and what did not: a run that was to see faults can check that it did.
+/// Message counts, with which a test can check that its faults had an effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Messages that arrived.
@@ -205,7 +205,7 @@ impl SimNetwork {
         }
     }
 
-    /// Cuts the link from one member to another; answers still pass the other way.
+    /// Cuts the link from one member to another, in that direction only.
     pub fn cut_one_way(&self, from: MemberId, to: MemberId) {
         self.change(|links| {
             if links.cut.insert((from, to)) {
@@ -251,7 +251,7 @@ impl SimNetwork {
         [(one, other), (other, one)].iter().all(is_open)
     }
 
-    /// Mends all links.
+    /// Heals all links.
     pub fn heal(&self) {
         self.change(|links| links.fails_dials = false);
         self.heal_where(|_, _| true);
@@ -274,18 +274,18 @@ impl SimNetwork {
         tracing::debug!("mended links");
     }
 
-    /// From now on links are as good as this.
+    /// Sets the conditions of all links.
     pub fn set_conditions(&self, conditions: Conditions) {
         self.change(|links| links.conditions = conditions);
     }
 
-    /// What passed so far.
+    /// The message counts so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.shared.links.lock().counts
     }
 
-    /// A hash of everything that passed, when, and what became of it: equal for equal courses.
+    /// A hash of all messages, with their times and outcomes. Identical executions have the same one.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.shared.links.lock().trace.hash.finish()

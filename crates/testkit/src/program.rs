@@ -45,6 +45,7 @@ impl SimProgram {
 
     /// A client of all members, with the default configuration.
     #[must_use]
+    #[doc(hidden)]
     pub fn client(&self) -> Client {
         self.client_with(|_| {})
     }
@@ -53,6 +54,7 @@ impl SimProgram {
     ///
     /// # Panics
     /// If the configuration is invalid.
+    #[doc(hidden)]
     pub fn client_with(&self, change: impl FnOnce(&mut ClientConfig)) -> Client {
         let (config, embedding) = self.configure(change);
         embedding.client(config, Security::default()).expect("the configuration is valid")
@@ -68,6 +70,7 @@ impl SimProgram {
     ///
     /// # Panics
     /// If the configuration is invalid.
+    #[doc(hidden)]
     pub fn connect_with(&self, change: impl FnOnce(&mut ClientConfig)) -> quorate::Client {
         let (config, embedding) = self.configure(change);
         quorate::internal::on_current_runtime(config, embedding)
@@ -76,6 +79,7 @@ impl SimProgram {
 
     /// A connection to one member, for generated gRPC clients.
     #[must_use]
+    #[doc(hidden)]
     pub fn channel(&self, member: MemberId) -> Channel {
         Channel::open(&self.network, self.end, member, &ClientConfig::default())
     }
@@ -129,6 +133,7 @@ impl SimProgram {
 
     /// Returns whether it has not been killed.
     #[must_use]
+    #[doc(hidden)]
     pub fn is_alive(&self) -> bool {
         self.network.lives(self.end, self.end)
     }
@@ -139,16 +144,18 @@ impl SimProgram {
     }
 
     /// Drops all packets to it. Its requests on open connections still arrive.
+    #[doc(hidden)]
     pub fn lose_responses(&self) {
         self.network.members().into_iter().for_each(|it| self.network.cut_one_way(it, self.id()));
     }
 
-    /// Mends its links.
+    /// Heals its links.
     pub fn heal(&self) {
         self.network.heal_where(|one, other| [one, other].contains(&self.id()));
     }
 
     /// From now on, its lease clock advances by `rate` seconds in each second of the members.
+    #[doc(hidden)]
     pub fn set_clock_rate(&self, rate: f64) {
         let reading = self.clock.now();
         *self.clock.0.lock() = (Instant::now(), reading, rate);

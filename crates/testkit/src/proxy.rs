@@ -33,19 +33,17 @@ const CHUNK: usize = 64 << 10;
 /// What a proxy does with connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Faults {
-    /// Passes everything on.
+    /// Forwards all traffic.
     None,
-    /// After a while of every connection, takes requests but passes no reply, then breaks it.
+    /// After a short time, each connection forwards requests but drops responses, and then breaks.
     LoseReplies,
-    /// Passes nothing, and tells nobody.
+    /// Silently drops all traffic.
     Blackhole,
-    /// Passes nothing and loses nothing: like a cable that is pulled out, under TCP, which sends
-    /// again once it is in.
+    /// Delays all traffic until the fault ends, as TCP does during a short outage.
     Hold,
 }
 
-/// A proxy on a loopback port before one coordinator. It and its connections end when it is
-/// dropped.
+/// A TCP proxy on loopback, in front of one coordinator. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
@@ -61,10 +59,10 @@ struct Counts {
 }
 
 impl Proxy {
-    /// Listens, and passes everything on to `target`, host:port.
+    /// Starts to forward to `target`, a `host:port`.
     ///
     /// # Errors
-    /// When there is no port.
+    /// Fails if no port is free.
     pub async fn start(target: String) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -80,13 +78,13 @@ impl Proxy {
         Ok(Self { address, faults, counts, task })
     }
 
-    /// Where it listens, host:port.
+    /// Its address, as `host:port`.
     #[must_use]
     pub fn endpoint(&self) -> String {
         self.address.to_string()
     }
 
-    /// From now on, for connections that are there too.
+    /// Sets the fault, for existing connections too.
     pub fn set(&self, faults: Faults) {
         self.faults.send_replace(faults);
     }
@@ -97,7 +95,7 @@ impl Proxy {
         self.counts.broken.load(Ordering::Relaxed)
     }
 
-    /// How many replies it took from the coordinator and passed to nobody.
+    /// How many responses it has dropped.
     #[must_use]
     pub fn lost(&self) -> u64 {
         self.counts.lost.load(Ordering::Relaxed)

@@ -1,6 +1,6 @@
 //! Checks a peer's certificate against the allowed names.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use rustls::{
     CertificateError,
@@ -13,6 +13,7 @@ use crate::{
     certificate::{NameKind, alt_names, common_name, parse},
     error::TlsError,
     refusal::Refusal,
+    reload::lock,
 };
 
 /// The allowed names. A peer's certificate must match at least one.
@@ -25,6 +26,8 @@ pub(crate) enum Allowlist {
     Host(ServerName<'static>),
     /// One of these.
     Names(Arc<[Entry]>),
+    /// A list that can be replaced while connections are open.
+    Reloadable(Arc<Mutex<Allowlist>>),
 }
 
 /// One allowed name.
@@ -56,6 +59,7 @@ impl Allowlist {
     pub(crate) fn check(&self, leaf: &CertificateDer<'_>) -> Result<(), Refusal> {
         let (kind, why) = match self {
             Self::Any => return Ok(()),
+            Self::Reloadable(current) => return lock(current).check(leaf),
             Self::Host(host) if is_valid_for(leaf, host) => return Ok(()),
             Self::Names(entries) if entries.iter().any(|it| it.matches(leaf)) => return Ok(()),
             Self::Host(host) => (

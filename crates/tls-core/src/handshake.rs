@@ -39,6 +39,7 @@ pub(crate) struct Peer {
     usage: Usage,
     valid_until: SystemTime,
     verified_with: Arc<Credentials>,
+    allowlist: Allowlist,
 }
 
 impl Peer {
@@ -50,6 +51,9 @@ impl Peer {
     /// Returns how much longer the chain is valid under the current credentials, `now`. Fails if it
     /// is no longer valid.
     pub(crate) fn remaining(&mut self, now: &Arc<Credentials>) -> Result<Duration, Refusal> {
+        if let Allowlist::Reloadable(_) = self.allowlist {
+            self.allowlist.check(self.leaf())?;
+        }
         if !Arc::ptr_eq(now, &self.verified_with) || self.valid_until <= SystemTime::now() {
             self.valid_until = valid_until(&now.trust().verify(&self.chain, self.usage)?);
             self.verified_with = now.clone();
@@ -136,8 +140,8 @@ impl Handshake {
         let chain: Vec<_> = chain.map(|it| it.clone().into_owned()).collect();
         let outcome = self.credentials.trust().verify(&chain, usage).and_then(|path| {
             self.allowlist.check(leaf)?;
-            let verified_with = self.credentials.clone();
-            Ok(Peer { chain, usage, valid_until: valid_until(&path), verified_with })
+            let (verified_with, allowlist) = (self.credentials.clone(), self.allowlist.clone());
+            Ok(Peer { chain, usage, valid_until: valid_until(&path), verified_with, allowlist })
         });
         let verdict = outcome.as_ref().map(drop).map_err(|refusal| refusal.kind.clone().into());
         let reused = |_| rustls::Error::General("a second certificate in one handshake".into());

@@ -1,6 +1,9 @@
 //! Mutual TLS between the members of a cluster.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use hyper_util::client::legacy::connect::HttpConnector;
 
@@ -12,7 +15,7 @@ use crate::{
     error::TlsError,
     naming::Naming,
     refusal::Refusal,
-    reload::Certificates,
+    reload::{Certificates, lock},
     trust::Usage,
 };
 
@@ -40,7 +43,7 @@ impl Members {
         (names, naming): (&[String], Naming),
         has_peers: bool,
     ) -> Result<Self, TlsError> {
-        let allowlist = allowlist(names, naming)?;
+        let allowlist = Allowlist::Reloadable(Arc::new(Mutex::new(allowlist(names, naming)?)));
         let file = files.own.as_ref().ok_or_else(TlsError::no_certificate)?.0.clone();
         let usages: &[_] =
             if has_peers { &[Usage::Server, Usage::Client] } else { &[Usage::Server] };
@@ -52,6 +55,21 @@ impl Members {
             })
         };
         Ok(Self { certificates: Certificates::open_with(files, Box::new(requirement))?, allowlist })
+    }
+
+    /// Replaces the names of the members. Connections of a name that is no longer listed end within seconds.
+    ///
+    /// # Errors
+    /// Fails, and changes nothing, if a name is invalid or none is this member's.
+    pub fn set_names(&self, names: &[String], naming: Naming) -> Result<(), TlsError> {
+        let (listed, own) = (allowlist(names, naming)?, self.certificates.now());
+        let refused =
+            |it: Refusal| TlsError::Invalid(format!("this coordinator's certificate {}", it.why));
+        admit(&own, &listed, &own, &[]).map_err(refused)?;
+        if let Allowlist::Reloadable(current) = &self.allowlist {
+            *lock(current) = listed;
+        }
+        Ok(())
     }
 
     /// Returns this member's credentials.

@@ -46,7 +46,7 @@ impl Acceptor {
     /// is trusted.
     #[must_use]
     pub fn lists(&self, certificate: &[u8]) -> bool {
-        matches!(self.allowlist, Allowlist::Names(_))
+        matches!(self.allowlist, Allowlist::Names(_) | Allowlist::Reloadable(_))
             && self.allowlist.check(&CertificateDer::from(certificate)).is_ok()
     }
 }

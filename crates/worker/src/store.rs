@@ -13,6 +13,7 @@ use futures::TryStreamExt as _;
 use quorate_client::{Client, Error, OwnedPartition, Reason, TransactionBuilder, entries};
 use quorate_core::{
     KeyedRecord, Record, Revision, SessionId,
+    internal::network_key,
     internal::{Shard, logical_id},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -72,7 +73,7 @@ pub(crate) struct StoredEntry {
 impl ProcessStore {
     /// Returns `networks/NETWORK/AREA/PROCESS`, with the logical process.
     pub(crate) fn key(&self, area: &str) -> String {
-        format!("networks/{}/{area}/{}", self.name.network, logical_id(&self.name.process))
+        network_key(&self.name.network, format_args!("{area}/{}", logical_id(&self.name.process)))
     }
 
     pub(crate) fn shard(&self) -> Shard {

@@ -11,12 +11,14 @@ pub(crate) mod append;
 pub(crate) mod backup;
 pub(crate) mod connection;
 pub(crate) mod convergence;
+mod counter;
 pub(crate) mod liveness;
 pub(crate) mod lock;
 pub(crate) mod message;
 pub(crate) mod once;
 pub(crate) mod order;
 pub(crate) mod ownership;
+pub(crate) mod program;
 pub(crate) mod progress;
 pub(crate) mod register;
 #[cfg(test)]
@@ -29,6 +31,7 @@ pub(crate) mod trace;
 pub(crate) mod values;
 pub(crate) mod watch;
 pub(crate) mod wgl;
+pub(crate) mod witness;
 
 use std::fmt;
 
@@ -88,6 +91,8 @@ pub(crate) enum Check {
     Backup,
     /// A sharded service counts correctly, in one cluster, and recovers.
     Shards,
+    /// The user's program hands its shards off, recovers, and passes its own check.
+    Program,
     /// A connected majority serves writes and reads.
     Liveness,
 }
@@ -204,6 +209,7 @@ fn of_workload(lines: &[Line], registers: Vec<Place<'_>>) -> Found {
         Some("messages") => message::check(lines, registers),
         Some("backup") => backup::check(lines, registers),
         Some("shards") => shards::check(lines, registers),
+        Some("program") => program::check(lines, &registers),
         other => {
             let message = format!("no checker for the workload {}", other.unwrap_or("(none)"));
             Ok(Found {
@@ -294,6 +300,7 @@ impl fmt::Display for Check {
             Self::Message => "message",
             Self::Backup => "backup",
             Self::Shards => "shards",
+            Self::Program => "program",
             Self::Liveness => "liveness",
         })
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Check, Finding, seconds};
 use crate::{
-    history::{Line, Stage, Start, StatusEvent, What},
+    history::{Line, Stage, Start, StatusEvent, What, program::ProgramEvent},
     nemesis::fault::FaultClass,
 };
 
@@ -42,6 +42,9 @@ pub(crate) struct Counts {
     /// The newest checkpoint of each coordinator.
     #[serde(skip)]
     pub(crate) checkpoint: BTreeMap<MemberId, LogIndex>,
+    /// Whether only what the user's program logs counts as an operation.
+    #[serde(skip)]
+    pub(crate) is_of_program: bool,
     /// The newest leader and its term.
     #[serde(skip)]
     pub(crate) leader: Option<(Term, MemberId)>,
@@ -55,7 +58,7 @@ impl Counts {
 
     /// Counts one more line.
     pub(crate) fn add(&mut self, line: &Line) {
-        let is_probe = matches!(&line.what, What::Op(event) if event.probe);
+        let is_probe = matches!(&line.what, What::Op(event) if event.probe || self.is_of_program);
         if let Some(part) = line.what.operation().filter(|_| !is_probe) {
             self.add_stage(part.stage);
         }
@@ -67,6 +70,8 @@ impl Counts {
                 *self.faults_by_kind.entry(format!("{phase}{}", event.fault)).or_default() += 1;
             }
             What::Status(status) => self.add_status(status),
+            What::Start(start) => self.is_of_program = start.copies.is_some(),
+            What::Program(ProgramEvent::Act { .. }) => self.ok += 1,
             What::Installs(event) => self.installs += event.more,
             _ => {}
         }
@@ -159,7 +164,8 @@ fn too_little(start: &Start, counts: &Counts) -> Vec<Finding> {
     if minimum.faults > 0 {
         for class in &start.nemeses {
             if !class.is_met_by(counts.faults_by_kind.keys()) {
-                let message = format!("no fault of the class {} was made", class.name());
+                let message =
+                    format!("no fault of the class {} was made; raise --time", class.name());
                 findings.push(Finding::unknown(Check::Progress, message));
             }
         }

@@ -39,6 +39,8 @@ impl History {
             nodes: NODES,
             seed: 1,
             minimum: Minimum { ops, faults, leader_changes },
+            command: String::new(),
+            copies: None,
         }));
         history
     }

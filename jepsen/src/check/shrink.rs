@@ -54,30 +54,36 @@ fn prefix(all: &[Operation], until: Nanos) -> Vec<Operation> {
         .collect()
 }
 
-/// One pass: tries to do without each operation that may be left out, the latest first.
+/// One pass: tries to do without the operations that may be left out, in ever smaller chunks, the latest first.
 fn leave_out(kept: &mut Vec<Operation>) {
-    for at in (0..kept.len()).rev() {
-        let without: Vec<Operation> = kept
-            .iter()
-            .enumerate()
-            .filter(|(other, _)| *other != at)
-            .map(|(_, o)| o.clone())
-            .collect();
-        if may_go(&kept[at], &without) && is_broken(&without) {
-            *kept = without;
+    let sizes =
+        std::iter::successors(Some(kept.len().max(1)), |size| (*size > 1).then_some(size / 2));
+    for size in sizes {
+        for start in (0..kept.len()).step_by(size).rev() {
+            let is_outside = |at: &usize| !(start..start + size).contains(at);
+            let mut rest: Vec<_> = kept
+                .iter()
+                .enumerate()
+                .filter(|(at, it)| is_outside(at) || may_write(it))
+                .collect();
+            let seen = observed(&rest.iter().map(|(_, it)| *it).collect::<Vec<_>>());
+            rest.retain(|(at, it)| {
+                is_outside(at) || it.call.written().is_some_and(|it| seen.contains(&it))
+            });
+            let without: Vec<Operation> = rest.into_iter().map(|(_, it)| it.clone()).collect();
+            if without.len() < kept.len() && is_broken(&without) {
+                *kept = without;
+            }
         }
     }
 }
 
-fn may_go(operation: &Operation, others: &[Operation]) -> bool {
-    let changes_nothing = match (&operation.end, operation.call) {
-        (End::Fail, _) | (_, Call::Read) => true,
-        (End::Ok { answer, .. }, _) => matches!(answer, Answer::Mismatch { .. }),
-        (End::Unknown, _) => false,
-    };
-    let others: Vec<&Operation> = others.iter().collect();
-    changes_nothing
-        || operation.call.written().is_none_or(|value| !observed(&others).contains(&value))
+fn may_write(operation: &Operation) -> bool {
+    match (&operation.end, operation.call) {
+        (End::Fail, _) | (_, Call::Read) => false,
+        (End::Ok { answer, .. }, _) => !matches!(answer, Answer::Mismatch { .. }),
+        (End::Unknown, _) => true,
+    }
 }
 
 fn is_broken(operations: &[Operation]) -> bool {

@@ -6,6 +6,7 @@
 pub(crate) mod admin;
 pub(crate) mod barriers;
 pub(crate) mod config;
+pub(crate) mod launch;
 mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod node;
@@ -35,8 +36,8 @@ use wall::WallClock;
 pub(crate) struct Plan {
     /// The binary under test.
     pub(crate) binary: PathBuf,
-    /// What kind of program it is.
-    pub(crate) program: Program,
+    /// The program under test, if any.
+    pub(crate) launch: Option<launch::Launch>,
     /// Where configurations, logs and data go.
     pub(crate) dir: PathBuf,
     /// The hosts of the first members.
@@ -51,7 +52,24 @@ pub(crate) struct Plan {
     pub(crate) tuning: Tuning,
 }
 
-/// All coordinators.
+impl Plan {
+    /// The hosts with a copy of the program and no coordinator.
+    pub(crate) fn workers(&self) -> Vec<MemberId> {
+        self.launch
+            .iter()
+            .flat_map(|it| &it.hosts)
+            .copied()
+            .filter(|it| !self.founders.contains(it))
+            .collect()
+    }
+
+    /// All hosts.
+    pub(crate) fn hosts(&self) -> Vec<MemberId> {
+        self.founders.iter().copied().chain(self.spare).chain(self.workers()).collect()
+    }
+}
+
+/// All coordinators and workers.
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
     founders: Vec<MemberId>,
@@ -65,7 +83,7 @@ impl Cluster {
             tool::run("mount", &["-t", "tmpfs", "tmpfs", "/dev/shm"]).await?;
         }
         let mut nodes = Vec::new();
-        for host in plan.founders.iter().copied().chain(plan.spare) {
+        for host in plan.hosts() {
             nodes.push(make(plan, host).await.with_context(|| format!("coordinator {host}"))?);
         }
         Ok(Self { nodes, founders: plan.founders.clone() })
@@ -79,6 +97,11 @@ impl Cluster {
     /// Starts every coordinator that does not run.
     pub(crate) fn start_missing(&self) -> anyhow::Result<()> {
         self.nodes.iter().try_for_each(Node::start)
+    }
+
+    /// Starts the workers, which need a cluster that is up.
+    pub(crate) fn deploy(&self) -> anyhow::Result<()> {
+        self.nodes.iter().filter(|node| node.is_worker()).try_for_each(Node::deploy)
     }
 
     /// The one on this host.
@@ -106,6 +129,10 @@ impl Cluster {
 
     /// Asks every coordinator to stop, and kills those that do not; the latter are returned.
     pub(crate) async fn stop_all(&self) -> anyhow::Result<Vec<MemberId>> {
+        for worker in self.nodes.iter().filter(|node| node.is_worker()) {
+            worker.retire();
+            worker.strike()?;
+        }
         // All at once, lest those that are left elect one leader after the other.
         self.nodes.iter().try_for_each(Node::ask_to_stop)?;
         let mut stubborn = Vec::new();
@@ -131,7 +158,7 @@ impl Cluster {
         let words: Vec<String> = self
             .nodes
             .iter()
-            .map(|node| format!("--- coordinator {}\n{}", node.host, node.last_words()))
+            .map(|node| format!("--- host {}\n{}", node.host, node.last_words()))
             .collect();
         words.join("\n")
     }
@@ -148,17 +175,22 @@ impl Cluster {
 async fn make(plan: &Plan, host: MemberId) -> anyhow::Result<Node> {
     let dir = plan.dir.join(format!("node{host}"));
     fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+    let program = match plan.launch.clone().filter(|it| it.hosts.contains(&host)) {
+        Some(launch) if plan.founders.contains(&host) => Program::Embedded(launch),
+        Some(launch) => Program::Worker(launch),
+        None => Program::Coordinator(plan.binary.clone()),
+    };
+    let is_coordinator = matches!(program, Program::Coordinator(_));
     let node = Node::new(Parts {
         host,
-        binary: plan.binary.clone(),
-        program: plan.program,
+        program,
         volume: Volume::create(&dir, plan.volume).await?,
-        wall: wall(plan.faketime.as_deref(), &dir)?,
+        wall: wall(plan.faketime.as_deref().filter(|_| is_coordinator), &dir)?,
         dir,
         tuning: plan.tuning,
         spare: !plan.founders.contains(&host),
     });
-    if plan.program == Program::Coordinator {
+    if is_coordinator {
         node.found(&plan.founders)?;
     }
     Ok(node)

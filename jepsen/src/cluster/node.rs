@@ -17,19 +17,20 @@ use std::{
 
 use anyhow::Context;
 use quorate_core::MemberId;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::{
-    process::{Child, Command},
+    process::Child,
     time::{Instant, sleep, timeout},
 };
 
 use super::{
     config::{self, Tuning},
+    launch::{Launch, clean_environment},
     volume::Volume,
     wall::WallClock,
 };
 use crate::{
-    history::{FaultId, shards::SEEDS},
+    history::FaultId,
     net::{Port, endpoint, namespace, tool},
 };
 
@@ -45,13 +46,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// What a coordinator says when it ends because it must.
 const FAREWELLS: [&str; 2] = ["this coordinator has stopped", "this coordinator cannot start"];
 
+/// A worker that exits is restarted after this long, as a service manager would do.
+const RESTART_AFTER: Duration = Duration::from_secs(1);
+
 /// What runs on a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Program {
-    /// `quorate serve`, with member ids that the harness assigns.
-    Coordinator,
-    /// The example `carts`, which embeds a coordinator and finds its cluster through seeds.
-    Service,
+    /// `quorate serve` from this binary, with member ids that the harness assigns.
+    Coordinator(PathBuf),
+    /// A program that embeds a coordinator, and finds its cluster through seeds.
+    Embedded(Launch),
+    /// A client of the cluster.
+    Worker(Launch),
 }
 
 /// A coordinator and its host.
@@ -63,7 +69,6 @@ pub(crate) struct Node {
     pub(crate) volume: Volume,
     /// What it takes for the time, when that can be moved.
     pub(crate) wall: Option<WallClock>,
-    binary: PathBuf,
     program: Program,
     tuning: Tuning,
     state: Mutex<State>,
@@ -79,6 +84,8 @@ struct State {
     paused: BTreeSet<FaultId>,
     /// Faults because of which it may end by itself.
     may_end: BTreeSet<FaultId>,
+    /// When a worker that has exited is due to start again.
+    restart_at: Option<Instant>,
     /// On a host that is not in use.
     spare: bool,
 }
@@ -96,7 +103,7 @@ pub(crate) enum End {
 pub(super) struct Parts {
     pub(super) host: MemberId,
     pub(super) dir: PathBuf,
-    pub(super) binary: PathBuf,
+
     pub(super) program: Program,
     pub(super) volume: Volume,
     pub(super) wall: Option<WallClock>,
@@ -107,16 +114,17 @@ pub(super) struct Parts {
 impl Node {
     /// Not running yet, and without a configuration.
     pub(super) fn new(parts: Parts) -> Self {
-        let Parts { host, dir, binary, program, volume, wall, tuning, spare } = parts;
+        let Parts { host, dir, program, volume, wall, tuning, spare } = parts;
         let state = State {
             member: host,
             child: None,
             down: BTreeSet::new(),
             paused: BTreeSet::new(),
             may_end: BTreeSet::new(),
+            restart_at: None,
             spare,
         };
-        Self { host, dir, volume, wall, binary, program, tuning, state: Mutex::new(state) }
+        Self { host, dir, volume, wall, program, tuning, state: Mutex::new(state) }
     }
 
     /// Who it is in the cluster.
@@ -149,9 +157,22 @@ impl Node {
     pub(crate) fn start(&self) -> anyhow::Result<()> {
         let mut state = self.lock();
         if state.child.is_none() && state.down.is_empty() && !state.spare {
+            // Ends what its predecessor left behind, as the end of a container would.
+            self.signal(&state, Signal::KILL)?;
             state.child = Some(self.spawn()?);
         }
         Ok(())
+    }
+
+    /// Whether it is a copy of the user's program without a coordinator.
+    pub(crate) fn is_worker(&self) -> bool {
+        matches!(self.program, Program::Worker(_))
+    }
+
+    /// Starts a worker for the first time.
+    pub(super) fn deploy(&self) -> anyhow::Result<()> {
+        self.lock().spare = false;
+        self.start()
     }
 
     /// Whether a process is there.
@@ -178,21 +199,21 @@ impl Node {
     /// Kills it at once, without warning. It must be reaped before it is let up.
     pub(crate) fn strike(&self) -> anyhow::Result<Option<Child>> {
         let mut state = self.lock();
-        signal(&state, Signal::KILL)?;
+        self.signal(&state, Signal::KILL)?;
         state.paused.clear();
         Ok(state.child.take())
     }
 
     /// Asks it to stop.
     pub(crate) fn ask_to_stop(&self) -> anyhow::Result<()> {
-        signal(&self.lock(), Signal::TERM)
+        self.signal(&self.lock(), Signal::TERM)
     }
 
     /// Asks it to stop and reaps it, by force if it does not: then it returns false.
     pub(crate) async fn stop(&self) -> anyhow::Result<bool> {
         let (child, paused) = {
             let mut state = self.lock();
-            signal(&state, Signal::TERM)?;
+            self.signal(&state, Signal::TERM)?;
             (state.child.take(), !state.paused.is_empty())
         };
         let Some(mut child) = child else { return Ok(true) };
@@ -209,7 +230,7 @@ impl Node {
     pub(crate) fn pause(&self, fault: FaultId) -> anyhow::Result<()> {
         let mut state = self.lock();
         if state.child.is_some() {
-            signal(&state, Signal::STOP)?;
+            self.signal(&state, Signal::STOP)?;
             state.paused.insert(fault);
         }
         Ok(())
@@ -219,7 +240,7 @@ impl Node {
     pub(crate) fn resume(&self, fault: FaultId) -> anyhow::Result<()> {
         let mut state = self.lock();
         if state.paused.remove(&fault) && state.paused.is_empty() {
-            signal(&state, Signal::CONT)?;
+            self.signal(&state, Signal::CONT)?;
         }
         Ok(())
     }
@@ -244,12 +265,30 @@ impl Node {
         self.start()
     }
 
-    /// How it ended, if it did without having been asked to; told once.
+    /// How it ended, if it did without having been asked to; told once. Also restarts a worker that is due.
     pub(crate) fn unexpected_end(&self) -> Option<End> {
         let mut state = self.lock();
+        if state.restart_at.take_if(|at| *at <= Instant::now()).is_some() {
+            drop(state);
+            return self.start().err().map(|error| End::Crash(format!("{error:#}")));
+        }
         let status = state.child.as_mut()?.try_wait().ok()??;
         state.child = None;
         state.paused.clear();
+        if self.is_worker() {
+            state.restart_at = Some(Instant::now() + RESTART_AFTER);
+            let log = self.last_words();
+            // The sidecar's last line can hide the program's own error, which precedes it.
+            let is_error = |line: &&str| {
+                line.starts_with("error")
+                    || ["Error", "Exception", "panic"].iter().any(|it| line.contains(it))
+            };
+            let mut errors: Vec<_> = log.lines().rev().filter(is_error).take(2).collect();
+            errors.reverse();
+            return Some(End::Expected(
+                format!("{status}\n    {}", errors.join("\n    ")).trim_end().to_owned(),
+            ));
+        }
         Some(judge(status, !state.may_end.is_empty(), &self.last_words()))
     }
 
@@ -282,16 +321,26 @@ impl Node {
             .open(self.log_path())
             .with_context(|| format!("open {}", self.log_path().display()))?;
         let mut command = namespace::command_on(self.host);
-        // A variable meant for another coordinator must not change this one.
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("QUORATE_") {
-                command.env_remove(name);
-            }
-        }
+        clean_environment(&mut command);
         if let Some(wall) = &self.wall {
             wall.show(&mut command);
         }
-        self.add_arguments(command.arg(&self.binary))
+        let data = self.volume.data();
+        match &self.program {
+            Program::Coordinator(binary) => {
+                command
+                    .arg(binary)
+                    .args(["serve", "--config"])
+                    .arg(self.dir.join("config.toml"))
+                    .arg("--data-dir")
+                    .arg(data);
+            }
+            Program::Embedded(launch) | Program::Worker(launch) => {
+                fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
+                launch.copy(&mut command, self.host, &data);
+            }
+        }
+        command
             .stdout(Stdio::from(log.try_clone().context("share the log")?))
             .stderr(Stdio::from(log))
             .process_group(0)
@@ -299,20 +348,25 @@ impl Node {
             .with_context(|| format!("start coordinator {}", self.host))
     }
 
-    fn add_arguments<'a>(&self, command: &'a mut Command) -> &'a mut Command {
-        let (data, at) = (self.volume.data(), |port| endpoint(self.host, port));
-        match self.program {
-            Program::Coordinator => {
-                let config = self.dir.join("config.toml");
-                command.args(["serve", "--config"]).arg(config).arg("--data-dir").arg(data)
-            }
-            Program::Service => {
-                let seeds = (1..).take(SEEDS).map(|host| endpoint(MemberId(host), Port::Peer));
-                let seeds = seeds.collect::<Vec<_>>().join(",");
-                command.arg(data).args([at(Port::Service), at(Port::Peer), seeds]);
-                command.args([at(Port::Client), at(Port::Metrics)])
-            }
+    /// Signals all of the program's processes, except that SIGTERM goes only to the first.
+    fn signal(&self, state: &State, signal: Signal) -> anyhow::Result<()> {
+        // A process may have ended by itself: then there is nothing to signal.
+        let sent = |result| match result {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+            Err(error) => Err(error).context("signal a process"),
+        };
+        if signal == Signal::TERM {
+            return pid(state).map_or(Ok(()), |pid| sent(kill_process(pid, signal)));
         }
+        if !self.is_worker() {
+            return pid(state).map_or(Ok(()), |pid| sent(kill_process_group(pid, signal)));
+        }
+        if signal == Signal::KILL {
+            // Otherwise a supervisor could still react to its program's death.
+            self.signal(state, Signal::STOP)?;
+        }
+        let processes = namespace::processes(self.host).context("list a host's processes")?;
+        processes.into_iter().try_for_each(|pid| sent(kill_process(pid, signal)))
     }
 
     /// Where strace writes.
@@ -331,15 +385,6 @@ impl Node {
 
 fn pid(state: &State) -> Option<Pid> {
     tool::pid(state.child.as_ref()?)
-}
-
-fn signal(state: &State, signal: Signal) -> anyhow::Result<()> {
-    let Some(pid) = pid(state) else { return Ok(()) };
-    // It may have ended by itself and not be reaped yet: then there is nothing to signal.
-    match kill_process(pid, signal) {
-        Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-        Err(error) => Err(error).context("signal a coordinator"),
-    }
 }
 
 fn find_panic(log: &str) -> Option<String> {
@@ -362,7 +407,8 @@ fn judge(status: ExitStatus, allowed: bool, last_words: &str) -> End {
     }
 }
 
-fn tail(path: &Path) -> std::io::Result<String> {
+/// The end of a log.
+pub(crate) fn tail(path: &Path) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;

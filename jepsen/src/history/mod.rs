@@ -19,6 +19,7 @@ pub(crate) mod message;
 pub(crate) mod once;
 pub(crate) mod ownership;
 pub(crate) mod pair;
+pub(crate) mod program;
 pub(crate) mod record;
 pub(crate) mod set;
 pub(crate) mod shards;
@@ -39,6 +40,7 @@ use lock::{EffectEvent, Holding};
 use message::MessageEvent;
 use once::OnceEvent;
 use ownership::{GuardedEvent, OwnershipEvent};
+use program::{Copies, LoggedEvent, ProgramEvent};
 use set::SetEvent;
 use shards::{CartEvent, Roster, Stranded};
 use stream::StreamEvent;
@@ -122,6 +124,10 @@ pub(crate) enum What {
     Restored(Restored),
     /// An increment of a cart begins or ends.
     Cart(CartEvent),
+    /// An operation that the user's program logged begins or ends.
+    Logged(LoggedEvent),
+    /// Anything else about the user's program.
+    Program(ProgramEvent),
     /// The members of a cluster that was founded from seeds.
     Roster(Roster),
     /// The status of a wiped seed that must not found a cluster.
@@ -159,6 +165,12 @@ pub(crate) struct Start {
     pub(crate) seed: u64,
     /// What the run must have reached to mean something.
     pub(crate) minimum: Minimum,
+    /// The command that repeats the run.
+    #[serde(default)]
+    pub(crate) command: String,
+    /// The copies of the user's program, if one is tested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copies: Option<Copies>,
 }
 
 /// What a run must have reached to mean something.
@@ -422,6 +434,7 @@ impl What {
             Self::Guarded(event) => event.part(),
             Self::Save(event) => event.part(),
             Self::Cart(event) => event.part(),
+            Self::Logged(event) => event.part(),
             Self::Start(_)
             | Self::Stream(_)
             | Self::Holding(_)
@@ -429,6 +442,7 @@ impl What {
             | Self::Message(_)
             | Self::Fact(_)
             | Self::Restored(_)
+            | Self::Program(_)
             | Self::Roster(_)
             | Self::Stranded(_)
             | Self::Fault(_)
@@ -453,7 +467,7 @@ impl<C, A> Event<C, A> {
 impl<'a> Part<'a> {
     fn of<A>(process: Process, asked: Option<MemberId>, step: &'a Step<A>) -> Self {
         let answered = match step {
-            Step::Ok { stamp, .. } => Some(stamp.member),
+            Step::Ok { stamp, .. } => Some(stamp.member).filter(|member| member.get() != 0),
             Step::Invoke | Step::Fail { .. } | Step::Info { .. } => None,
         };
         Self { process, node: asked.or(answered), stage: step.stage() }
@@ -469,6 +483,15 @@ impl<A> Step<A> {
             Self::Fail { error } => Stage::Fail(error),
             Self::Info { error } => Stage::Info(error),
         }
+    }
+}
+
+impl Stamp {
+    /// The stamp of a response that has no header of the cluster. Host 0 is unknown.
+    pub(crate) const fn of_host(member: MemberId) -> Self {
+        let (cluster, term, revision, log_index) =
+            (ClusterId(0), Term(0), Revision(0), LogIndex(0));
+        Self { cluster, member, term, revision, log_index }
     }
 }
 

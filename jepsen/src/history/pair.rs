@@ -215,6 +215,7 @@ impl<C: fmt::Display, A: fmt::Display> fmt::Display for Paired<C, A> {
         }
         write!(f, ": {call} => ")?;
         match end {
+            End::Ok { answer, stamp, .. } if stamp.member.get() == 0 => write!(f, "{answer}"),
             // A response over HTTP has no place in the order of changes.
             End::Ok { answer, stamp, .. } if stamp.cluster.get() == 0 => {
                 write!(f, "{answer} (host {})", stamp.member)

@@ -58,6 +58,11 @@ impl Recorder {
         index
     }
 
+    /// The time on the history's clock.
+    pub(crate) fn elapsed(&self) -> std::time::Duration {
+        self.lock().began.elapsed()
+    }
+
     /// Hands what is buffered to the operating system.
     pub(crate) fn flush(&self) -> anyhow::Result<()> {
         let mut shared = self.lock();

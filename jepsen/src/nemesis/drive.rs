@@ -300,11 +300,14 @@ impl Fault {
 
     async fn restart_one(&self, node: &Node) -> anyhow::Result<()> {
         node.hold_down(self.id);
-        if !node.stop().await? {
+        // A worker that is slow to stop is killed, as its service manager would do.
+        if !node.stop().await? && !node.is_worker() {
             self.world.accuse(node, format!("did not stop within {STOP_WITHIN:?} when asked to"));
         }
         node.let_up(self.id)?;
-        self.world.serves(node, SERVE_WITHIN).await;
+        if !node.is_worker() {
+            self.world.serves(node, SERVE_WITHIN).await;
+        }
         Ok(())
     }
 

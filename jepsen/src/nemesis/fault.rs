@@ -90,6 +90,8 @@ pub(crate) enum FaultKind {
     Kill(Target),
     /// Coordinators are paused.
     Pause(Target),
+    /// A fault of this class hits one copy of the user's program.
+    Worker(FaultClass),
     /// Packets get lost.
     Loss(Rate),
     /// Packets are late.
@@ -508,6 +510,7 @@ impl FaultKind {
     /// Its class.
     pub(crate) const fn class(self) -> FaultClass {
         match self {
+            Self::Worker(class) => class,
             Self::Partition(_) => FaultClass::Partition,
             Self::Kill(_) => FaultClass::Kill,
             Self::Pause(_) => FaultClass::Pause,
@@ -533,6 +536,7 @@ impl FaultKind {
 
     const fn name(self) -> &'static str {
         match self {
+            Self::Worker(_) => "worker",
             Self::Partition(shape) => shape.name(),
             Self::Kill(target)
             | Self::Pause(target)

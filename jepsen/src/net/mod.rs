@@ -21,8 +21,8 @@ use crate::history::impairment::Impairment;
 /// The most coordinators that a run begins with.
 pub(crate) const NODES_MAX: u64 = 9;
 
-/// The highest number of a host for coordinators: there are spare ones.
-const HOSTS_MAX: u64 = NODES_MAX + 1;
+/// The highest number of a host: after the coordinators' come a spare one, or as many workers.
+const HOSTS_MAX: u64 = 2 * NODES_MAX;
 
 /// Something with an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,7 +72,7 @@ pub(crate) fn endpoint(node: MemberId, port: Port) -> String {
 
 impl Port {
     /// Its number on a host.
-    const fn on(self, node: MemberId) -> u64 {
+    pub(crate) const fn on(self, node: MemberId) -> u64 {
         self as u64 + node.get()
     }
 }

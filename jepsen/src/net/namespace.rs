@@ -10,8 +10,11 @@
 //!   node3: eth0 10.99.0.3 --- v3 /
 //! ```
 
+use std::{fs, os::unix::fs::MetadataExt as _};
+
 use anyhow::Context;
 use quorate_core::MemberId;
+use rustix::process::Pid;
 use tokio::process::Command;
 
 use super::{Host, tool};
@@ -38,6 +41,20 @@ pub(crate) fn command_on(node: MemberId) -> Command {
     let mut command = tool::command("nsenter");
     command.arg(format!("--net=/run/netns/{}", name(node)));
     command
+}
+
+/// All processes on a host, including those that have left their process group.
+pub(crate) fn processes(node: MemberId) -> std::io::Result<Vec<Pid>> {
+    let identity = |file: fs::Metadata| (file.dev(), file.ino());
+    let network = identity(fs::metadata(format!("/run/netns/{}", name(node)))?);
+    let on_host = fs::read_dir("/proc")?.flatten().filter_map(|entry| {
+        fs::metadata(entry.path().join("ns/net")).ok().map(identity).filter(|it| *it == network)?;
+        // /proc may belong to the outer PID namespace. The last id is the one in ours.
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let ids = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
+        Pid::from_raw(ids.split_whitespace().last()?.parse().ok()?)
+    });
+    Ok(on_host.collect())
 }
 
 async fn host(node: MemberId) -> anyhow::Result<()> {

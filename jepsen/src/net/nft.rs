@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::Mutex;
 
-use super::{CutSet, HOSTS_MAX, Port, tool};
+use super::{CutSet, NODES_MAX, Port, tool};
 use crate::history::FaultId;
 
 /// Of a hundred packets so many can be lost: each has a set of its own.
@@ -85,7 +85,7 @@ fn table() -> String {
     let mut sets = set("cut".to_owned());
     let mut rules = rule("cut".to_owned(), String::new());
     let peer = Port::Peer as u64;
-    let to_peer = format!(" tcp dport {peer}-{}", peer + HOSTS_MAX);
+    let to_peer = format!(" tcp dport {peer}-{}", peer + NODES_MAX + 1);
     for (name, flags) in [("blocked", ""), ("blocked_new", " tcp flags & (syn | ack) == syn")] {
         sets.push_str(&set(name.to_owned()));
         rules.push_str(&rule(name.to_owned(), format!("{to_peer}{flags}")));

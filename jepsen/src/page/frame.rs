@@ -24,14 +24,20 @@ const LONG_STEPS: [f64; 12] = [
 /// The time axis.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Frame {
-    seconds: f64,
+    from: f64,
+    until: f64,
     time: Scale,
 }
 
 impl Frame {
     /// Of a run of such a length.
     pub(crate) fn new(seconds: f64) -> Self {
-        Self { seconds, time: Scale::linear((0.0, seconds), (LEFT, RIGHT_EDGE)) }
+        Self::between(0.0, seconds)
+    }
+
+    /// Of a part of a run.
+    pub(crate) fn between(from: f64, until: f64) -> Self {
+        Self { from, until, time: Scale::linear((from, until), (LEFT, RIGHT_EDGE)) }
     }
 
     /// The place of a time.
@@ -59,14 +65,22 @@ impl Frame {
             drawing.line((self.x(at), y), (self.x(at), y + 4.0), "axis");
             // The last one must not be cut off by the edge.
             let anchor = if self.x(at) > RIGHT_EDGE - 20.0 { Anchor::End } else { Anchor::Middle };
-            drawing.text((self.x(at), y + 18.0), anchor, "label", &written(at));
+            let text = match time_step(self.until - self.from) {
+                ..0.001 => format!("{at:.4} s"),
+                0.001..0.1 => format!("{at:.3} s"),
+                0.1..1.0 => format!("{at:.1} s"),
+                _ => written(at),
+            };
+            drawing.text((self.x(at), y + 18.0), anchor, "label", &text);
         }
     }
 
     fn times(&self) -> impl Iterator<Item = f64> {
-        let seconds = self.seconds;
-        let step = time_step(seconds);
-        (0_u32..).map(move |number| f64::from(number) * step).take_while(move |at| *at <= seconds)
+        let (until, step) = (self.until, time_step(self.until - self.from));
+        let first = (self.from / step).ceil();
+        (0_u32..)
+            .map(move |number| (first + f64::from(number)) * step)
+            .take_while(move |at| *at <= until)
     }
 }
 

@@ -14,10 +14,11 @@ mod plots;
 pub(crate) mod series;
 mod svg;
 mod timeline;
+mod witness;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use crate::check::progress::Counts;
+use crate::check::{progress::Counts, witness::Witness};
 use series::{MarkKind, Series};
 use svg::escape;
 
@@ -41,8 +42,8 @@ pub(crate) struct Content<'a> {
     pub(crate) counts: &'a Counts,
     /// What keeps the run from being valid: how bad, who found it, what.
     pub(crate) findings: Vec<[String; 3]>,
-    /// The shortest evidence, a line each.
-    pub(crate) evidence: &'a [String],
+    /// The shortest proof of a violation.
+    pub(crate) witness: Option<&'a Witness>,
     /// Worth telling, but no finding.
     pub(crate) notes: &'a [String],
 }
@@ -51,11 +52,12 @@ pub(crate) struct Content<'a> {
 pub(crate) fn render(content: &Content<'_>, series: &Series) -> String {
     let title = escape(&content.title);
     let (summary, verdict) = (summary(content, series), verdict(content));
+    let witness = content.witness.map(|it| witness::section(it, series)).unwrap_or_default();
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>{title}: {}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n\
-         <h1>{title}</h1>\n{summary}{verdict}\
+         <h1>{title}</h1>\n{witness}{summary}{verdict}\
          <h2>Timeline</h2>\n{}{}\
          <h2>Operations a second</h2>\n{}{}\
          <h2>Latency of answers</h2>\n{}{}{}\
@@ -94,9 +96,12 @@ fn timeline_legend(series: &Series) -> Vec<Key> {
     }
     keys.sort_by_key(|(_, name)| *name);
     keys.push(("leads", "leads"));
+    if !series.outages.is_empty() {
+        keys.push(("unserved", "shards that are unserved"));
+    }
     keys.extend(&RATES[..3]);
     let marks = [
-        (MarkKind::Ended, ("ended", "▲ ended, as a fault must make it")),
+        (MarkKind::Ended, ("ended", "▲ exited, and was restarted")),
         (MarkKind::Crash, ("crash", "▲ must not happen")),
     ];
     let seen = |kind| series.marks.iter().any(|mark| mark.what == kind);
@@ -166,14 +171,6 @@ fn verdict(content: &Content<'_>) -> String {
         write!(text, "<h2>Findings</h2>\n<ul class=\"findings\">\n{items}</ul>\n{more}")
             .expect("writing to a String never fails");
     }
-    if !content.evidence.is_empty() {
-        write!(
-            text,
-            "<h2>Shortest evidence</h2>\n<pre>{}</pre>\n",
-            escape(&content.evidence.join("\n"))
-        )
-        .expect("writing to a String never fails");
-    }
     text
 }
 
@@ -188,21 +185,28 @@ fn tables(content: &Content<'_>, series: &Series) -> String {
     });
     let errors =
         content.counts.errors.iter().map(|(why, count)| vec![why.clone(), count.to_string()]);
+    let work =
+        content.counts.work.iter().map(|(name, done)| vec![(*name).to_owned(), done.to_string()]);
     let listed = series.faults.iter().take(FAULTS_LISTED).map(|fault| {
         let [from, until] = [fault.from, fault.until].map(|at| format!("{at:.1}"));
-        vec![fault.kind.clone(), from, until, fault.detail.clone()]
+        vec![fault.kind.clone(), from, until, fault.detail.clone(), fault.links()]
     });
     let notes: String =
         content.notes.iter().map(|note| format!("<li>{}</li>\n", escape(note))).collect();
     let mut text = format!(
-        "<div class=\"tables\">\n{}{}</div>\n<details><summary>The first {} faults</summary>\n{}</details>\n",
+        "<div class=\"tables\">\n{}{}{}</div>\n<details><summary>The first {} faults</summary>\n{}</details>\n",
+        table("What was checked", &["what", "count"], work),
         table("Faults by kind", &["kind", "times", "seconds"], kinds),
         table("Operations without an answer", &["why", "times"], errors),
         series.faults.len().min(FAULTS_LISTED),
-        table("Faults", &["kind", "from, s", "until, s", "whom"], listed),
+        table("Faults", &["kind", "from, s", "until, s", "hosts", "disturbed links"], listed),
     );
-    write!(text, "<h2>Again</h2>\n<pre>{}</pre>\n<ul>\n{notes}</ul>\n", escape(&content.command))
-        .expect("writing to a String never fails");
+    write!(
+        text,
+        "<h2>To repeat this run</h2>\n<pre>{}</pre>\n<ul>\n{notes}</ul>\n",
+        escape(&content.command)
+    )
+    .expect("writing to a String never fails");
     text
 }
 
@@ -229,7 +233,7 @@ mod tests {
         nemesis::fault::{FaultKind, Target},
     };
 
-    fn page(findings: Vec<[String; 3]>, evidence: &[String]) -> String {
+    fn page(findings: Vec<[String; 3]>, witness: Option<&Witness>) -> String {
         let mut history = History::started(0, 0, 0);
         history.fault(FaultKind::Kill(Target::Leader));
         history.fail(1, 1, crate::history::Call::Read);
@@ -240,7 +244,7 @@ mod tests {
             command: "quorate-jepsen run".to_owned(),
             counts: &progress::count(&history.lines),
             findings,
-            evidence,
+            witness,
             notes: &["a <note>".to_owned()],
         };
         render(&content, &series::read(&history.lines))
@@ -248,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_page_needs_nothing_else() {
-        let page = page(Vec::new(), &[]);
+        let page = page(Vec::new(), None);
         let outside = page.replace("http://www.w3.org/2000/svg", "");
         for link in ["http://", "https://", "src=", "href=", "url(", "@import", "<script"] {
             assert!(!outside.contains(link), "{link}");
@@ -259,10 +263,19 @@ mod tests {
     }
 
     #[test]
-    fn findings_and_evidence_are_told() {
+    fn the_witness_is_drawn_before_the_findings() {
         let finding = ["invalid", "linearizability", "no <order>"].map(String::from);
-        let page = page(vec![finding], &["read 5".to_owned()]);
-        assert!(page.contains("no &lt;order&gt;") && page.contains("<pre>read 5</pre>"), "{page}");
+        let read = crate::check::witness::Shown {
+            from: Default::default(),
+            until: None,
+            text: "read <5>".to_owned(),
+        };
+        let page =
+            page(vec![finding], Some(&Witness { title: "stale".to_owned(), events: vec![read] }));
+        assert!(
+            page.find("read &lt;5&gt;</text>").unwrap() < page.find("no &lt;order&gt;").unwrap(),
+            "{page}"
+        );
         assert!(!page.contains("Everything that was checked held"), "{page}");
     }
 

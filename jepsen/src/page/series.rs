@@ -4,12 +4,16 @@
 //! ended how in each interval, and how long answers took. The number of intervals is bounded
 //! whatever the length of the run. Must not know how they are drawn.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::{MemberId, Term};
 use serde::Serialize;
 
-use crate::history::{FaultEvent, FaultId, Line, Part, Process, Stage, StatusEvent, What};
+use crate::{
+    check::program::service::Service,
+    history::{FaultEvent, FaultId, Line, Part, Process, Stage, StatusEvent, What},
+    nemesis::topology::names,
+};
 
 /// The lengths of intervals that are tried, in seconds; the first of which a run has few enough is
 /// taken.
@@ -30,6 +34,10 @@ pub(crate) struct Series {
     pub(crate) interval: f64,
     /// The hosts with coordinators, in order.
     pub(crate) nodes: Vec<MemberId>,
+    /// Those that run the user's program instead.
+    pub(crate) workers: Vec<MemberId>,
+    /// From when until when a shard was unserved, in seconds.
+    pub(crate) outages: Vec<(f64, f64)>,
     /// The faults, in order.
     pub(crate) faults: Vec<FaultBar>,
     /// Who led when.
@@ -58,8 +66,35 @@ pub(crate) struct FaultBar {
     pub(crate) class: &'static str,
     /// Whom it hit, for people.
     pub(crate) detail: String,
+    /// The disturbed links, as (from, to).
+    pub(crate) cut: BTreeSet<(MemberId, MemberId)>,
     /// Whom it hit; none: the cluster as a whole.
     pub(crate) nodes: Vec<MemberId>,
+}
+
+impl FaultBar {
+    /// The hosts that this host's packets do not reach reliably.
+    pub(crate) fn unreachable_from(&self, host: MemberId) -> Vec<MemberId> {
+        self.cut.iter().filter(|(from, _)| *from == host).map(|(_, to)| *to).collect()
+    }
+
+    /// Says who was cut off from whom.
+    pub(crate) fn links(&self) -> String {
+        let mut senders: BTreeMap<Vec<MemberId>, Vec<MemberId>> = BTreeMap::new();
+        for host in self.cut.iter().map(|(from, _)| *from).collect::<BTreeSet<_>>() {
+            senders.entry(self.unreachable_from(host)).or_default().push(host);
+        }
+        let sentences = senders.iter().filter_map(|(to, from)| {
+            let verb = match senders.get(from) == Some(to) {
+                _ if self.class == "loss" => "losing packets to",
+                true if (from.len(), from) > (to.len(), to) => return None,
+                true => "cut off from",
+                false => "cannot send to",
+            };
+            Some(format!("{} {verb} {}", names(from), names(to)))
+        });
+        sentences.collect::<Vec<_>>().join("; ")
+    }
 }
 
 /// A coordinator leading in a term.
@@ -144,6 +179,11 @@ pub(crate) fn read(lines: &[Line]) -> Series {
     for fault in &mut series.faults {
         fault.until = fault.until.min(seconds);
     }
+    series.outages = Service::of(lines)
+        .outages
+        .iter()
+        .map(|(_, from, until)| (from.time.seconds(), until.time.seconds()))
+        .collect();
     series.latencies.sort_by(f64::total_cmp);
     let by_node = series.by_node.values_mut().flatten();
     for interval in series.all.iter_mut().chain(by_node) {
@@ -169,11 +209,21 @@ impl Series {
 
     fn add(&mut self, line: &Line, begun: &mut HashMap<Process, f64>) {
         let at = line.time.seconds();
-        if let Some(part) = line.what.operation() {
+        // The harness's own probes would hide the operations of the user's program.
+        let is_hidden = !self.workers.is_empty() && matches!(line.what, What::Op(_));
+        if let Some(part) = line.what.operation().filter(|_| !is_hidden) {
             self.add_operation(at, part, begun);
         }
         match &line.what {
-            What::Start(start) => self.nodes = (1..=start.nodes).map(MemberId).collect(),
+            What::Start(start) => {
+                self.workers = start
+                    .copies
+                    .iter()
+                    .filter(|it| !it.embedded)
+                    .flat_map(|it| it.hosts.clone())
+                    .collect();
+                self.nodes = (1..=start.nodes).map(MemberId).chain(self.workers.clone()).collect();
+            }
             What::Fault(fault) => self.add_fault(at, fault),
             What::Over(over) => self.end_faults(at, |fault| fault.id == over.id),
             What::Heal => self.end_faults(at, |_| true),
@@ -214,6 +264,7 @@ impl Series {
             class: fault.fault.class().name(),
             detail: fault.detail.clone(),
             nodes: fault.nodes.clone(),
+            cut: fault.impairs.iter().flat_map(|it| it.links.clone()).collect(),
         });
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct Rect {
 /// Where a text is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Anchor {
+    /// It begins there.
+    Start,
     /// Half before, half behind it.
     Middle,
     /// It ends there.
@@ -114,6 +116,7 @@ impl Drawing {
     /// A text.
     pub(crate) fn text(&mut self, at: (f64, f64), anchor: Anchor, class: Class, text: &str) {
         let anchor = match anchor {
+            Anchor::Start => "start",
             Anchor::Middle => "middle",
             Anchor::End => "end",
         };

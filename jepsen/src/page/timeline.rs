@@ -11,7 +11,7 @@ use super::{
 };
 
 /// The height of a row of faults.
-const FAULT_ROW: f64 = 9.0;
+const FAULT_ROW: f64 = 14.0;
 
 /// So many faults at once have rows of their own.
 const FAULT_ROWS: usize = 3;
@@ -38,13 +38,20 @@ pub(crate) fn draw(series: &Series) -> String {
     let mut drawing = Drawing::new(WIDTH);
     let frame = Frame::new(series.seconds);
     let lane = FAULT_ROW * deepest as f64 + LEADER_ROW + OPS_ROW + GAP;
-    let height = TOP + lane * series.nodes.len() as f64;
+    let below = if series.outages.is_empty() { 0.0 } else { OPS_ROW + GAP };
+    let height = TOP + lane * series.nodes.len() as f64 + below;
     frame.verticals(&mut drawing, TOP, height);
     let busiest = series.by_node.values().flatten().map(total).max().unwrap_or(1).max(1);
     for (number, node) in series.nodes.iter().enumerate() {
         let top = TOP + lane * number as f64;
         let faults_high = FAULT_ROW * deepest as f64;
-        label(&mut drawing, *node, top + lane / 2.0);
+        let role = if series.workers.contains(node) { "worker" } else { "node" };
+        drawing.text(
+            (LEFT - 8.0, top + lane / 2.0),
+            Anchor::End,
+            "node",
+            &format!("{role} {node}"),
+        );
         faults(&mut drawing, &frame, series, &rows, *node, top);
         leaders(&mut drawing, &frame, series, *node, top + faults_high);
         let bottom = top + faults_high + LEADER_ROW + OPS_ROW;
@@ -52,6 +59,7 @@ pub(crate) fn draw(series: &Series) -> String {
         drawing.line((LEFT, bottom), (RIGHT_EDGE, bottom), "axis");
         marks(&mut drawing, &frame, series, *node, top + faults_high);
     }
+    outages(&mut drawing, &frame, series, height);
     frame.time_axis(&mut drawing, height);
     drawing.finish(height + 30.0, "timeline of faults, leaders and operations per coordinator")
 }
@@ -68,8 +76,28 @@ fn rows(faults: &[FaultBar]) -> Vec<usize> {
     rows
 }
 
-fn label(drawing: &mut Drawing, node: MemberId, middle: f64) {
-    drawing.text((LEFT - 12.0, middle), Anchor::End, "node", &format!("node {node}"));
+/// A lane with the number of unserved shards.
+fn outages(drawing: &mut Drawing, frame: &Frame, series: &Series, bottom: f64) {
+    let mut steps: Vec<(f64, i32)> =
+        series.outages.iter().flat_map(|(from, until)| [(*from, 1), (*until, -1)]).collect();
+    steps.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut count = 0;
+    for step in &mut steps {
+        count += step.1;
+        step.1 = count;
+    }
+    let Some(most) = steps.iter().map(|it| it.1).max() else { return };
+    drawing.text((LEFT - 8.0, bottom - 14.0), Anchor::End, "node", "unserved");
+    drawing.text((LEFT - 8.0, bottom), Anchor::End, "label", &format!("up to {most}"));
+    for pair in steps.windows(2).filter(|pair| pair[0].1 > 0 && pair[1].0 - pair[0].0 > 0.001) {
+        let ((x, width), count) = (frame.span(pair[0].0, pair[1].0), pair[0].1);
+        let height = OPS_ROW * f64::from(count) / f64::from(most);
+        drawing.rect(
+            Rect { x, y: bottom - height, width, height },
+            "unserved",
+            &format!("{count} shards"),
+        );
+    }
 }
 
 fn faults(
@@ -86,6 +114,17 @@ fn faults(
             let y = top + FAULT_ROW * *row as f64;
             let rect = Rect { x, y, width, height: FAULT_ROW - 1.0 };
             drawing.rect(rect, fault_class(fault.class), &title(fault));
+            let others = fault.unreachable_from(node);
+            let list = crate::nemesis::topology::names(&others);
+            let is_cut = !others.is_empty() && fault.class != "loss";
+            let texts = if is_cut {
+                vec![format!("cut off from {list}"), format!("× {list}")]
+            } else {
+                vec![fault.class.to_owned()]
+            };
+            if let Some(text) = texts.iter().find(|text| text.len() as f64 * LETTER < width) {
+                drawing.text((x + width / 2.0, y + FAULT_ROW - 4.0), Anchor::Middle, "term", text);
+            }
         }
     }
 }

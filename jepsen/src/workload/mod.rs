@@ -48,10 +48,15 @@ use set::Sets;
 use shards::Carts;
 use watch::Watching;
 
-use crate::{cluster::node::Program, nemesis::fault::FaultClass};
+use crate::nemesis::fault::FaultClass;
 
 /// A workload of one run.
 pub(crate) trait Load: Send {
+    /// What it does once the cluster is up, before its clients and the faults begin.
+    fn prepare(&mut self) -> futures::future::BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Starts its clients, which end when they are told to stop and have finished what they began.
     fn start(&mut self, clients: &mut JoinSet<()>, stop: &CancellationToken);
 
@@ -67,7 +72,8 @@ pub(crate) type Settling<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 #[derive(Debug, Clone)]
 pub(crate) struct Patience {
     until: Instant,
-    stop: CancellationToken,
+    /// Cancelled when the run is interrupted.
+    pub(crate) stop: CancellationToken,
 }
 
 impl Patience {
@@ -155,11 +161,6 @@ impl Workload {
         }
     }
 
-    /// What runs on the hosts.
-    pub(crate) const fn program(self) -> Program {
-        if matches!(self, Self::Shards) { Program::Service } else { Program::Coordinator }
-    }
-
     /// The interface that its clients call.
     pub(crate) const fn api(self) -> Api {
         if matches!(self, Self::EtcdRegister | Self::EtcdWatch) { Api::Etcd } else { Api::Native }
@@ -167,12 +168,12 @@ impl Workload {
 
     /// Whether it runs under a class of faults.
     pub(crate) fn supports(self, class: FaultClass) -> bool {
-        match (self.program(), class) {
+        match (self, class) {
             (_, FaultClass::None | FaultClass::Mixed | FaultClass::Hold | FaultClass::HungDisk) => {
                 true
             }
-            (Program::Service, _) => FaultClass::OF_SERVICE.contains(&class),
-            (Program::Coordinator, _) => class != FaultClass::Wipe,
+            (Self::Shards, _) => FaultClass::OF_SERVICE.contains(&class),
+            _ => class != FaultClass::Wipe,
         }
     }
 

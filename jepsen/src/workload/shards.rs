@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use quorate_client::internal::resize;
-use quorate_core::{ClusterId, LogIndex, MemberId, Name, Revision, Term};
+use quorate_core::{MemberId, Name};
 use rand::RngExt;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -108,7 +108,10 @@ impl Carts {
             };
             let owner = match parse(&text) {
                 Response::Counted(count) => {
-                    return Step::Ok { answer: CartAnswer::Counted { count }, stamp: by(host) };
+                    return Step::Ok {
+                        answer: CartAnswer::Counted { count },
+                        stamp: Stamp::of_host(host),
+                    };
                 }
                 Response::Unknown(error) => return Step::Info { error },
                 Response::Redirect(owner) => owner,
@@ -229,11 +232,6 @@ fn parse(text: &str) -> Response<'_> {
         (Some(status), Some(message), _) => Response::Unknown(format!("{status} {message}")),
         _ => Response::Unknown("incomplete response".to_owned()),
     }
-}
-
-const fn by(host: MemberId) -> Stamp {
-    let (cluster, term, revision, log_index) = (ClusterId(0), Term(0), Revision(0), LogIndex(0));
-    Stamp { cluster, member: host, term, revision, log_index }
 }
 
 #[cfg(test)]

@@ -65,7 +65,10 @@ pub(crate) fn steps(document: &str, heading: &str) -> Vec<Step> {
                 read(&mut steps, index + 1, name, line);
                 Some(name)
             }
-            None => None,
+            None => {
+                steps.extend(hidden(index + 1, line));
+                None
+            }
         };
     }
     steps.retain(|step| step.typed.is_some() || !step.shown.is_empty());
@@ -75,6 +78,40 @@ pub(crate) fn steps(document: &str, heading: &str) -> Vec<Step> {
         steps[index].last = ends && steps[index].typed.is_some();
     }
     steps
+}
+
+/// The steps of a comment such as `<!-- test: stop 2 3 -->`, which only set the scene.
+fn hidden(number: usize, line: &str) -> Vec<Step> {
+    let Some(text) = line.strip_prefix("<!-- test: ").and_then(|it| it.strip_suffix(" -->")) else {
+        return Vec::new();
+    };
+    let command = |terminal: &str, text: &str| {
+        Step::new(number, terminal, Some(Typed::Command(text.to_owned())))
+    };
+    let on_node = |verb, id| {
+        let terminal = format!("node-{id}");
+        match verb {
+            "serve" => command(
+                &terminal,
+                &format!(
+                    "quorate serve --config config/node{id}.toml --data-dir /var/lib/quorate/{id}"
+                ),
+            ),
+            "seeds" => {
+                command(&terminal, &format!("quorate serve --config config/seeds/node{id}.toml"))
+            }
+            "stop" => Step::new(number, &terminal, Some(Typed::Interrupt)),
+            _ => panic!("line {number}: unknown step {verb}"),
+        }
+    };
+    match text.split_once(' ').unwrap_or((text, "")) {
+        ("dev", _) => vec![command("cluster", "quorate dev --processes")],
+        ("write", _) => vec![Step {
+            shown: vec!["written at ...".to_owned()],
+            ..command("operator", "quorate --exactly-once kv put orders 7")
+        }],
+        (verb, ids) => ids.split(' ').map(|id| on_node(verb, id)).collect(),
+    }
 }
 
 /// The level of a heading, 1 for a page's title, and its text.

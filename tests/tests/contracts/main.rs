@@ -15,6 +15,7 @@ mod consistency;
 mod definitions;
 mod errors;
 mod eviction;
+mod export;
 mod interface;
 mod leases;
 mod links;

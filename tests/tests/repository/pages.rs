@@ -87,6 +87,29 @@ fn ci_runs_the_partition_test_of_the_manual() -> Result<()> {
 }
 
 #[test]
+fn the_network_file_reference_has_every_key() -> Result<()> {
+    let page = fs::read_to_string(root().join("docs/reference/network-file.md"))?;
+    let parser = fs::read_to_string(root().join("crates/client/src/network_file/from_toml.rs"))?;
+    let lists = parser.split("field.only(&[").skip(1).filter_map(|it| it.split("])").next());
+    let keys: Vec<_> = lists.flat_map(|list| list.split('"').skip(1).step_by(2)).collect();
+    assert!(keys.len() > 25, "{keys:?}");
+    for key in keys {
+        assert!(page.contains(&format!("`{key}`")) || page.contains(&format!("{key} = ")), "{key}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_guide_shows_a_unit_test_that_is_run() -> Result<()> {
+    let read = |path| fs::read_to_string(root().join(path));
+    let page = read("docs/guides/fault-tests.md")?;
+    let example =
+        page.split("```").find_map(|it| it.strip_prefix("rust,no_run")).context("an example")?;
+    assert!(read("crates/testkit/tests/suite/service.rs")?.contains(example));
+    Ok(())
+}
+
+#[test]
 fn the_index_names_every_page() -> Result<()> {
     let index = fs::read_to_string(root().join("docs/README.md"))?;
     let named = links(&index);

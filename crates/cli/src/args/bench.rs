@@ -60,7 +60,7 @@ pub(crate) struct BenchPut {
     #[command(flatten)]
     pub(crate) load: BenchLoad,
     /// Size of each value, in bytes
-    #[arg(long, value_name = "B", default_value_t = 256)]
+    #[arg(long, value_name = "B", default_value_t = 256, value_parser = super::values::size::<0, { u32::MAX }>)]
     pub(crate) value_size: u32,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct BenchGet {
     #[command(flatten)]
     pub(crate) load: BenchLoad,
     /// Size of each value, in bytes
-    #[arg(long, value_name = "B", default_value_t = 256)]
+    #[arg(long, value_name = "B", default_value_t = 256, value_parser = super::values::size::<0, { u32::MAX }>)]
     pub(crate) value_size: u32,
     /// Read consistency: linearizable, local, or at-least=REV
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = values::consistency)]
@@ -102,7 +102,7 @@ pub(crate) struct BenchWatch {
     #[command(flatten)]
     pub(crate) load: BenchLoad,
     /// Size of each value, in bytes, at least 16
-    #[arg(long, value_name = "B", default_value_t = 256, value_parser = clap::value_parser!(u32).range(16..))]
+    #[arg(long, value_name = "B", default_value_t = 256, value_parser = super::values::size::<16, { u32::MAX }>)]
     pub(crate) value_size: u32,
     /// Number of watchers; each receives every write
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -125,7 +125,7 @@ pub(crate) struct BenchMessages {
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     pub(crate) total: u64,
     /// Size of each message, in bytes
-    #[arg(long, value_name = "B", default_value_t = 256, value_parser = clap::value_parser!(u32).range(..=1_000_000))]
+    #[arg(long, value_name = "B", default_value_t = 256, value_parser = super::values::size::<0, 1_000_000>)]
     pub(crate) value_size: u32,
     /// Maximum number of messages in flight
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]

@@ -22,7 +22,52 @@ pub(crate) enum KvCommand {
     Delete(KvDelete),
     /// Run an atomic transaction with preconditions
     Txn(KvTxn),
+    /// Write the keys that begin with a prefix to standard output, as JSON lines
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export {
+        /// Export only keys that begin with this prefix [default: all keys]
+        #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
+        prefix: String,
+    },
+    /// Write the keys of an export
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// The export; `-` reads standard input
+        #[arg(value_name = "FILE", default_value = "-")]
+        file: PathBuf,
+    },
+    /// Show which prefixes take the most space
+    #[command(after_help = USAGE_EXAMPLES)]
+    Usage {
+        /// Break down only this prefix [default: all keys]
+        #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
+        prefix: String,
+    },
 }
+
+const EXPORT_EXAMPLES: &str = "\
+All values are from one revision. A line has key and value (or key_base64 and
+value_base64), and expires_at_ms if the key has a TTL. Keys that are bound to a
+session or lease are left out.
+
+Examples:
+  quorate kv export config/ > config.jsonl";
+
+const IMPORT_EXAMPLES: &str = "\
+The whole file is parsed before anything is written. Existing keys are overwritten,
+others stay, and expired ones are skipped. Up to 500 keys and 1 MiB are written
+atomically; if a larger import is interrupted, run it again.
+
+Examples:
+  quorate kv import config.jsonl";
+
+const USAGE_EXAMPLES: &str = "\
+Groups the keys by their next segment, and counts them as quotas do. It reads all
+their values.
+
+Examples:
+  quorate kv usage
+  quorate kv usage cache/";
 
 /// Writes a value.
 #[derive(Debug, Args)]

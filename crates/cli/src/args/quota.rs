@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use quorate_core::{Name, amount};
+use quorate_core::{Name, amount, internal::network_key};
 
 use super::values;
 
@@ -41,7 +41,7 @@ pub(crate) struct QuotaScope {
 impl QuotaScope {
     /// Returns the key prefix, which is empty for the whole store.
     pub(crate) fn into_prefix(self) -> String {
-        self.network.map(|name| format!("networks/{name}/")).or(self.prefix).unwrap_or_default()
+        self.network.map(|name| network_key(&name, "")).or(self.prefix).unwrap_or_default()
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum SettingsCommand {
         /// Name of the setting; `quorate settings list` shows them all
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
-        /// New value: a whole number, or a duration such as 60s; 1 and 0 mean on and off
+        /// New value: a whole number, a duration such as 60s, a size such as 64MiB, or true or false
         #[arg(value_name = "VALUE")]
         value: String,
     },
@@ -41,7 +41,9 @@ pub(crate) enum SettingsCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Switch {
     // The variants have no doc comments, because clap would list them in the help.
+    #[value(alias = "true")]
     On,
+    #[value(alias = "false")]
     Off,
 }
 
@@ -69,7 +71,7 @@ Examples:
 const SET_EXAMPLES: &str = "\
 Examples:
   quorate settings set balance_cooldown_ms 60s --reason 'loads change quickly here'
-  quorate settings set balance_enabled 0";
+  quorate settings set balance_enabled false";
 
 const RESET_EXAMPLES: &str = "\
 Examples:

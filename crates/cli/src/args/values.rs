@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_client::Consistency;
 use quorate_core::{
     ClusterId, ConnectionId, Epoch, Kind, Name, PartitionId, Resources, RestoreEpoch, Revision,
-    SessionId, amount, duration, internal::expiry::TTL_MS_MAX,
+    SessionId, amount, duration,
+    internal::{expiry::TTL_MS_MAX, parse_bytes},
 };
 
 /// Parses `linearizable`, `local` or `at-least=REV`.
@@ -67,6 +68,12 @@ pub(crate) fn endpoint(text: &str) -> Result<String, String> {
         Ok(1..) => Ok(address.to_owned()),
         _ => Err("the port must be from 1 to 65535".to_owned()),
     }
+}
+
+/// Parses a size in bytes: `256`, `4KiB`.
+pub(super) fn size<const MIN: u32, const MAX: u32>(text: &str) -> Result<u32, String> {
+    let bytes = u32::try_from(parse_bytes(text)?).ok().filter(|it| (MIN..=MAX).contains(it));
+    bytes.ok_or_else(|| format!("must be from {MIN} to {MAX} bytes"))
 }
 
 /// Parses a network name.

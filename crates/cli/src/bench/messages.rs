@@ -16,6 +16,7 @@ use hdrhistogram::Histogram;
 use quorate_client::Client;
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process as Described, ProcessEdge,
+    internal::network_key,
 };
 use quorate_worker::{
     Components, Failure, Message, Output, Process, Record, Source, Worker, WorkerOptions,
@@ -96,7 +97,7 @@ pub(crate) async fn messages(context: &Context, args: &BenchMessages) -> Result<
         task.await.context("a worker panicked")??;
     }
     client.delete_network(&name).await.map_err(|error| context.explain(&error))?;
-    let left = quorate_client::entries(format!("networks/{name}/"));
+    let left = quorate_client::entries(network_key(&name, ""));
     client.delete(left).await.map_err(|error| context.explain(&error))?;
     Ok(Finished { report: arrivals.report(args), first_error })
 }

@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use quorate_client::{Client, ClientConfig, Error, SessionOptions, security::Security};
-use quorate_core::{Name, PartitionId};
+use quorate_core::{Name, PartitionId, internal::network_key};
 use quorate_worker::{
     Components, Failure, Message, Output, Process, Record, Source, Worker, WorkerOptions,
 };
@@ -115,7 +115,7 @@ pub(crate) async fn pauses(
     let lost = meter.end().await;
     drop(workers);
     client.delete_network(&network).await.map_err(|error| context.explain(&error))?;
-    let left = quorate_client::entries(format!("networks/{network}/"));
+    let left = quorate_client::entries(network_key(&network, ""));
     client.delete(left).await.map_err(|error| context.explain(&error))?;
     let first_error = (lost > 0).then(|| format!("{lost} messages never arrived"));
     Ok(Finished { report: meter.report(args, what, rounds, lost, &times), first_error })

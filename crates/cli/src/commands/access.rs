@@ -9,9 +9,10 @@ use std::{
 };
 
 use anyhow::Result;
-use quorate_client::{Call, call::Operation};
+use quorate_client::{Call, MemberState, call::Operation};
 use quorate_core::{AccountName, Name, Role, Token};
 use quorate_json::values::{AccountRow, RoleRow};
+use quorate_proto::v1::ListTokenUsesResponse;
 use quorate_tls::Secret;
 use serde_json::json;
 
@@ -19,7 +20,11 @@ use super::Context;
 use crate::{
     args::{AccountCommand, RoleCommand},
     failure::Failure,
-    output::{self, access::CallerRow},
+    output::{
+        self,
+        access::{CallerRow, UsedAccountRow},
+    },
+    probe::Probe,
 };
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -50,7 +55,12 @@ pub(super) async fn run_account(context: &Context, command: AccountCommand) -> R
     match command {
         AccountCommand::List => {
             let found = client.list_access().await.map_err(|error| context.explain(&error))?.value;
-            let rows = found.accounts.iter().map(|(name, it)| AccountRow::new(name, &it.value));
+            let has_tokens = found.accounts.iter().any(|(_, it)| !it.value.tokens.is_empty());
+            let uses = if has_tokens { token_uses(context).await? } else { Vec::new() };
+            let rows = found
+                .accounts
+                .iter()
+                .map(|(name, it)| UsedAccountRow::new(AccountRow::new(name, &it.value), &uses));
             context.output.rows(&rows.collect::<Vec<_>>())
         }
         AccountCommand::Set { name, role } => {
@@ -69,6 +79,35 @@ pub(super) async fn run_account(context: &Context, command: AccountCommand) -> R
             done(context, &what, name.as_str(), "revoked", revoked).await
         }
     }
+}
+
+/// Asks every member when tokens were last used. Without the permission to list them, it asks the command's endpoints.
+async fn token_uses(context: &Context) -> Result<Vec<ListTokenUsesResponse>> {
+    let mut config = context.client_config();
+    match context.client()?.members().await {
+        Ok(found) => {
+            let serving = found
+                .value
+                .members
+                .into_iter()
+                .filter(|it| matches!(it.state, MemberState::Voter | MemberState::Learner));
+            config.endpoints =
+                serving.map(|it| it.client_address).filter(|it| !it.is_empty()).collect();
+        }
+        Err(error) => output::note(&format!(
+            "warning: only the uses at the given endpoints are shown: {error}"
+        )),
+    }
+    let (probe, mut all) = (Probe::new(config, context.security.clone())?, Vec::new());
+    for (endpoint, uses) in probe.token_uses(context.global.timeout()).await {
+        match uses {
+            Ok(uses) => all.push(uses),
+            Err(error) => {
+                output::note(&format!("warning: the uses at {endpoint} are not shown: {error}"))
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Prints the caller's account and permissions.

@@ -125,7 +125,7 @@ fn delete_between(with: TransactionBuilder, first: &Key, last: &Key) -> Transact
 
 /// Returns the batch size to retry with after a transaction of `keys` keys exceeded a limit.
 /// Returns `error` for other failures, or if the batch cannot shrink.
-fn halved(keys: usize, error: Error) -> Result<u32, Error> {
+pub(super) fn halved(keys: usize, error: Error) -> Result<u32, Error> {
     let half = u32::try_from(keys / 2).ok().filter(|half| *half > 0);
     half.filter(|_| error.reason() == Some(Reason::LimitExceeded)).ok_or(error)
 }

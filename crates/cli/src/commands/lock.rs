@@ -4,6 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result};
 use quorate_client::{Lock, LockError, Session, SessionOptions};
+use quorate_core::internal::LOCKS;
 use tokio::sync::watch;
 
 use super::{Context, leased::Leased};
@@ -12,9 +13,6 @@ use crate::{
     failure::{Exit, Failure},
     signals::StopSignal,
 };
-
-/// The key prefix of all locks.
-const PREFIX: &str = "lock/";
 
 /// Acquires the lock, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
@@ -60,7 +58,7 @@ async fn under_lock(
 }
 
 async fn acquire(session: &Session, args: &Args) -> Result<Lock, LockError> {
-    let name = format!("{PREFIX}{}", args.name);
+    let name = format!("{LOCKS}{}", args.name);
     match args.wait {
         None => session.lock(&name).await,
         Some(Duration::ZERO) => {
@@ -74,7 +72,7 @@ fn not_taken(context: &Context, args: &Args, error: &LockError) -> anyhow::Error
     match error {
         LockError::Timeout => {
             let message = format!("lock {} is held by another client", args.name);
-            let key = format!("{PREFIX}{}/", args.name);
+            let key = format!("{LOCKS}{}/", args.name);
             Failure::rejected(message)
                 .hint(format!("`quorate kv list {key}` shows its holder and its waiters"))
                 .into()

@@ -18,6 +18,7 @@ mod follow;
 mod health;
 mod history;
 mod import;
+mod input;
 mod kv;
 mod leased;
 mod lock;

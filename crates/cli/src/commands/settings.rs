@@ -3,7 +3,8 @@
 use anyhow::Result;
 use quorate_client::Consistency;
 use quorate_core::{
-    Key, KeyRange, Kind, Name, Record, duration,
+    Key, KeyRange, Kind, Name, Record,
+    internal::parse_named,
     setting::{SETTINGS, SettingDefinition, definition},
 };
 
@@ -69,12 +70,9 @@ async fn show(context: &Context, name: &Name, consistency: Consistency) -> Resul
 
 async fn set(context: &Context, name: &Name, value: &str) -> Result<()> {
     let setting = known(name)?;
-    // Durations may be given with a unit.
-    let with_unit = duration::millis(value, 1).filter(|_| setting.name.contains("_ms"));
-    let number = match with_unit {
-        Some(millis) => setting.parse(&millis.to_string()),
-        None => setting.parse(value),
-    };
+    let number = parse_named(setting.name, value)
+        .map_err(|rule| Failure::usage(format!("{name}: {rule}")))?;
+    let number = setting.parse(&number.to_string());
     let number = number.map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     let call = context.client()?.put(Key::setting(name), number.to_string());
     let written = call.await.map_err(|error| context.explain(&error))?;

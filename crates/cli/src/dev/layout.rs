@@ -105,6 +105,11 @@ impl Layout {
         }
         let members = (1..=MEMBERS).map(|id| Member::load(&dir, id)).collect::<Result<Vec<_>>>()?;
         members.iter().try_for_each(|member| check_free(&member.config.listen))?;
+        if members.iter().any(|member| member.config.log != Default::default()) {
+            crate::output::note(
+                "warning: `dev` ignores log.filter and log.format: use --log and --log-format",
+            );
+        }
         let has_tls = members.iter().any(|member| member.server.security.files().is_some());
         if tls && !has_tls {
             let message = format!("the cluster in {} has no TLS", dir.display());
@@ -174,19 +179,24 @@ impl Member {
         // The directory may have been moved since the file was written.
         config.node.data_dir = dir.join(format!("node{id}"));
         if server.security.files().is_some() {
-            server.security = Certificates::of(dir).server(id, MEMBERS);
+            let (here, set) = (Certificates::of(dir).server(id, MEMBERS), &mut server.security);
+            for (path, here) in [
+                (&mut set.ca, here.ca),
+                (&mut set.certificate, here.certificate),
+                (&mut set.key, here.key),
+            ] {
+                if !path.exists() {
+                    *path = here;
+                }
+            }
         }
         Ok(Self { config, server, file })
     }
 
     /// Returns the member's complete configuration.
     pub(super) fn server(&self) -> ServerConfig {
-        let mut server = ServerConfig::from(self.config.clone());
-        server.security = self.server.security.clone();
-        server.etcd = self.server.etcd;
-        server.silence_ms_max = self.server.silence_ms_max;
-        server.memory_bytes = self.server.memory_bytes;
-        server.webhook_request = self.server.webhook_request.clone();
+        let mut server = self.server.clone();
+        server.config = self.config.clone();
         server
     }
 

@@ -51,7 +51,7 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the cluster may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default log filter. It is quiet because the printed events already show what happens.
-const LOG_DEFAULT: &str = "warn";
+const LOG_DEFAULT: &str = "warn,quorate_node::service::slow=off";
 
 /// The event that a worker's process has exited.
 #[derive(serde::Serialize)]

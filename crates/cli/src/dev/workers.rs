@@ -7,7 +7,7 @@ use std::{io, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, Result};
 use quorate_client::{Client, network_file};
-use quorate_core::{Name, Record};
+use quorate_core::{Name, Record, internal::network_key};
 use serde::Serialize;
 use tokio::{
     process::{Child, ChildStdin, Command},
@@ -135,10 +135,10 @@ impl Counts {
     pub(super) async fn read(client: &Client) -> Option<Self> {
         let (network, count, shop) = (sample::NETWORK, sample::COUNT, sample::SHOP);
         // Read the offset first, so that the counts include every visit up to it.
-        let visits = number(client, format!("networks/{network}/position/{shop}")).await?;
+        let visits = number(client, network_key(&network, format_args!("position/{shop}"))).await?;
         let mut counted = [0; 4];
         for (counted, category) in counted.iter_mut().zip(sample::CATEGORIES) {
-            let key = format!("networks/{network}/state/{count}/{category}");
+            let key = network_key(&network, format_args!("state/{count}/{category}"));
             *counted = number(client, key).await.unwrap_or(0);
         }
         Some(Self { event: "counted", visits, counted })

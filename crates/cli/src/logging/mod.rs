@@ -15,12 +15,19 @@ use anyhow::Result;
 use tracing_subscriber::{
     EnvFilter,
     field::RecordFields,
+    filter::LevelFilter,
     fmt::format::{DefaultFields, FormatFields, Writer},
+    layer::SubscriberExt as _,
+    reload,
+    util::SubscriberInitExt as _,
 };
 
 use self::writer::LogWriter;
 use crate::{args::LogFormat, failure::Failure, output::escape};
 
+type Formatter = Box<dyn tracing::Subscriber + Send + Sync>;
+
+static FILTER: OnceLock<reload::Handle<EnvFilter, Formatter>> = OnceLock::new();
 static WRITER: OnceLock<LogWriter> = OnceLock::new();
 
 /// Installs the process's log writer. Call it once per process.
@@ -28,26 +35,56 @@ static WRITER: OnceLock<LogWriter> = OnceLock::new();
 /// # Errors
 /// Fails with a usage [`Failure`] if the filter is invalid.
 pub(crate) fn install(filter: &str, format: LogFormat) -> Result<()> {
-    let parsed = EnvFilter::try_new(with_quiet_library(filter)).map_err(|error| {
-        Failure::usage(format!("log filter {filter:?}: {error}")).hint(
-            "levels are error, warn, info, debug, trace; for instance info,quorate_node=debug",
-        )
-    })?;
-    // The NATS client traces the protocol, credentials included.
-    let parsed = parsed.add_directive("async_nats::connection=off".parse()?);
+    let parsed = parse_filter(filter)?;
     let writer = LogWriter::start(io::stderr())?;
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(parsed)
+        .with_max_level(LevelFilter::TRACE)
         .with_writer(WRITER.get_or_init(|| writer).clone())
         // The subscriber would print its internal errors to standard error, and panic if that is
         // closed.
         .log_internal_errors(false)
         .with_ansi(io::stderr().is_terminal());
-    let installed = match format {
-        LogFormat::Text => builder.fmt_fields(EscapedFields).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    let subscriber: Formatter = match format {
+        LogFormat::Text => Box::new(builder.fmt_fields(EscapedFields).finish()),
+        LogFormat::Json => Box::new(builder.json().flatten_event(true).finish()),
     };
-    installed.map_err(|error| anyhow::anyhow!("cannot install the log writer: {error}"))
+    let (filter, handle) = reload::Layer::new(parsed);
+    FILTER.get_or_init(|| handle);
+    subscriber
+        .with(filter)
+        .try_init()
+        .map_err(|error| anyhow::anyhow!("cannot install the log writer: {error}"))
+}
+
+/// Parses a log filter.
+///
+/// # Errors
+/// Fails with a usage [`Failure`] if it is invalid.
+pub(crate) fn parse_filter(filter: &str) -> Result<EnvFilter> {
+    // A misspelt level counts as the name of a module, which must not silence errors.
+    let levels: Vec<_> = ["error"]
+        .into_iter()
+        .chain(
+            filter
+                .split(',')
+                .map(|it| if it.eq_ignore_ascii_case("warning") { "warn" } else { it }),
+        )
+        .collect();
+    let parsed = EnvFilter::try_new(with_quiet_library(&levels.join(","))).map_err(|error| {
+        Failure::usage(format!("log filter {filter:?}: {error}")).hint(
+            "levels are error, warn, info, debug, trace; for instance info,quorate_node=debug",
+        )
+    })?;
+    // The NATS client traces the protocol, credentials included.
+    Ok(parsed.add_directive("async_nats::connection=off".parse()?))
+}
+
+/// Replaces the filter of the installed log writer.
+///
+/// # Errors
+/// Fails if a panic has poisoned the filter.
+pub(crate) fn set_filter(filter: EnvFilter) -> Result<()> {
+    Ok(FILTER.get().map_or(Ok(()), |handle| handle.reload(filter))?)
 }
 
 /// Formats the message and fields of an event or span on one line, without control characters.

@@ -3,7 +3,11 @@
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
 use quorate_client::Caller;
-use quorate_json::values::{AccountRow, RoleRow};
+use quorate_json::{
+    time::rfc3339,
+    values::{AccountRow, RoleRow, TokenRow},
+};
+use quorate_proto::v1::ListTokenUsesResponse;
 use serde::Serialize;
 
 use super::{
@@ -20,11 +24,52 @@ impl Row for RoleRow {
     }
 }
 
-impl Row for AccountRow {
+/// An account, with the last use of each token.
+#[derive(Debug, Serialize)]
+pub(crate) struct UsedAccountRow {
+    name: String,
+    roles: Vec<String>,
+    tokens: Vec<UsedToken>,
+}
+
+#[derive(Debug, Serialize)]
+struct UsedToken {
+    #[serde(flatten)]
+    token: TokenRow,
+    last_used: Option<String>,
+    /// The latest start of a member. Uses before it may be missing.
+    observed_since: Option<String>,
+}
+
+impl UsedAccountRow {
+    /// Adds the uses that the members have reported.
+    pub(crate) fn new(account: AccountRow, reports: &[ListTokenUsesResponse]) -> Self {
+        let AccountRow { name, roles, tokens } = account;
+        let used = |token: TokenRow| {
+            let uses = reports
+                .iter()
+                .flat_map(|it| &it.uses)
+                .filter(|it| it.account == name && it.id == token.id);
+            let last_used = uses.map(|it| it.used_ms).max().map(rfc3339);
+            let observed_since = reports.iter().map(|it| it.since_ms).max().map(rfc3339);
+            UsedToken { token, last_used, observed_since }
+        };
+        Self { tokens: tokens.into_iter().map(used).collect(), name, roles }
+    }
+}
+
+impl Row for UsedAccountRow {
     const COLUMNS: &'static [Column] = &[Left("ACCOUNT"), Text("ROLES"), Text("TOKENS")];
 
     fn cells(&self) -> Vec<String> {
-        let tokens = self.tokens.iter().map(|it| format!("{} until {}", it.id, &it.ends[..10]));
+        let tokens = self.tokens.iter().map(|it| {
+            let used = match (&it.last_used, &it.observed_since) {
+                (Some(at), _) => format!(" (last used {}Z)", &at[..19]),
+                (None, Some(at)) => format!(" (unused since {}Z)", &at[..19]),
+                (None, None) => String::new(),
+            };
+            format!("{} until {}{used}", it.token.id, &it.token.ends[..10])
+        });
         vec![self.name.clone(), listed(&self.roles), listed(&tokens.collect::<Vec<_>>())]
     }
 }
@@ -72,7 +117,6 @@ fn listed(all: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_json::values::TokenRow;
 
     use super::*;
 
@@ -81,7 +125,7 @@ mod tests {
         let token = TokenRow { id: "t".into(), ends: "1970-01-01T00:00:00.000Z".into() };
         let account =
             AccountRow { name: "web".into(), roles: vec!["r".into()], tokens: vec![token] };
-        assert_eq!(account.cells(), ["web", "r", "t until 1970-01-01"]);
+        assert_eq!(UsedAccountRow::new(account, &[]).cells(), ["web", "r", "t until 1970-01-01"]);
     }
 
     #[test]

@@ -33,9 +33,9 @@ const BAR: u64 = 24;
 const LAYOUT: &[Column] =
     &[Left("PARTITION"), Right("PROCESSES"), Right("LOAD NOW"), Right("LOAD AFTER"), Left("")];
 const PROCESS_MOVES: &[Column] =
-    &[Left("PROCESS"), Left("FROM"), Left("TO"), Right("GAIN"), Prose("WHY")];
+    &[Left("PROCESS"), Left("FROM"), Left("TO"), Right("TRAFFIC"), Prose("WHY")];
 const MOVES: &[Column] =
-    &[Right("WAVE"), Left("PARTITION"), Left("FROM"), Left("TO"), Right("GAIN"), Prose("WHY")];
+    &[Right("STEP"), Left("PARTITION"), Left("FROM"), Left("TO"), Right("TRAFFIC"), Prose("WHY")];
 const REJECTED: &[Column] = &[Left("CANNOT PLACE"), Prose("WHY")];
 const WORKERS: &[Column] = &[
     Left("WORKER"),
@@ -78,7 +78,7 @@ pub(crate) fn network_text(plan: &NetworkPlan) -> String {
                 one.process.to_string(),
                 one.from.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string),
                 one.to.to_string(),
-                one.gain.to_string(),
+                traffic_change(one.gain),
                 one.reason.to_string(),
             ]);
         }
@@ -131,7 +131,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
                 one.partition.to_string(),
                 text::or_dash(one.from.as_ref().map(|name| name.as_str())),
                 one.to.to_string(),
-                one.gain.to_string(),
+                traffic_change(one.gain),
                 why(one),
             ]);
         }
@@ -234,6 +234,15 @@ fn other_cells(other: &Alternative, is_wanting: bool) -> Vec<String> {
 }
 
 /// The magnitude of a rate in bytes per second, such as `1.5 MiB/s`.
+/// Formats a gain as the change of the traffic.
+fn traffic_change(gain: i64) -> String {
+    match gain {
+        0 => "same".to_owned(),
+        1.. => format!("-{}", byte_rate(gain)),
+        _ => format!("+{}", byte_rate(gain)),
+    }
+}
+
 fn byte_rate(rate: i64) -> String {
     format!("{}/s", size(rate.unsigned_abs()))
 }

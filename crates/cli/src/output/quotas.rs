@@ -11,6 +11,23 @@ use super::{
     Row,
 };
 
+/// The keys below a prefix, without those that another row counts.
+#[derive(Debug, Serialize)]
+pub(crate) struct UsageRow {
+    pub(crate) prefix: String,
+    pub(crate) keys: u64,
+    pub(crate) used_bytes: u64,
+}
+
+impl Row for UsageRow {
+    const COLUMNS: &'static [Column] = &[Left("PREFIX"), Right("KEYS"), Right("USED")];
+
+    fn cells(&self) -> Vec<String> {
+        let prefix = if self.prefix.is_empty() { "(no prefix)" } else { &self.prefix };
+        vec![prefix.to_owned(), self.keys.to_string(), size(self.used_bytes)]
+    }
+}
+
 /// A quota and its usage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct QuotaRow {

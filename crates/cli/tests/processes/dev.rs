@@ -28,7 +28,23 @@ fn data_survives_with_a_directory() {
     in_use(path);
     assert!(first.running.stop().success());
 
+    for member in first.members() {
+        let file = member["config"].as_str().unwrap();
+        let text = std::fs::read_to_string(file)
+            .unwrap()
+            .replace("[listen]", "[listen]\nhttp_names = ['shop.test']");
+        std::fs::write(file, text).unwrap();
+    }
     let second = Cluster::start_with(&["--dir", path]);
+    let http = second.member(1)["metrics"]
+        .as_str()
+        .unwrap()
+        .trim_start_matches("http://")
+        .trim_end_matches("/metrics");
+    let mut stream = std::net::TcpStream::connect(http).unwrap();
+    std::io::Write::write_all(&mut stream, b"GET /v1 HTTP/1.0\r\nHost: shop.test\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(stream).unwrap();
+    assert!(response.starts_with("HTTP/1.0 200"), "the files' keys apply: {response}");
     assert_eq!(second.endpoints, first.endpoints);
     assert_eq!(second.run(&["kv", "get", "a"]).text(0), "kept\n");
 }

@@ -30,6 +30,37 @@ fn a_ttl_is_validated_shown_and_cleared_by_a_later_put() {
     cluster.run(&["kv", "expiry", "a"]).fails(3, &["with a TTL"]);
 }
 
+#[test]
+fn an_export_is_imported_whole_and_a_bad_file_writes_nothing() {
+    let cluster = Cluster::start();
+    let mut file: String = (0..1_200)
+        .map(|it| format!("{{\"key\":\"a/{it:04}\",\"value\":\"é\\n{it}\"}}\n"))
+        .collect();
+    file.push_str("{\"key_base64\":\"YS//\",\"value_base64\":\"/wA=\"}\n");
+    cluster
+        .run_with(&["kv", "import"], format!("{file}{{\"key\":\"a/x\"").as_bytes())
+        .fails(2, &["line 1202", "nothing was written"]);
+    let large = format!("{file}{}", json!({ "key": "a/x", "value": "v".repeat(2 << 20) }));
+    cluster
+        .run_with(&["kv", "import"], large.as_bytes())
+        .fails(2, &["line 1202", "value_bytes_max"]);
+    assert_eq!(cluster.run(&["kv", "export", "a/"]).text(0), "");
+    let from_windows = format!("\u{feff}{}", file.replace('\n', "\r\n"));
+    assert_eq!(
+        cluster.run_with(&["kv", "import"], from_windows.as_bytes()).text(0),
+        "imported 1201 keys\n"
+    );
+    cluster.run(&["kv", "put", "b/1", "x", "--ttl", "1h"]).text(0);
+    assert_eq!(cluster.run(&["kv", "export", "a/"]).text(0), file);
+
+    let expiring = cluster.run(&["kv", "export", "b/"]).text(0).replace("b/1", "b/2");
+    cluster.run_with(&["kv", "import"], expiring.as_bytes()).text(0);
+    cluster.run(&["kv", "expiry", "b/2"]).text(0);
+    let usage: Vec<_> =
+        cluster.json(&["kv", "usage"]).iter().map(|it| json!([it["prefix"], it["keys"]])).collect();
+    assert_eq!(usage, [json!(["a/", 1_201]), json!(["b/", 2])]);
+}
+
 fn put_and_get(cluster: &Cluster) {
     assert_eq!(cluster.run(&["kv", "put", "a/1", "one"]).text(0), "written at revision 2\n");
     assert_eq!(cluster.run(&["kv", "get", "a/1"]).text(0), "one\n");

@@ -21,6 +21,7 @@ mod member;
 mod messages;
 mod network;
 mod offline;
+mod operator;
 mod pipelining;
 mod plan;
 mod policies;

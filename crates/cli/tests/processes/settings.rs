@@ -34,7 +34,7 @@ fn settings_are_listed_changed_and_reset() {
     let wrong = ["settings", "set", "balance_enabled", "2"];
     cluster.run(&wrong).fails(2, &["balance_enabled: must be from 0 to 1"]);
     let wrong = ["settings", "set", "balance_enabled", "yes"];
-    cluster.run(&wrong).fails(2, &["must be a whole number"]);
+    cluster.run(&wrong).fails(2, &["must be true or false"]);
     cluster.run(&["settings", "get", "no_such"]).fails(3, &["no setting no_such"]);
 }
 

@@ -12,6 +12,7 @@ use quorate_core::{
     Name, Resources,
     amount::{self, InvalidAmount},
     duration,
+    internal::parse_bytes,
     network::RESOURCES_MAX,
 };
 
@@ -207,6 +208,12 @@ impl<'d, 'p> Field<'d, 'p> {
         let Value::Text(text) = &self.node.value else { return self.integer(min, max) };
         let millis = duration::millis(text, 1).ok_or_else(|| self.invalid(duration::RULE))?;
         self.within(millis.into(), min, max)
+    }
+
+    /// Reads bytes in `min..=max`, given as an integer or as a size with a unit.
+    pub(super) fn bytes(&self, min: u64, max: u64) -> Result<u64, Invalid> {
+        let Value::Text(text) = &self.node.value else { return self.integer(min, max) };
+        self.within(parse_bytes(text).map_err(|rule| self.invalid(rule))?.into(), min, max)
     }
 
     fn within(&self, number: i128, min: u64, max: u64) -> Result<u64, Invalid> {

@@ -1,55 +1,4 @@
-//! Parses Quorate's own TOML format.
-//!
-//! ```toml
-//! [policy]                      # optional, and so are all of its keys
-//! partitions = 4                # absent: one per share, or the coordinator's choice
-//! strategy = "multilevel"       # absent: the coordinator's choice
-//! shares = [4, 2, 1, 1]         # one per partition, each at least 1; absent: all alike
-//! pool = "batch"                # of which partitions require what they need; absent: of none
-//! tenant = "reports"            # for whom that counts; both or neither
-//! wait_for_grant = true         # partitions start once the pool has granted what they need; absent: at once
-//! scale_target_ppm = 600_000    # the load to which processes are scaled; absent: as the settings say
-//! dead_letter_overflow = "block"   # wait when a dead-letter queue is full; absent: "drop"
-//!
-//! [ownership]                   # optional, and so are all of its keys; durations up to an hour
-//! restart_grace_ms = "30s"      # a partition waits for an owner that restarts; absent: it fails over at once
-//! warm_up_ms = "1m"             # a move waits for its target to be ready; absent: it does not
-//! standbys = 1                  # workers that follow the owner of each partition; absent: none
-//! release_deadline_ms = "2m"    # an owner that takes longer to release is evicted; absent: never
-//! spread = "required"           # anti-affinity groups never share a zone; absent: "preferred"
-//!
-//! [connection]                  # optional, and so are all of its keys: the settings say what is absent
-//! attempts_max = 5              # retries in a row; then it has failed
-//! backoff_ms = 200              # the first back-off, in milliseconds or as "200ms",
-//! backoff_factor_percent = 150  # what each is of the one before,
-//! backoff_ms_max = 5_000        # and the longest
-//! connect_timeout_ms = 3_000    # it must be up so soon
-//! request_timeout_ms = 10_000   # what is sent must be answered so soon
-//! messages_in_flight_max = 256  # under way, not acknowledged yet
-//! bytes_in_flight_max = 1_048_576
-//!
-//! [[processes]]                 # at least one
-//! id = "parse"                  # unique, a name
-//! component = "json-parser"     # what runs: 1 to 256 bytes
-//! needs = { cpu = 0.5, memory = "256MiB", gpu = 1 }   # per instance; absent: 0
-//! parallelism = { min = 2, max = 8 }    # or one number; absent: 1
-//! requires = { zone = "a" }     # labels of the worker; absent: none
-//! affinity = "parsing"          # together with all of the same group; absent: none
-//! anti_affinity = "sources"     # with none of the same group; absent: none
-//! config = { least = 3 }        # handed to the component; absent: nothing
-//! attempts = 5                  # for a message that makes it crash; absent: as the worker has it
-//! scale_target_ppm = 500_000    # the load to which it is scaled; absent: as the policy says
-//! timeout_ms = 30_000           # time limit for one call of its handler, or "30s"; absent: none
-//! shards = 4                    # its keys are divided into this many shards, or "auto"; absent: 1
-//! state_ttl_ms = "7d"           # time to live of a key's state; absent: unlimited
-//!
-//! [[connections]]               # optional; at most one per ordered pair
-//! from = "ingest"
-//! to = "parse"
-//! rate = 1000000                # bytes per second; absent: 0
-//! port = "high"                 # from which port of the sender; absent: "out"
-//! share = "key"                 # one of the port's edges gets a message, by its key; absent: "copy"
-//! ```
+//! Reads Quorate's own format. `docs/reference/network-file.md` lists its keys.
 //!
 //! Invariant: unknown keys are rejected at every level.
 
@@ -153,6 +102,7 @@ fn connection(field: &Field<'_, '_>) -> Result<ConnectionPolicy, Invalid> {
             let (min, max) = ConnectionPolicy::bounds(name);
             let value = match name.contains("_ms") {
                 true => field.millis(min, max)?,
+                false if name.contains("bytes") => field.bytes(min, max)?,
                 false => field.integer(min, max)?,
             };
             policy.field_mut(name).into_iter().for_each(|it| *it = value);
@@ -372,7 +322,7 @@ fn connections(
         let to = processes.named_by(&field.required("to")?)?;
         let rate = match field.optional("rate")? {
             Some(rate) => {
-                let bytes = rate.integer(0, u64::MAX)?;
+                let bytes = rate.bytes(0, u64::MAX)?;
                 let sum = total.checked_add(bytes);
                 total = sum.ok_or_else(|| rate.invalid(RATES_OVERFLOW))?;
                 bytes

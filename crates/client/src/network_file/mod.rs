@@ -1,6 +1,6 @@
 //! Parses network files, handwritten or generated, into a [`NetworkSpec`].
 //!
-//! There are two formats: Quorate's own TOML (`from_toml` documents its keys; samples are in
+//! There are two formats: Quorate's own TOML (`docs/reference/network-file.md`; samples are in
 //! `config/networks`) and WfFormat, the JSON of recorded scientific workflows. This module also
 //! reads files of hypothetical workers to plan a network on.
 //!

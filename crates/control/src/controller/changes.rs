@@ -1,6 +1,6 @@
 //! Iteration over the changes since a given revision. Pure.
 
-use quorate_core::{Key, Kind, Record, Revision, State};
+use quorate_core::{Key, Kind, Record, Revision, State, internal::NETWORKS};
 
 /// A changed record with its previous and new value.
 pub(super) struct Changed<'a> {
@@ -33,6 +33,6 @@ pub(super) fn since(state: &State, seen: Revision) -> Option<impl Iterator<Item 
 /// Returns whether a key may be that of a network's options.
 pub(super) fn is_options(key: &Key) -> bool {
     key.kind == Kind::Entry
-        && key.bytes.starts_with(b"networks/")
+        && key.bytes.starts_with(NETWORKS.as_bytes())
         && key.bytes.ends_with(b"/options")
 }

@@ -18,7 +18,6 @@ use crate::{
     link::LinkCommand,
     policy::PolicyCommand,
     pool::Holder,
-    quota::QuotaId,
     record::{Entry, Record},
 };
 
@@ -31,7 +30,7 @@ pub struct Need {
     pub(super) area: Area,
     /// The records that are accessed. `None` if the access concerns the area and no particular
     /// records.
-    pub(super) range: Option<KeyRange>,
+    pub(crate) range: Option<KeyRange>,
 }
 
 impl Need {
@@ -156,7 +155,7 @@ impl Command {
             Self::RequestAllocation(command) => command.holder.needs(Key::pool(&command.pool)),
             Self::ReleaseAllocation { id, epoch: _ } => one(Write, Key::allocation(id)),
             Self::SetAccess(_) => (vec![Need::of_area(Admin, Area::Access)], vec![]),
-            Self::SetQuota(command) => (vec![Need::of_area(Admin, command.id.area())], vec![]),
+            Self::SetQuota(command) => (vec![Need::of_area(Admin, command.area())], vec![]),
             Self::Evict(Eviction::Worker(name)) => one(Admin, Key::worker(name)),
             Self::Etcd(command) => (command.needs(), vec![]),
             Self::Policy(command) => command.needs(),
@@ -290,21 +289,6 @@ impl Transaction {
 /// Returns the right required to change records of `kind`: `Write` for keys, otherwise `Admin`.
 fn change(kind: Kind) -> Right {
     if kind.area() == Area::Keys { Right::Write } else { Right::Admin }
-}
-
-impl QuotaId {
-    /// Returns the area whose administrators may set this quota.
-    fn area(&self) -> Area {
-        match self {
-            Self::Store | Self::Prefix(_) | Self::Floor => Area::Settings,
-            Self::Memory(_)
-            | Self::Disk(_)
-            | Self::Backup
-            | Self::Refusal(_)
-            | Self::Presence(_)
-            | Self::Excluded(_) => Area::Members,
-        }
-    }
 }
 
 impl LoadId {

@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use super::Need;
-use crate::{key::KeyRange, name::Name};
+use crate::{key::KeyRange, name::Name, reserved::NETWORKS};
 
 named_enums! {
     /// An access level. Each right includes the preceding ones.
@@ -56,9 +56,6 @@ pub struct Permission {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidPermission(String);
-
-/// The prefix of keys that belong to networks. It is followed by the network name and a slash.
-const NETWORKS: &str = "networks/";
 
 /// Maximum length of `Permission::names`, in bytes.
 const NAMES_BYTES_MAX: usize = 1_024;

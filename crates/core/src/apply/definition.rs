@@ -23,6 +23,7 @@ use crate::{
     record::{Entry, Network, NetworkSpec, Record},
     rejection::Rejection,
     reply::Reply,
+    reserved::NETWORKS,
     state::State,
 };
 
@@ -118,7 +119,7 @@ pub(super) fn authorize(
 
 /// Returns `NETWORK` if `key` is the entry `networks/NETWORK` + `suffix`.
 fn network_of(key: &Key, suffix: &[u8]) -> Option<Name> {
-    let name = key.bytes.strip_prefix(b"networks/")?.strip_suffix(suffix)?;
+    let name = key.bytes.strip_prefix(NETWORKS.as_bytes())?.strip_suffix(suffix)?;
     Name::new(str::from_utf8(name).ok()?).ok().filter(|_| key.kind == Kind::Entry)
 }
 

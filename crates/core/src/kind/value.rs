@@ -14,7 +14,7 @@ use crate::{
     access::AccountName,
     alert::AlertId,
     id::{MemberId, SessionId},
-    key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
+    key::{AllocationId, Key, KeyRange, LoadId},
     name::Name,
     record::Record,
     state::State,
@@ -65,7 +65,7 @@ macro_rules! text_ids {
     };
 }
 
-text_ids! { AccountName AlertId AllocationId ConnectionId LoadId MemberId PartitionId SessionId }
+text_ids! { AccountName AlertId AllocationId LoadId MemberId SessionId }
 
 impl RecordId for Name {
     fn from_key(bytes: &Bytes) -> Option<Self> {
@@ -73,7 +73,7 @@ impl RecordId for Name {
     }
 
     fn to_key(&self) -> Bytes {
-        self.to_string().into()
+        Bytes::copy_from_slice(self.as_str().as_bytes())
     }
 }
 

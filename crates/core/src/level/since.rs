@@ -3,9 +3,9 @@
 //! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_DISKS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PRESENCE,
-    WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
+    WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS,
+    WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -17,7 +17,6 @@ use crate::{
     plan::Basis,
     policy::PolicyCommand,
     pool::Holder,
-    quota::QuotaId,
     setting::{self, SETTINGS},
 };
 
@@ -79,7 +78,7 @@ impl Command {
             Self::ReportThroughput { seen: _ } => WITH_THROUGHPUT,
             Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
             Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
-            Self::SetQuota(command) => command.id.since(),
+            Self::SetQuota(command) => command.since(),
             Self::Evict(_) => WITH_EVICTIONS,
             Self::Etcd(_) => WITH_ETCD,
             Self::Policy(command) => command.since(),
@@ -163,16 +162,6 @@ impl Guard {
 impl Basis {
     fn since(&self) -> Level {
         newest(self.records.iter().map(|(key, _)| key.kind.since()))
-    }
-}
-
-impl QuotaId {
-    fn since(&self) -> Level {
-        match self {
-            Self::Store | Self::Prefix(_) | Self::Memory(_) | Self::Floor => WITH_QUOTAS,
-            Self::Disk(_) | Self::Backup | Self::Refusal(_) => WITH_DISKS,
-            Self::Presence(_) | Self::Excluded(_) => WITH_PRESENCE,
-        }
     }
 }
 

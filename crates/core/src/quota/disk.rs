@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 
 use imbl::OrdMap;
 
-use super::{QuotaId, default_quota, set_quota};
+use super::{default_quota, facts::refuse_write};
 use crate::{
     apply::changes_of,
     command::{Command, Operation, Origin},
@@ -137,7 +137,7 @@ pub fn disk_refusal(state: &State, command: &Command, origin: &Origin) -> Option
         Ok(changes) => disk.bytes == DiskBudget::EXHAUSTED && !changes.is_empty(),
         Err(rejection) => is_disk_rule(&rejection.rule),
     };
-    is_refused.then(|| set_quota(QuotaId::Refusal(disk.member), Some(bytes)))
+    is_refused.then(|| refuse_write(disk.member, bytes))
 }
 
 fn budgets(reports: &OrdMap<MemberId, u64>) -> impl Iterator<Item = DiskBudget> {

@@ -13,7 +13,7 @@
 
 pub(crate) mod disk;
 mod enforce;
-pub(crate) mod roster;
+pub(crate) mod facts;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -24,13 +24,13 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::facts::QuotaId;
+pub use self::usage::record_bytes;
 use self::{disk::DiskBudget, usage::Usage};
 use crate::{
-    command::Command,
     id::{MemberId, Revision},
     internal_records::InternalRecords,
     key::{Key, KeyRange, Kind},
-    kind::RecordId,
     name::Name,
     record::{Member, MemberState, Record, Versioned},
     rejection::Rejection,
@@ -55,37 +55,14 @@ const PREFIXES_MAX: u64 = 10_000;
 /// The largest limit: 1 PiB. Sums of limits cannot overflow, and JSON represents them exactly.
 const LIMIT_BYTES_MAX: u64 = 1 << 50;
 
-/// The subject of a limit or of a member's report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QuotaId {
-    /// The whole store. Overrides the default.
-    Store,
-    /// The entries whose keys start with this text.
-    Prefix(String),
-    /// The memory of a member, as it reported it.
-    Memory(MemberId),
-    /// The compaction floor of etcd's API. Its value is a revision, which compaction raises.
-    Floor,
-    /// The disk budget of a voter, as it reported it.
-    Disk(MemberId),
-    /// When the last complete backup was taken, in milliseconds since 1970.
-    Backup,
-    /// Never stored: stands in for a write of this size that this member's disk cannot take.
-    Refusal(MemberId),
-    /// A member's encoded [`roster::Presence`].
-    Presence(MemberId),
-    /// A marker for a member that was permanently removed.
-    Excluded(MemberId),
-}
-
-/// A limit in bytes.
+/// The stored number of a limit or a report. `facts` gives it its meaning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaLimit(u64);
 
 /// The payload of [`Command::SetQuota`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetQuota {
-    pub(crate) id: QuotaId,
+    id: QuotaId,
     bytes: Option<u64>,
 }
 
@@ -129,12 +106,6 @@ struct PrefixQuota {
     usage: Usage,
 }
 
-/// Returns the command that sets a limit, or removes it if `bytes` is `None`.
-#[must_use]
-pub fn set_quota(id: QuotaId, bytes: Option<u64>) -> Command {
-    Command::SetQuota(SetQuota { id, bytes })
-}
-
 /// The store's quota and usage.
 #[must_use]
 pub fn store_quota(state: &State) -> QuotaUsage {
@@ -158,16 +129,26 @@ pub fn prefix_quotas(state: &State) -> impl Iterator<Item = QuotaUsage> {
     })
 }
 
-/// The memory that a member has reported, in bytes.
-#[must_use]
-pub fn reported_memory(state: &State, member: MemberId) -> Option<u64> {
-    state.quotas.memory.get(&member).copied()
-}
-
-/// When the last complete backup was taken, in milliseconds since 1970.
-#[must_use]
-pub fn last_backup_ms(state: &State) -> Option<u64> {
-    state.quotas.backup_ms
+/// Checks that a member with this much memory can hold the data. One that is about as large as the smallest voter
+/// always passes, so a full cluster can replace its machines.
+///
+/// # Errors
+/// Fails with a human-readable reason if the memory is too small.
+pub fn check_memory(state: &State, memory: u64) -> Result<(), String> {
+    let Some((smallest, _)) = state.quotas.smallest else { return Ok(()) };
+    // An administrator who sets the quota has chosen a smaller margin.
+    let capacity = state.quotas.store_bytes_max.map_or(default_quota(memory), |_| memory / 2);
+    let used = state.store_usage().total();
+    if used <= capacity || memory >= smallest - smallest / 8 {
+        return Ok(());
+    }
+    let [memory, capacity, smallest] = [memory, capacity, smallest].map(|bytes| bytes >> 20);
+    Err(format!(
+        "its {memory} MiB of memory hold {capacity} MiB of data, but the store has {} MiB: give it \
+         more memory (node.memory_bytes, or its container's limit); the smallest voter has \
+         {smallest} MiB",
+        used.div_ceil(1 << 20)
+    ))
 }
 
 impl SetQuota {
@@ -373,34 +354,4 @@ impl Quotas {
 fn default_quota(memory: u64) -> u64 {
     let spare = memory.saturating_sub(BASE_MEMORY_BYTES);
     (spare / MEMORY_PER_STORE_BYTE).max(memory / MEMORY_PER_STORE_BYTE_MAX)
-}
-
-impl RecordId for QuotaId {
-    fn from_key(bytes: &Bytes) -> Option<Self> {
-        match str::from_utf8(bytes).ok()?.split_once(':')? {
-            ("store", "") => Some(Self::Store),
-            ("floor", "") => Some(Self::Floor),
-            ("prefix", prefix) if !prefix.is_empty() => Some(Self::Prefix(prefix.to_owned())),
-            ("memory", member) => MemberId::parse(member).map(Self::Memory),
-            ("disk", member) => MemberId::parse(member).map(Self::Disk),
-            ("presence", member) => MemberId::parse(member).map(Self::Presence),
-            ("excluded", member) => MemberId::parse(member).map(Self::Excluded),
-            ("backup", "") => Some(Self::Backup),
-            _ => None,
-        }
-    }
-
-    fn to_key(&self) -> Bytes {
-        match self {
-            Self::Store => "store:".into(),
-            Self::Floor => "floor:".into(),
-            Self::Prefix(prefix) => format!("prefix:{prefix}").into(),
-            Self::Memory(member) => format!("memory:{member}").into(),
-            Self::Disk(member) => format!("disk:{member}").into(),
-            Self::Presence(member) => format!("presence:{member}").into(),
-            Self::Excluded(member) => format!("excluded:{member}").into(),
-            Self::Backup => "backup:".into(),
-            Self::Refusal(member) => format!("refusal:{member}").into(),
-        }
-    }
 }

@@ -2,10 +2,11 @@
 
 use proptest::prelude::*;
 
+use super::facts::*;
 use super::*;
 use crate::{
-    Call, Entry, Grant, Guard, Identity, Level, Operation, Origin, Reason, Request, RestoreEpoch,
-    Serial, SessionId, Stamp, Transaction, apply, apply_request,
+    Call, Command, Entry, Grant, Guard, Identity, Level, Operation, Origin, Reason, Request,
+    RestoreEpoch, Serial, SessionId, Stamp, Transaction, apply, apply_request,
     checkpoint::Builder,
     codec,
     fixtures::{accept, chain, empty_state, name, open_session, partition, put, register_worker},
@@ -132,7 +133,7 @@ fn locks_sessions_and_replies_are_bounded_and_do_not_starve_each_other() {
 
 #[test]
 fn an_exclusion_outlasts_its_member_but_not_a_restore() {
-    use roster::{Presence, exclude, is_excluded, presence, report_presence};
+    use facts::{Presence, exclude, is_excluded, presence, report_presence};
     let (mut state, id) = (state_with(QuotaId::Store, MIB), MemberId(2));
     let running = |seeds, is_seed, is_new| Presence::Running { seeds, is_seed, is_new };
     let running = [running(0, false, true), running(0, true, false), running(255, true, true)];
@@ -152,7 +153,9 @@ fn an_exclusion_outlasts_its_member_but_not_a_restore() {
 #[test]
 fn only_a_member_that_is_too_small_for_the_data_and_smaller_than_the_voters_is_refused() {
     let mut state = state_with(QuotaId::Memory(MemberId(1)), 96 * MIB);
-    let fits = |state: &State| [32, 64, 90].map(|it| roster::check_memory(state, it * MIB).is_ok());
+    let fits = |state: &State| {
+        [32, 64, 90].map(|it| crate::internal::check_memory(state, it * MIB).is_ok())
+    };
     assert_eq!(fits(&state), [true; 3]);
     fill(&mut state, |at| write(at, 50_000, None));
     assert_eq!(fits(&state), [false, false, true]);

@@ -12,6 +12,7 @@ use std::{
 use crate::{
     key::Key,
     record::{Record, Versioned},
+    reserved::NETWORKS,
     size,
 };
 
@@ -149,6 +150,12 @@ impl Usage {
     }
 }
 
+/// Returns the bytes that a record counts against quotas, without those of a time to live.
+#[must_use]
+pub fn record_bytes(key: &Key, record: &Record) -> u64 {
+    Usage::of_record(key, record).total()
+}
+
 /// Whether a key is below `networks/NAME/spilled/`.
 pub(super) fn is_spilled(key: &Key) -> bool {
     below_network(key).starts_with(SPILLED)
@@ -156,7 +163,7 @@ pub(super) fn is_spilled(key: &Key) -> bool {
 
 /// Returns the part of a key after `networks/NAME`. Empty for other keys.
 pub(super) fn below_network(key: &Key) -> &[u8] {
-    let rest = key.bytes.strip_prefix(b"networks/").unwrap_or_default();
+    let rest = key.bytes.strip_prefix(NETWORKS.as_bytes()).unwrap_or_default();
     let name_bytes = rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len());
     &rest[name_bytes..]
 }

@@ -16,7 +16,7 @@ use crate::{
     link::{Link, incoming, outgoing},
     name::Name,
     pool::Holder,
-    record::{Partition, PartitionState, Record},
+    record::{PartitionState, Record},
     state::State,
 };
 
@@ -159,16 +159,9 @@ pub(super) fn partitions_of(key: &Key, record: &Record) -> Vec<PartitionId> {
             Holder::Session(_) => Vec::new(),
         },
         Record::Connection(_) | Record::ConnectionStatus(_) => {
-            key.text().split("->").filter_map(PartitionId::parse).collect()
+            key.as_connection().map_or_else(Vec::new, |id| id.ends().into())
         }
         _ => Vec::new(),
-    }
-}
-
-pub(super) fn partition_at(state: &State, key: &Key, at: Revision) -> Option<Arc<Partition>> {
-    match &record_at(state, key, at)?.value {
-        Record::Partition(partition) => Some(Arc::clone(partition)),
-        _ => None,
     }
 }
 

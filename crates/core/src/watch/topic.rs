@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::related::{partition_at, partitions_of};
+use super::{past::record_at, related::partitions_of};
 use crate::{
     event::{Change, Event},
     filter::Filter,
@@ -13,6 +13,7 @@ use crate::{
     history::gaps::is_gap,
     id::Revision,
     key::{Key, KeyRange, Kind},
+    kind::RecordValue as _,
     record::{Partition, Record},
     state::State,
 };
@@ -184,8 +185,17 @@ pub fn for_each_subject(
     }
     let Some(record) = current.as_ref().or(previous.as_ref()) else { return };
     for id in partitions_of(key, &record.value) {
-        for at in [Revision(revision.0 - 1), revision] {
-            partition_at(state, &Key::partition(&id), at).iter().for_each(|it| visit_workers(it));
-        }
+        let key = Key::partition(&id);
+        let after = record_at(state, &key, revision);
+        let before = match &after {
+            Some(it) if it.modified < revision => None,
+            Some(_) => state.history.before(&key, revision).cloned(),
+            None => record_at(state, &key, Revision(revision.0 - 1)),
+        };
+        before
+            .iter()
+            .chain(&after)
+            .filter_map(|it| Partition::of(&it.value))
+            .for_each(&mut visit_workers);
     }
 }

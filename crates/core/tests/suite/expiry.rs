@@ -8,9 +8,8 @@ use quorate_core::{
     RestoreEpoch, Serial, Stamp, State, Transaction, apply, apply_request,
     fixtures::{accept, empty_state, open_session},
     internal::{
-        QuotaId,
         expiry::{EXPIRED_KEYS_MAX, ExpiryCommand, Ttls, expires_at_ms, next_expiry_ms},
-        set_quota, store_quota,
+        limit_prefix, store_quota,
     },
 };
 
@@ -116,10 +115,10 @@ fn a_clock_that_was_ahead_neither_keeps_nor_shortens_keys() {
 
 #[test]
 fn deadlines_count_against_quotas_and_a_full_store_refreshes_and_expires() {
-    for id in [QuotaId::Store, QuotaId::Prefix("k".into())] {
+    for prefix in ["", "k"] {
         let mut state = state();
         run(&mut state, 10, &write([(put("k1"), 5), (put("k2"), 0)])).unwrap();
-        let full = set_quota(id, Some(store_quota(&state).used_bytes));
+        let full = limit_prefix(prefix, Some(store_quota(&state).used_bytes));
         run(&mut state, 10, &full).unwrap();
         assert_eq!(run(&mut state, 11, &write([(put("k2"), 5)])), Err(Reason::QuotaExceeded));
         run(&mut state, 12, &write([(put("k1"), 5)])).unwrap();

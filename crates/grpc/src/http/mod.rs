@@ -12,6 +12,7 @@ mod health;
 mod listener;
 mod probes;
 
+use std::sync::LazyLock;
 use std::sync::{Arc, OnceLock};
 
 use axum::{
@@ -23,9 +24,9 @@ use axum::{
     routing::get,
 };
 use futures::future::BoxFuture;
+use prometheus::TextEncoder;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, Need, Right};
-use quorate_platform::process;
 use quorate_replica::{log, security::AuthPolicy};
 use quorate_tls_core::Acceptor;
 use tokio::net::TcpListener;
@@ -35,7 +36,8 @@ use tonic::{Code, Status};
 pub use self::probes::probe;
 use crate::{
     identity::PeerIdentity,
-    metrics::Metrics,
+    metrics::{Metrics, process_families},
+    service::audit::Audit,
     service::{
         connection_limit::{Budgets, ConnectionContext},
         is_serving,
@@ -116,7 +118,7 @@ async fn admit(
     }
     match check(&shown, &other.peer_identity, request.headers()) {
         Ok(()) => charged(next.run(request).await, &other).await,
-        Err(refused) => deny(&refused),
+        Err(refused) => deny(&other.peer_identity, &refused),
     }
 }
 
@@ -128,7 +130,7 @@ pub async fn metrics_for(
 ) -> Response {
     match other.check().and_then(|()| check(shown, &other.peer_identity, headers)) {
         Ok(()) => charged(render(shown, &etcd_gauges(shown)), other).await,
-        Err(refused) => deny(&refused),
+        Err(refused) => deny(&other.peer_identity, &refused),
     }
 }
 
@@ -143,7 +145,6 @@ fn etcd_gauges(shown: &Shown) -> String {
             Some(in_contact.is_some().into()),
         ),
         ("etcd_server_is_leader", "1 if this member leads.", Some(leads.into())),
-        ("process_resident_memory_bytes", "Resident memory, in bytes.", process::resident_bytes()),
     ];
     let text = |(name, help, value): (_, _, Option<u64>)| {
         Some(format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {}\n", value?))
@@ -151,7 +152,9 @@ fn etcd_gauges(shown: &Shown) -> String {
     gauges.into_iter().filter_map(text).collect()
 }
 
-fn deny(refused: &Status) -> Response {
+fn deny(peer: &PeerIdentity, refused: &Status) -> Response {
+    static AUDIT: LazyLock<Audit> = LazyLock::new(Audit::default);
+    AUDIT.refused(&peer.shown(peer.account(), None), "/metrics or /health", refused.message());
     let code = match refused.code() {
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         _ => StatusCode::UNAUTHORIZED,
@@ -190,7 +193,11 @@ async fn metrics(State(shown): State<Shown>) -> Response {
 }
 
 fn render(shown: &Shown, more: &str) -> Response {
-    match shown.metrics.render() {
+    let (mut families, mut process) = (shown.metrics.registry().gather(), process_families());
+    // An embedder may have registered its own.
+    process.retain(|it| families.iter().all(|known| known.name() != it.name()));
+    families.append(&mut process);
+    match TextEncoder::new().encode_to_string(&families) {
         Ok(text) => ([(header::CONTENT_TYPE, TEXT)], text + more).into_response(),
         Err(error) => {
             log::error!(%error, "metrics cannot be rendered");

@@ -83,6 +83,21 @@ pub(super) fn histogram(
     counts: &[u64],
     sum: f64,
 ) -> MetricFamily {
+    histograms(name, help, vec![histogram_sample(&[], bounds, counts, sum)])
+}
+
+/// Builds a histogram from labelled samples.
+pub(super) fn histograms(name: &str, help: &str, samples: Vec<Metric>) -> MetricFamily {
+    family(name, help, MetricType::HISTOGRAM, samples)
+}
+
+/// Builds one sample of a histogram.
+pub(super) fn histogram_sample(
+    labels: Labels<'_>,
+    bounds: &[f64],
+    counts: &[u64],
+    sum: f64,
+) -> Metric {
     let mut cumulative = 0;
     let mut buckets = Vec::with_capacity(bounds.len());
     for (bound, count) in bounds.iter().zip(counts) {
@@ -96,9 +111,9 @@ pub(super) fn histogram(
     histogram.set_sample_count(counts.iter().sum());
     histogram.set_sample_sum(sum);
     histogram.set_bucket(buckets);
-    let mut metric = Metric::default();
+    let mut metric = Metric::from_label(pairs(labels));
     metric.set_histogram(histogram);
-    family(name, help, MetricType::HISTOGRAM, vec![metric])
+    metric
 }
 
 fn family(name: &str, help: &str, kind: MetricType, samples: Vec<Metric>) -> MetricFamily {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use prometheus::proto::MetricFamily;
-use quorate_core::{Name, Network, State, internal::deployment::below};
+use quorate_core::{Name, Network, State, internal::deployment::below, internal::network_key};
 
 use super::family::{float, gauge_sample, gauges};
 
@@ -12,13 +12,11 @@ const SOURCES_MAX: usize = 500;
 
 pub(super) fn families(state: &State) -> Vec<MetricFamily> {
     let reports = state.all::<Network>().flat_map(|(network, _)| {
-        below(state, format!("networks/{network}/status/lag/")).filter_map(
-            move |(suffix, found)| {
-                let process = Name::new(str::from_utf8(suffix).ok()?.split('/').next()?).ok()?;
-                let (amount, unit) = str::from_utf8(&found.entry.value).ok()?.split_once(' ')?;
-                Some(((unit, network.clone(), process), amount.parse::<u64>().ok()?))
-            },
-        )
+        below(state, network_key(&network, "status/lag/")).filter_map(move |(suffix, found)| {
+            let process = Name::new(str::from_utf8(suffix).ok()?.split('/').next()?).ok()?;
+            let (amount, unit) = str::from_utf8(&found.entry.value).ok()?.split_once(' ')?;
+            Some(((unit, network.clone(), process), amount.parse::<u64>().ok()?))
+        })
     });
     // During a move, two workers may report the same source.
     let reports: BTreeMap<_, _> = reports.take(SOURCES_MAX).collect();

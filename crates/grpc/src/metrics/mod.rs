@@ -6,6 +6,7 @@
 //!
 //! Must not know about HTTP.
 
+mod callers;
 mod certificate;
 mod connections;
 mod controllers;
@@ -13,30 +14,37 @@ mod family;
 mod health;
 mod lag;
 mod leaders;
+mod peers;
 mod pools;
+mod prefixes;
 mod quotas;
 mod resources;
 mod rpc;
+mod sampled;
 mod sessions;
 mod shedding;
 mod state;
 mod storage;
 mod streams;
 mod tenants;
+mod tokens;
 mod writes;
 
 use prometheus::{Encoder as _, Registry, TextEncoder, core::Collector};
 
+pub(crate) use callers::CallerMetrics;
 pub use certificate::CertificateCollector;
 pub use connections::ConnectionMetrics;
 pub use leaders::LeaderMetrics;
 pub use resources::ResourceCollector;
+pub(crate) use resources::process_families;
 pub use rpc::{RpcMetrics, RpcMetricsExt};
 pub use sessions::SessionMetrics;
 pub use shedding::{Resource, Shedding};
 pub use state::StateCollector;
 pub use storage::StorageCollector;
 pub use streams::StreamMetrics;
+pub use tokens::TokenCollector;
 pub use writes::WriteMetrics;
 
 /// The metrics of one coordinator.
@@ -57,6 +65,7 @@ pub struct Metrics {
     pub leaders: LeaderMetrics,
     /// Requests that were shed.
     pub(crate) shedding: Shedding,
+    pub(crate) callers: CallerMetrics,
 }
 
 /// Gives our crates the counters of shed load. A public field would be public API; this trait is not
@@ -85,6 +94,7 @@ impl Metrics {
             connections: ConnectionMetrics::new(&registry),
             leaders: LeaderMetrics::new(&registry),
             shedding: Shedding::new(&registry),
+            callers: CallerMetrics::new(&registry),
             registry,
         }
     }

@@ -6,7 +6,7 @@ use prometheus::proto::MetricFamily;
 use quorate_core::{
     State,
     internal::{
-        DiskBudget, QuotaId, QuotaUsage, disk_budget, last_backup_ms, prefix_quotas, set_quota,
+        DiskBudget, QuotaUsage, disk_budget, last_backup_ms, prefix_quotas, report_backup,
         store_quota,
     },
 };
@@ -44,7 +44,7 @@ pub(super) fn families(state: &State) -> Vec<MetricFamily> {
         let help = "The largest store that the disks of a majority of the voters can hold.";
         gauge("quorate_store_disk_limit_bytes", help, float(bytes))
     }));
-    if state.admits(&set_quota(QuotaId::Backup, None)).is_ok() {
+    if state.admits(&report_backup(1)).is_ok() {
         families.push(gauge(
             "quorate_last_backup_timestamp_seconds",
             "When the cluster's last complete backup was taken, in seconds since 1970; 0: never.",

@@ -1,56 +1,64 @@
 //! Metrics of the process's memory, file descriptors and disk. Values that the OS does not report
 //! have no series.
 
-use std::{path::PathBuf, sync::Arc, thread, time::Duration};
+use std::path::PathBuf;
 
-use parking_lot::{Condvar, Mutex};
 use prometheus::{
     core::{Collector, Desc},
     proto::MetricFamily,
 };
+use quorate_core::Level;
 use quorate_platform::{DiskSpace, disk_space, memory, process};
 
-use super::family::{desc, float, gauge};
+use super::{
+    family::{desc, float, gauge, gauge_sample, gauges, times},
+    sampled::Sampled,
+};
 
 const FREE: (&str, &str) =
     ("quorate_disk_free_bytes", "Free space on the file system of the data directory, in bytes.");
-/// How long a scrape waits for the disk.
-const DISK_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// Exports the resources of this process.
 pub struct ResourceCollector {
     data_dir: PathBuf,
-    disk: Arc<(Mutex<DiskProbe>, Condvar)>,
+    disk: Sampled<Option<DiskSpace>>,
     desc: Desc,
-}
-
-#[derive(Default)]
-struct DiskProbe {
-    is_running: bool,
-    space: Option<DiskSpace>,
 }
 
 impl ResourceCollector {
     /// Creates a collector for this process, and the disk of `data_dir`.
     pub fn new(data_dir: PathBuf) -> Self {
-        Self { data_dir, disk: Arc::default(), desc: desc(FREE.0, FREE.1) }
+        Self { data_dir, disk: Sampled::default(), desc: desc(FREE.0, FREE.1) }
     }
+}
 
-    /// Returns the latest reading. A hung disk blocks one thread, and delays only the first scrape.
-    fn disk_space(&self) -> Option<DiskSpace> {
-        let mut probe = self.disk.0.lock();
-        if !probe.is_running {
-            let (disk, data_dir) = (self.disk.clone(), self.data_dir.clone());
-            let read = move || {
-                let space = disk_space(&data_dir).ok();
-                *disk.0.lock() = DiskProbe { is_running: false, space };
-                disk.1.notify_all();
-            };
-            probe.is_running = thread::Builder::new().name("quorate-df".into()).spawn(read).is_ok();
-            self.disk.1.wait_while_for(&mut probe, |it| it.is_running, DISK_WAIT_MAX);
-        }
-        probe.space
-    }
+/// Returns the metrics that Prometheus's client libraries export for any process. They stay out of the registry, where
+/// they would collide with those of an embedding program.
+pub(crate) fn process_families() -> Vec<MetricFamily> {
+    let all = process::statistics();
+    let gauges = [
+        ("process_resident_memory_bytes", "Resident memory, in bytes.", process::resident_bytes()),
+        (
+            "process_virtual_memory_bytes",
+            "Address space, in bytes.",
+            all.map(|it| it.virtual_bytes),
+        ),
+        ("process_open_fds", "Open file descriptors.", process::open_descriptors()),
+        ("process_max_fds", "Limit of open file descriptors.", process::descriptors_max()),
+        ("process_threads", "Threads of the process.", all.map(|it| it.threads)),
+        (
+            "process_start_time_seconds",
+            "When the process started, in seconds since 1970.",
+            all.map(|it| it.started.as_secs()),
+        ),
+    ];
+    let cpu = all
+        .map(|it| times("process_cpu_seconds_total", "User and system time.", [(&[][..], it.cpu)]));
+    gauges.into_iter().filter_map(known).chain(cpu).collect()
+}
+
+fn known((name, help, value): (&str, &str, Option<u64>)) -> Option<MetricFamily> {
+    Some(gauge(name, help, float(value?)))
 }
 
 impl Collector for ResourceCollector {
@@ -59,7 +67,8 @@ impl Collector for ResourceCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        let disk = self.disk_space();
+        let data_dir = self.data_dir.clone();
+        let disk = self.disk.get(move || disk_space(&data_dir).ok());
         let all = [
             (FREE.0, FREE.1, disk.map(|it| it.free_bytes)),
             (
@@ -84,8 +93,13 @@ impl Collector for ResourceCollector {
                 process::descriptors_max(),
             ),
         ];
-        let known =
-            |(name, help, value): (_, _, Option<u64>)| Some(gauge(name, help, float(value?)));
-        all.into_iter().filter_map(known).collect()
+        let level = Level::NEWEST.get().to_string();
+        let build = gauge_sample(&[("version", env!("CARGO_PKG_VERSION")), ("level", &level)], 1.0);
+        let help =
+            "1, with this coordinator's version and the highest feature level that it supports.";
+        all.into_iter()
+            .filter_map(known)
+            .chain([gauges("quorate_build_info", help, vec![build])])
+            .collect()
     }
 }

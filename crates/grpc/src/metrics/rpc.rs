@@ -15,7 +15,7 @@ const BUCKETS: [f64; 14] =
 
 /// The methods that are counted by name; any other is counted as `other`, so that callers cannot
 /// make up labels.
-const METHODS: [&str; 97] = [
+const METHODS: [&str; 99] = [
     "/quorate.v1.StoreService/Range",
     "/quorate.v1.StoreService/Put",
     "/quorate.v1.StoreService/Delete",
@@ -113,6 +113,8 @@ const METHODS: [&str; 97] = [
     "/quorate.v1.SenderService/Authorize",
     "/quorate.v1.SenderService/IssueTicket",
     "/quorate.v1.SenderService/Check",
+    "/quorate.v1.TokenService/ListUses",
+    "/quorate.v1.ExportService/Entries",
 ];
 
 /// RPC counters and latency histograms. Clones share them, and every call makes a few clones.

@@ -17,7 +17,7 @@ use prometheus::{
 };
 use quorate_control::{
     activity::{PanicPlace, Panics},
-    coordinator::Coordinator,
+    coordinator::{Coordinator, HasStore as _},
 };
 use quorate_core::{
     Connection, ConnectionState, ConnectionStatus, Link, LinkState, Name, Network, OwnerState,
@@ -31,9 +31,10 @@ use quorate_replica::{
 use super::{
     controllers,
     family::{counter, counters, desc, float, gauge, gauge_sample, gauges},
-    health, lag,
+    health, lag, peers,
     pools::Pools,
-    quotas,
+    prefixes, quotas,
+    sampled::Sampled,
 };
 use crate::observed::observed;
 
@@ -48,19 +49,26 @@ pub struct StateCollector {
     limits: Limits,
     desc: Desc,
     seen: Mutex<Seen>,
+    prefixes: Sampled<Vec<MetricFamily>>,
 }
 
 /// The tally cached from an earlier scrape.
 #[derive(Default)]
 struct Seen {
-    tally: Option<(Instant, Revision, ActionCount)>,
+    tally: Option<(Instant, Revision, Totals)>,
 }
 
 impl StateCollector {
     /// Creates a collector for `coordinator` with these cardinality limits.
     #[must_use]
     pub fn new(coordinator: Coordinator, limits: Limits) -> Self {
-        Self { coordinator, limits, desc: desc(TERM.0, TERM.1), seen: Mutex::default() }
+        Self {
+            coordinator,
+            limits,
+            desc: desc(TERM.0, TERM.1),
+            seen: Mutex::default(),
+            prefixes: Sampled::default(),
+        }
     }
 }
 
@@ -81,6 +89,9 @@ impl Collector for StateCollector {
         families.extend(store(&view.state));
         families.extend(quotas::families(&view.state));
         families.extend(lag::families(&view.state));
+        families.extend(peers::families(self.coordinator.store()));
+        let scanned = view.clone();
+        families.extend(self.prefixes.get(move || prefixes::families(&scanned.state)));
         families.push(counter(
             "quorate_sessions_expired_total",
             "Sessions that this coordinator expired as the leader because their keep-alives \
@@ -103,7 +114,7 @@ impl Collector for StateCollector {
 }
 
 impl Seen {
-    fn tally(&mut self, state: &State, limits: &Limits) -> &ActionCount {
+    fn tally(&mut self, state: &State, limits: &Limits) -> &Totals {
         let revision = state.revision();
         let fresh = self
             .tally
@@ -112,9 +123,8 @@ impl Seen {
         if !fresh {
             self.tally = None;
         }
-        let (.., tally) = self
-            .tally
-            .get_or_insert_with(|| (Instant::now(), revision, ActionCount::of(state, limits)));
+        let (.., tally) =
+            self.tally.get_or_insert_with(|| (Instant::now(), revision, Totals::of(state, limits)));
         tally
     }
 }
@@ -203,7 +213,7 @@ fn store(state: &State) -> Vec<MetricFamily> {
 
 /// Aggregates over all partitions, connections, workers and pools.
 #[derive(Debug, Default)]
-struct ActionCount {
+struct Totals {
     networks: BTreeMap<String, PerNetwork>,
     workers: BTreeMap<WorkerState, u64>,
     links: BTreeMap<LinkState, u64>,
@@ -234,7 +244,7 @@ struct PerNetwork {
     connections: BTreeMap<Option<ConnectionState>, u64>,
 }
 
-impl ActionCount {
+impl Totals {
     fn of(state: &State, limits: &Limits) -> Self {
         let mut tally = Self { pools: Pools::of(state, limits), ..Self::default() };
         for (name, _) in state.all::<Network>() {
@@ -475,5 +485,5 @@ pub(super) fn tally_families(state: &State) -> Vec<MetricFamily> {
 /// Like `tally_families`, with the given limits.
 #[cfg(test)]
 pub(super) fn tally_within(state: &State, limits: &Limits) -> Vec<MetricFamily> {
-    ActionCount::of(state, limits).families()
+    Totals::of(state, limits).families()
 }

@@ -6,3 +6,4 @@ pub mod deadline;
 pub mod framed;
 pub mod response_memory;
 pub mod status;
+pub mod trace;

@@ -17,6 +17,12 @@ const HEALTH: &str = "/grpc.health.v1.Health/";
 /// etcd's login RPC, which is called unauthenticated.
 pub const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
+/// etcd's list of members, which some clients call before they log in.
+const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+
+/// What the refusal of such a call says.
+pub const MEMBER_LIST_HINT: &str = "MemberList needs authentication: for clients that call it before they log in, set security.open_member_list = true";
+
 /// Authenticates calls and admits them to their connection's call slots.
 pub(super) struct Admission {
     pub(super) coordinator: Coordinator,
@@ -38,15 +44,21 @@ impl Admission {
         other.check()?;
         let identity = other.peer_identity.identify(headers)?;
         let deadline = deadline::of(headers, &self.limits);
-        if !path.starts_with(HEALTH) && path != AUTHENTICATE {
-            self.authenticate(&identity, deadline).await?;
+        let is_public = path.starts_with(HEALTH)
+            || path == AUTHENTICATE
+            || path == MEMBER_LIST && other.peer_identity.auth_policy.is_member_list_open;
+        if !is_public {
+            let is_hinted = path == MEMBER_LIST && identity.account().is_none();
+            let explain =
+                |it| if is_hinted { Status::unauthenticated(MEMBER_LIST_HINT) } else { it };
+            self.authenticate(&identity, deadline).await.map_err(explain)?;
             self.audit.called(&identity, other);
             if let Some(pending_connection) = &other.pending_connection {
                 pending_connection.mark_authenticated();
             }
         }
         let is_stream = path.ends_with("/Watch") || path.ends_with("KeepAlive");
-        let until = match path.starts_with("/etcdserverpb.") && !is_stream && path != AUTHENTICATE {
+        let until = match path.starts_with("/etcdserverpb.") && !is_stream && !is_public {
             true => deadline::or_max(headers, &self.limits),
             false => deadline.min(Instant::now() + call_slots::TIMEOUT),
         };
@@ -56,7 +68,7 @@ impl Admission {
     async fn authenticate(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {
         let Err(unknown) = who.attribution(&self.coordinator.view().state) else { return Ok(()) };
         // The account or token may be newer than the local state.
-        match self.coordinator.read(Freshness::Linearizable, deadline).await {
+        match Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await {
             Ok(newest) => who.attribution(&newest.state).map(drop),
             Err(_) => Err(unknown),
         }

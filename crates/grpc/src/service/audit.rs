@@ -19,7 +19,7 @@ use crate::identity::Identity;
 const LINES_MAX: u32 = 10;
 
 /// Maximum number of characters logged from caller-supplied text.
-const TEXT_MAX: usize = 200;
+pub(super) const TEXT_MAX: usize = 200;
 
 /// The rate-limited audit logger. Clones share the limits.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,7 @@ struct Budgets {
 }
 
 #[derive(Debug, Default)]
-struct Budget {
+pub(super) struct Budget {
     /// The start of the current one-second window, and the lines logged in it.
     second: Option<(Instant, u32)>,
     left_out: u64,
@@ -74,6 +74,11 @@ impl Budget {
     /// Takes a line from the budget. Returns `None` if it is exhausted, and otherwise the number of
     /// lines suppressed before this one, if any.
     fn take(&mut self, now: Instant) -> Option<Option<u64>> {
+        self.take_of(LINES_MAX, now)
+    }
+
+    /// Like `take`, with another number of lines per second.
+    pub(super) fn take_of(&mut self, lines_max: u32, now: Instant) -> Option<Option<u64>> {
         let lines = match self.second {
             Some((began, lines)) if now < began + Duration::from_secs(1) => lines,
             _ => {
@@ -81,7 +86,7 @@ impl Budget {
                 0
             }
         };
-        if lines == LINES_MAX {
+        if lines == lines_max {
             self.left_out += 1;
             return None;
         }

@@ -6,7 +6,7 @@ use std::{
     panic::AssertUnwindSafe,
     sync::Arc,
     task::{Context, Poll},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use axum::{body::Body, extract::Request, response::Response};
@@ -23,11 +23,12 @@ use super::{
     request_memory::{RequestMemory, too_slow},
     request_size::name_limit,
     served_body::{ServedBody, panicked},
+    slow::{SlowLog, Timed, is_blocking},
 };
 use crate::{
     identity::Identity,
     metrics::RpcMetrics,
-    rpc::{framed, response_memory::Share},
+    rpc::{framed, response_memory::Share, trace::Stage},
 };
 
 /// Wraps a service in [`Called`].
@@ -40,6 +41,7 @@ pub struct CallLayer {
     /// `None` disables authentication and call slots.
     pub(super) admission: Option<Arc<Admission>>,
     pub(super) limits: Arc<Limits>,
+    pub(super) slow: Arc<SlowLog>,
 }
 
 impl<S> Layer<S> for CallLayer {
@@ -63,14 +65,20 @@ impl CallLayer {
     /// longest deadline, which only starts once the request has arrived. Lock and election calls
     /// wait as long as their caller does.
     fn answer_max(&self, path: &str) -> Duration {
-        match path {
-            "/v3lockpb.Lock/Lock" | "/v3electionpb.Election/Campaign" => Duration::MAX,
-            _ => 2 * Duration::from_millis(self.limits.deadline_ms_max),
+        match is_blocking(path) {
+            true => Duration::MAX,
+            false => 2 * Duration::from_millis(self.limits.deadline_ms_max),
         }
     }
 
     /// Serves a call once it has been admitted.
-    async fn serve<S>(&self, mut inner: S, mut request: Request, path: &str) -> Response
+    async fn serve<S>(
+        &self,
+        mut inner: S,
+        mut request: Request,
+        path: &str,
+        timed: &mut Timed<'_>,
+    ) -> Response
     where
         S: Service<Request, Response = Response, Error = Infallible>,
     {
@@ -100,6 +108,8 @@ impl CallLayer {
             }
         }
         request.extensions_mut().insert(identity.clone());
+        request.extensions_mut().insert(timed.trace.clone());
+        timed.identity = identity.clone();
         let (request, _held) = self.memory.receive(request, identity.clone());
         let answer = AssertUnwindSafe(async { inner.call(request).await }).catch_unwind();
         let Ok(answer) = timeout(self.answer_max(path), answer).await else {
@@ -138,16 +148,17 @@ where
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let began = Instant::now();
         let uri = request.uri().clone();
         let layer = self.layer.clone();
         // Use the instance that was polled ready, and keep the clone for the next call.
         let next = self.inner.clone();
         let inner = std::mem::replace(&mut self.inner, next);
         async move {
-            let response = layer.serve(inner, request, uri.path()).await;
+            let mut timed = layer.slow.begin(uri.path(), Stage::Receive, Identity::default());
+            let response = layer.serve(inner, request, uri.path(), &mut timed).await;
             let response = name_limit(response, uri.path(), &layer.limits);
-            layer.metrics.answered(uri.path(), code(&response), began.elapsed());
+            timed.code = code(&response);
+            layer.metrics.answered(uri.path(), timed.code, timed.began.elapsed());
             Ok(response)
         }
         .boxed()
@@ -172,8 +183,10 @@ mod tests {
         let panics = Panics::default();
         let limits = Arc::new(Limits::default());
         let metrics = crate::metrics::Metrics::new();
+        let slow = Arc::new(SlowLog::new(None, metrics.callers.clone()));
         let (memory, metrics) = (RequestMemory::new(&limits, &metrics.shedding), metrics.rpc);
-        let layer = CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits };
+        let layer =
+            CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits, slow };
         let service = tower::service_fn(move |_| async move { Ok::<_, Infallible>(answer()) });
         let request = Request::builder().header("content-type", "application/grpc");
         (layer.layer(service).call(request.body(Body::empty()).unwrap()).await.unwrap(), panics)

@@ -9,7 +9,11 @@ use tonic::Status;
 
 use crate::{
     identity::Identity,
-    rpc::{deadline, response_memory::Share},
+    rpc::{
+        deadline,
+        response_memory::Share,
+        trace::{Stage, Trace},
+    },
 };
 
 /// The context of a call: the caller's identity, its deadline and its response memory.
@@ -21,6 +25,8 @@ pub struct Caller {
     pub deadline: Instant,
     /// Its share of the memory budget for responses.
     pub share: Share,
+    /// What it has done so far, for the log of slow requests.
+    pub trace: Trace,
 }
 
 impl Caller {
@@ -46,7 +52,12 @@ impl Caller {
         let deadline = deadline::of(request.metadata().as_ref(), limits);
         let (_, mut extensions, message) = request.into_parts();
         let identity = extensions.remove().unwrap_or_default();
-        (message, Self { identity, deadline, share: extensions.remove().unwrap_or_default() })
+        let trace: Trace = extensions.remove().unwrap_or_default();
+        trace.enter(Stage::Work);
+        (
+            message,
+            Self { identity, deadline, trace, share: extensions.remove().unwrap_or_default() },
+        )
     }
 
     /// Builds the response to a read, which may be large. `build` runs again if the response had to wait for memory.
@@ -57,7 +68,7 @@ impl Caller {
         &self,
         build: impl FnMut() -> F,
     ) -> impl Future<Output = Result<M, Status>> {
-        self.share.fit((&self.identity, self.deadline), build)
+        self.share.fit((&self.identity, self.deadline, &self.trace), build)
     }
 
     /// Reserves memory for the response to a write, which cannot wait once it is applied.
@@ -65,7 +76,10 @@ impl Caller {
     /// # Errors
     /// See [`Share::reserve`].
     pub(super) async fn reserve(&self, bytes: usize) -> Result<(), Status> {
-        self.share.reserve(bytes, &self.identity, self.deadline).await
+        self.trace.enter(Stage::Memory);
+        self.share.reserve(bytes, &self.identity, self.deadline).await?;
+        self.trace.enter(Stage::Work);
+        Ok(())
     }
 }
 

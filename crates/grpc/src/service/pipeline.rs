@@ -21,11 +21,14 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{Context, audit::Audit, caller::Caller, request_memory::Pool, store::Store};
+use super::{
+    Context, audit::Audit, call::CallLayer, caller::Caller, request_memory::Pool, slow::SlowLog,
+    store::Store,
+};
 use crate::{
     identity::Identity,
     metrics::RpcMetrics,
-    rpc::{deadline, response_memory::Share},
+    rpc::{deadline, response_memory::Share, trace::Stage},
 };
 
 /// How long a client may take to close its stream after being notified that this coordinator is
@@ -40,6 +43,7 @@ pub(super) struct Pipelines {
     pub(super) metrics: RpcMetrics,
     pub(super) panics: Panics,
     pub(super) audit: Audit,
+    slow: Arc<SlowLog>,
     pub(super) limits: Limits,
     /// The memory budget for requests, shared with unary RPCs.
     memory: Pool,
@@ -50,13 +54,14 @@ pub(super) struct Pipelines {
 }
 
 impl Pipelines {
-    pub(super) fn new(context: &Context, audit: Audit, memory: Pool) -> Self {
+    pub(super) fn new(context: &Context, audit: Audit, layer: &CallLayer) -> Self {
         let calls_max = context.config.limits.connection_streams_max;
         Self {
             metrics: context.metrics.rpc.clone(),
             panics: context.coordinator.panics().clone(),
             audit,
-            memory,
+            slow: layer.slow.clone(),
+            memory: layer.memory.calls.clone(),
             limits: context.config.limits.clone(),
             calls_max: usize::try_from(calls_max).unwrap_or(usize::MAX),
             stop: context.shutdown.clone(),
@@ -165,12 +170,12 @@ async fn answer(
     stream: Share,
     call: v1::PipelinedCall,
 ) -> v1::PipelinedAnswer {
-    let (began, common) = (Instant::now(), &store.pipelines);
-    let path = path(call.request.as_ref());
+    let (common, path) = (&store.pipelines, path(call.request.as_ref()));
+    let mut timed = common.slow.begin(path, Stage::Work, identity.clone());
     let timeout = (call.timeout_ms > 0).then(|| Duration::from_millis(call.timeout_ms.into()));
-    let deadline = began + deadline::allowed(timeout, &common.limits);
+    let deadline = timed.began + deadline::allowed(timeout, &common.limits);
     let share = stream.of_call();
-    let caller = Caller { identity: identity.clone(), deadline, share: share.clone() };
+    let caller = Caller { identity, deadline, share: share.clone(), trace: timed.trace.clone() };
     let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
     let answer = answered.unwrap_or_else(|panic| {
         common.panics.caught(PanicPlace::Call, panic_message(&*panic));
@@ -178,10 +183,11 @@ async fn answer(
     });
     stream.adopt(&share);
     if let Err(status) = &answer {
-        common.audit.answered(&identity, path, status);
+        common.audit.answered(&timed.identity, path, status);
     }
     let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
-    common.metrics.answered(path, code, began.elapsed());
+    timed.code = code;
+    common.metrics.answered(path, code, timed.began.elapsed());
     let answer = answer.unwrap_or_else(|status| {
         Answer::Failure(v1::PipelinedFailure {
             code: code.into(),
@@ -207,6 +213,7 @@ fn path(asked: Option<&Asked>) -> &'static str {
 /// its own kind.
 async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answer, Status> {
     let bytes = asked.as_ref().map_or(0, Asked::encoded_len);
+    caller.trace.with(|record| record.request_bytes = bytes);
     let _reservation = store.pipelines.memory.reserve(&caller.identity, bytes)?;
     match asked {
         Some(Asked::Range(it)) => store.serve_range(it, caller).boxed().await.map(Answer::Range),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_control::coordinator::Coordinator;
-use quorate_core::internal::{QuotaId, set_quota, store_capacity};
+use quorate_core::internal::{limit_prefix, report_backup, store_capacity};
 use quorate_proto::v1::{self, quota_service_server::QuotaService};
 use quorate_replica::{log, outcome::Unanswered};
 use tokio::time::Instant;
@@ -32,8 +32,7 @@ impl QuotaService for Quotas {
     ) -> Result<Response<v1::SetQuotaResponse>, Status> {
         let (request, caller) = self.writer.open(request);
         let v1::SetQuotaRequest { prefix, bytes_max, context, .. } = request;
-        let id = if prefix.is_empty() { QuotaId::Store } else { QuotaId::Prefix(prefix.clone()) };
-        let command = set_quota(id, (bytes_max > 0).then_some(bytes_max));
+        let command = limit_prefix(&prefix, (bytes_max > 0).then_some(bytes_max));
         let sender = Sender::new(context, &command, caller)?;
         let (header, _) = self.writer.commit(command, &sender).await?;
         // The change has no revision, so the history does not show it.
@@ -65,7 +64,7 @@ impl QuotaService for Quotas {
 /// Records the time of a backup that was sent completely. It is stored with the quotas, so it takes
 /// no revision.
 pub(super) async fn record_backup(coordinator: Coordinator, taken_ms: u64) {
-    let command = set_quota(QuotaId::Backup, Some(taken_ms));
+    let command = report_backup(taken_ms);
     match coordinator.propose(command, Instant::now() + RECORD_MAX).await {
         Ok(_) | Err(Unanswered::LevelTooLow { .. }) => {}
         Err(error) => {

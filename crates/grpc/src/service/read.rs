@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_control::coordinator::Coordinator;
-use quorate_core::{KeyRange, Need, State};
+use quorate_control::coordinator::{Coordinator, HasStore as _};
+use quorate_core::{KeyRange, Need, State, internal::needed_range};
 use quorate_proto::{
     ConvertError,
     convert::{Consistency, Header},
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     metrics::{Resource, Shedding},
-    rpc::status,
+    rpc::{status, trace::Stage},
 };
 
 /// Retry delay suggested to a caller whose heavy read was shed.
@@ -103,13 +103,14 @@ impl Reader {
         caller: &Caller,
         needs: &[Need],
     ) -> Result<Arc<View>, Status> {
+        caller.trace.touch(|| needs.iter().find_map(needed_range).cloned());
         let view = self.read(freshness, caller).await?;
         if let Err(refused) = caller.identity.check(&view.state, needs) {
             if freshness == Freshness::Linearizable {
                 return Err(refused);
             }
             // The permission may have been granted after this view.
-            let newest = self.read(Freshness::Linearizable, caller).await?;
+            let newest = Box::pin(self.read(Freshness::Linearizable, caller)).await?;
             caller.identity.check(&newest.state, needs)?;
         }
         Ok(view)
@@ -132,13 +133,15 @@ impl Reader {
     pub async fn acquire_permit(
         &self,
         cost: u64,
-        Caller { identity, deadline, .. }: &Caller,
+        Caller { identity, deadline, trace, .. }: &Caller,
         needs: &[Need],
     ) -> Result<(Arc<View>, Turn), Status> {
         let flow = identity.flow().unwrap_or(Flow::INTERNAL);
+        trace.enter(Stage::Queue);
         let Some(turn) = self.scans.turn(flow, cost, *deadline).await else {
             return Err(self.shedding.refuse(Resource::ReadQueue, identity, SCAN_AGAIN));
         };
+        trace.enter(Stage::Work);
         let view = self.coordinator.view();
         identity.check(&view.state, needs)?;
         Ok((view, turn))
@@ -157,8 +160,11 @@ impl Reader {
         caller.reserve(bytes).await
     }
 
-    async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {
-        let view = self.coordinator.read(freshness, caller.deadline).await;
+    /// Returns a view of the given freshness, without a permission check.
+    pub async fn read(&self, freshness: Freshness, caller: &Caller) -> Result<Arc<View>, Status> {
+        caller.trace.enter(Stage::Quorum);
+        let view = self.coordinator.store().read(freshness, caller.deadline).await;
+        caller.trace.enter(Stage::Work);
         view.map_err(|unanswered| status::read(&unanswered))
     }
 }

@@ -29,6 +29,7 @@ use super::request_size::{is_of_networks, network_bytes_max};
 use crate::{
     identity::Identity,
     metrics::{Resource, Shedding},
+    rpc::trace::Trace,
 };
 
 /// A request up to this size needs no reservation: the limits on connections and calls bound those.
@@ -141,11 +142,23 @@ impl RequestMemory {
             false if is_of_networks(path) => self.networks.clone(),
             false => self.calls.clone(),
         };
-        let held = Held::default();
+        let (held, trace) =
+            (Held::default(), request.extensions().get().cloned().unwrap_or_default());
         let request = request.map(|body| {
             let (held, prefix) = (held.clone(), Prefix::default());
             let (left, refusal, stall) = (0, None, None);
-            Body::new(Metered { body, pool, caller, is_stream, held, prefix, left, refusal, stall })
+            Body::new(Metered {
+                body,
+                trace,
+                pool,
+                caller,
+                is_stream,
+                held,
+                prefix,
+                left,
+                refusal,
+                stall,
+            })
         });
         (request, held)
     }
@@ -173,6 +186,7 @@ struct Metered {
     body: Body,
     pool: Pool,
     caller: Identity,
+    trace: Trace,
     is_stream: bool,
     held: Held,
     prefix: Prefix,
@@ -208,6 +222,7 @@ impl Metered {
 
     fn begin(&mut self, length: usize) {
         self.left = length;
+        self.trace.with(|record| record.request_bytes = length);
         // The decoder refuses an oversized message at its prefix, with an error that names the limit.
         if length > self.pool.bytes_max {
             return;

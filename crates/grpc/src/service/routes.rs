@@ -13,6 +13,7 @@ use quorate_proto::{
         definition_service_server::{self, DefinitionServiceServer},
         eviction_service_server::{self, EvictionServiceServer},
         expiry_service_server::{self, ExpiryServiceServer},
+        export_service_server::{self, ExportServiceServer},
         holder_service_server::{self, HolderServiceServer},
         list_service_server::{self, ListServiceServer},
         network_service_server::{self, NetworkServiceServer},
@@ -27,6 +28,7 @@ use quorate_proto::{
         session_service_server::{self, SessionServiceServer},
         snapshot_service_server::{self, SnapshotServiceServer},
         store_service_server::{self, StoreServiceServer},
+        token_service_server::{self, TokenServiceServer},
         watch_service_server,
         worker_service_server::{self, WorkerServiceServer},
     },
@@ -46,6 +48,7 @@ use super::{
     direct::DirectStore,
     dispatch::Dispatch,
     evictions::Evictions,
+    export::Exports,
     health,
     holders::Holders,
     lists::Lists,
@@ -63,15 +66,17 @@ use super::{
     resources::Pools,
     senders::Senders,
     sessions::Sessions,
+    slow::SlowLog,
     snapshot::Snapshots,
     store::Store,
+    tokens::Tokens,
     workers::Workers,
     write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
 
 /// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 23] = [
+const SERVICES: [&str; 25] = [
     "",
     store_service_server::SERVICE_NAME,
     expiry_service_server::SERVICE_NAME,
@@ -95,6 +100,8 @@ const SERVICES: [&str; 23] = [
     access_service_server::SERVICE_NAME,
     quota_service_server::SERVICE_NAME,
     sender_service_server::SERVICE_NAME,
+    token_service_server::SERVICE_NAME,
+    export_service_server::SERVICE_NAME,
 ];
 
 /// Maximum size of a health request, which needs no authentication.
@@ -121,30 +128,25 @@ pub type OwnServices = Called<Dispatch>;
 pub fn client_routes(context: &Context) -> Routes {
     let data_dir = context.config.node.data_dir.clone();
     let vitals = Vitals::new(context.coordinator.store(), data_dir, String::new());
-    routes_with(context, vitals, &Security::default(), None).0
+    routes_with(context, vitals, (&Security::default(), None), None).0
 }
 
 /// Like [`client_routes`], for a coordinator that has a web UI and may serve etcd's API.
 pub fn routes_with(
     context: &Context,
     vitals: Vitals,
-    security: &Security,
+    (security, slow_request_ms): (&Security, Option<u64>),
     etcd: Option<&dyn Fn(SharedServices) -> axum::Router>,
 ) -> (Routes, OwnServices, DirectStore) {
-    let Context { coordinator, config, metrics, tasks, shutdown } = context;
+    let Context { coordinator, config, tasks, shutdown, .. } = context;
     let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
-    let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
-    tasks.spawn(inherit(coordinator.store().critical("changes of leader", shutdown, following)));
+    count_leaders(context);
     let (reader, writer) = (Reader::new(context), Writer::new(context));
-    let memory = RequestMemory::new(limits, &metrics.shedding);
-    let watches = start_watches(context);
-    let audit = Audit::default();
-    let store = Store {
-        reader: reader.clone(),
-        writer: writer.clone(),
-        response_bytes_max,
-        pipelines: Pipelines::new(context, audit.clone(), memory.calls.clone()),
-    };
+    let (watches, audit) = (start_watches(context), Audit::default());
+    let layer = call_layer(context, audit.clone(), slow_request_ms);
+    let pipelines = Pipelines::new(context, audit.clone(), &layer);
+    let store =
+        Store { reader: reader.clone(), writer: writer.clone(), response_bytes_max, pipelines };
     let direct = DirectStore::new(&store, context);
     let cluster = cluster_service(context, reader.clone(), vitals);
     let sessions = session_service(context, reader.clone(), writer.clone());
@@ -154,6 +156,7 @@ pub fn routes_with(
     let workers = Workers { reader: reader.clone(), writer: writer.clone(), loads };
     let partitions = Partitions { reader: reader.clone(), writer: writer.clone() };
     let snapshots = Snapshots::new(context, reader.clone());
+    let exports = Exports::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let policies = Policies { reader: reader.clone(), writer: writer.clone() };
@@ -163,14 +166,14 @@ pub fn routes_with(
     let lists = Lists::start(context, reader.clone());
     let connections = Connections { reader, writer };
     let leases = Leases::new(context, sessions.clone(), watches.clone());
-    let layer = call_layer(context, audit.clone(), memory);
+    let tokens = Tokens { reader: connections.reader.clone(), uses: security.token_uses() };
     let shared = |sessions, watches, layer| SharedServices { sessions, watches, audit, layer };
     let etcd = etcd.map(|router| router(shared(sessions.clone(), watches.clone(), layer.clone())));
     let (bytes_max, large) = (limits.request_bytes_max, network_bytes_max(limits));
-    let expiry = ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max);
+
     let routes = Dispatch::default()
+        .add_service(ExpiryServiceServer::new(store.clone()).max_decoding_message_size(bytes_max))
         .add_service(StoreServiceServer::new(store).max_decoding_message_size(bytes_max))
-        .add_service(expiry)
         .add_service(WatchServer::new(watches))
         .add_service(ListServiceServer::new(lists).max_decoding_message_size(bytes_max))
         .add_service(SessionServiceServer::new(sessions).max_decoding_message_size(bytes_max))
@@ -190,10 +193,17 @@ pub fn routes_with(
         .add_service(AccessServiceServer::new(access).max_decoding_message_size(bytes_max))
         .add_service(QuotaServiceServer::new(quotas).max_decoding_message_size(bytes_max))
         .add_service(SenderServiceServer::new(senders).max_decoding_message_size(bytes_max))
+        .add_service(ExportServiceServer::new(exports).max_decoding_message_size(bytes_max))
+        .add_service(TokenServiceServer::new(tokens).max_decoding_message_size(bytes_max))
         .add_service(SnapshotServiceServer::new(snapshots).max_decoding_message_size(bytes_max));
     let own = layer.layer(add_reflection(add_health(routes, context)));
     let all = etcd.unwrap_or_else(etcd_off).fallback_service(own.clone());
     (Routes::from(all).prepare(), own, direct)
+}
+
+fn count_leaders(Context { coordinator, metrics, tasks, shutdown, .. }: &Context) {
+    let following = metrics.leaders.clone().follow(coordinator.clone(), shutdown.clone());
+    tasks.spawn(inherit(coordinator.store().critical("changes of leader", shutdown, following)));
 }
 
 fn cluster_service(context: &Context, reader: Reader, vitals: Vitals) -> Cluster {
@@ -216,11 +226,13 @@ fn session_service(context: &Context, reader: Reader, writer: Writer) -> Session
     }
 }
 
-fn call_layer(context: &Context, audit: Audit, memory: RequestMemory) -> CallLayer {
+fn call_layer(context: &Context, audit: Audit, slow_request_ms: Option<u64>) -> CallLayer {
+    let slow = SlowLog::new(slow_request_ms, context.metrics.callers.clone());
+    let memory = RequestMemory::new(&context.config.limits, &context.metrics.shedding);
     let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
     let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());
     let admission = Some(Arc::new(Admission { coordinator, audit, limits: limits.clone() }));
-    CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits) }
+    CallLayer { metrics, panics, memory, admission, limits: Arc::new(limits), slow: Arc::new(slow) }
 }
 
 /// Returns routes that reject etcd's clients with an error saying that the API is disabled.

@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{StreamExt as _, stream, stream::BoxStream};
+use futures::{Stream, StreamExt as _, stream, stream::BoxStream};
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, LogIndex, Need, Right};
 use quorate_platform::task::inherit;
@@ -25,6 +25,7 @@ use quorate_replica::{
 use quorate_storage::{BackupPiece, BackupPieces, View, backup::Origin};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    task::JoinHandle,
     time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -35,7 +36,7 @@ use super::{Context, read::Reader};
 /// Maximum size of a chunk. A larger record is split across chunks.
 const CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Number of messages buffered ahead of the caller.
-const AHEAD: usize = 2;
+pub(super) const AHEAD: usize = 2;
 
 /// Pause between messages if a write was applied within [`QUIET_AFTER`]. It throttles a backup to
 /// about 30 MB/s.
@@ -108,18 +109,8 @@ impl Snapshots {
                 () = shutdown.cancelled() => Err(stopping()),
             }
         }));
-        let rest = stream::unfold((receiver, Some(made)), |(mut receiver, mut made)| async {
-            if let Some(message) = receiver.recv().await {
-                return Some((Ok(message), (receiver, made)));
-            }
-            // The channel has closed: yield the task's error, or nothing if the last message was
-            // sent.
-            let ended = made.take()?.await;
-            let why = ended.unwrap_or_else(|_| Err(Status::internal("creating the backup failed")));
-            why.err().map(|status| (Err(status), (receiver, None)))
-        });
         let tasks = self.tasks.clone();
-        let rest = rest.inspect(move |message| {
+        let rest = drain(receiver, made).inspect(move |message| {
             if message.as_ref().is_ok_and(|message| message.last) {
                 tasks.spawn(inherit(super::quotas::record_backup(coordinator.clone(), taken_ms)));
             }
@@ -146,6 +137,23 @@ impl SnapshotService for Snapshots {
         log::info!(account, revision = %header.revision, "creating a backup");
         Ok(Response::new(self.start(&view, header, permit)))
     }
+}
+
+/// Yields the messages that a task sends, and then its error, if any.
+pub(super) fn drain<M>(
+    receiver: mpsc::Receiver<M>,
+    made: JoinHandle<Result<(), Status>>,
+) -> impl Stream<Item = Result<M, Status>> {
+    stream::unfold((receiver, Some(made)), |(mut receiver, mut made)| async {
+        if let Some(message) = receiver.recv().await {
+            return Some((Ok(message), (receiver, made)));
+        }
+        // The channel has closed: yield the task's error, or nothing if the last message was
+        // sent.
+        let ended = made.take()?.await;
+        let why = ended.unwrap_or_else(|_| Err(Status::internal("reading the state failed")));
+        why.err().map(|status| (Err(status), (receiver, None)))
+    })
 }
 
 /// Encodes and sends the backup's messages under backpressure. Fails if a send blocks for `idle`.
@@ -194,7 +202,7 @@ fn stalled(idle: Duration) -> Status {
         .into()
 }
 
-fn stopping() -> Status {
+pub(super) fn stopping() -> Status {
     ErrorDetails::new(Reason::NoQuorum, "this coordinator is shutting down").into()
 }
 

@@ -66,7 +66,9 @@ impl Store {
         let cost = query.extent.cost(&view.state, &query.range);
         if cost.is_none() {
             let response = query.respond(&view.state, header);
-            if caller.share.try_reserve(response.encoded_len()) {
+            let bytes = response.encoded_len();
+            caller.trace.with(|record| record.response_bytes = Some(bytes));
+            if caller.share.try_reserve(bytes) {
                 return Ok(response);
             }
         }

@@ -4,9 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{
-    Call, Command, Level, Need, Origin, Outcome, Rejection, Reply, Request, Right, State,
-    Transaction, TransactionReply, digest,
-    internal::{disk_refusal, expiry::Ttls},
+    Call, Command, Key, KeyRange, Level, Need, Operation, Origin, Outcome, Rejection, Reply,
+    Request, Right, State, Transaction, TransactionReply, digest,
+    internal::{
+        disk_refusal,
+        etcd::{EtcdCommand, Op},
+        expiry::{Ttls, transaction_of},
+    },
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -29,7 +33,7 @@ use super::{
 };
 use crate::{
     metrics::{Resource, Shedding, WriteMetrics},
-    rpc::status,
+    rpc::{status, trace::Stage},
 };
 
 /// How long a write waits for the feature level that it needs.
@@ -85,7 +89,9 @@ impl Writer {
 
     async fn newest(&self, sender: &Sender) -> Result<Arc<View>, Status> {
         let deadline = sender.caller.deadline;
+        sender.caller.trace.enter(Stage::Quorum);
         let view = Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await;
+        sender.caller.trace.enter(Stage::Work);
         view.map_err(|unanswered| status::read(&unanswered))
     }
 
@@ -141,15 +147,15 @@ impl Writer {
     /// Waits briefly for the cluster to reach feature level `needed`. A new cluster reaches its
     /// members' level shortly after it forms.
     async fn wait_for_level(&self, needed: Level, deadline: Instant) {
-        let has_contact = || self.coordinator.view().state.level() >= needed;
-        if needed == Level::RELEASED || has_contact() || self.coordinator.level_known() < needed {
+        let is_reached = || self.coordinator.view().state.level() >= needed;
+        if needed == Level::RELEASED || is_reached() || self.coordinator.level_known() < needed {
             return;
         }
         // The rejection must arrive before the deadline, so that the client can fall back.
         let now = Instant::now();
         let until = now + LEVEL_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
         let mut applied = self.coordinator.applied();
-        while !has_contact() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
+        while !is_reached() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
     }
 
     /// Authorizes a command and returns its origin. Apply checks again, so no command is applied
@@ -195,9 +201,12 @@ impl Writer {
             Some(refusal) => Request { call: sender.call, ..refusal.into() },
             None => Request { command, call: sender.call, origin },
         };
-        let Caller { identity, deadline, .. } = &sender.caller;
+        let Caller { identity, deadline, trace, .. } = &sender.caller;
+        trace.touch(|| first_range(&request.command));
+        trace.enter(Stage::Commit);
         let committed =
             self.coordinator.store().propose_as(identity.flow(), request, *deadline).await;
+        trace.enter(Stage::Work);
         committed.map_err(|unanswered| {
             if matches!(unanswered, Unanswered::Overloaded { .. }) {
                 self.shedding.count(Resource::WriteQueue, identity);
@@ -206,6 +215,21 @@ impl Writer {
             status::write(&unanswered)
         })
     }
+}
+
+/// Returns the keys of a transaction's first operation.
+fn first_range(command: &Command) -> Option<KeyRange> {
+    if let Command::Etcd(EtcdCommand::Txn(txn)) = command {
+        return txn.operations().into_iter().find_map(|operation| match operation {
+            Op::Range(keys, _) | Op::Delete { keys, .. } => Some(keys.clone()),
+            Op::Put { key, .. } => Some(KeyRange::Single(Key::entry(key.clone()))),
+            Op::Txn(_) => None,
+        });
+    }
+    Some(match transaction_of(command)?.success.first()? {
+        Operation::Get { range, .. } | Operation::Delete { range, .. } => range.clone(),
+        Operation::Put { key, .. } => KeyRange::Single(key.clone()),
+    })
 }
 
 /// The context of a write: its caller, deduplication id and origin.

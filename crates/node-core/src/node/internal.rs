@@ -1,6 +1,8 @@
 //! What the `quorate` crate needs to embed a coordinator, and the simulation to run one.
 //! Not part of the released API.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use quorate_control::coordinator::HasStore;
 pub use quorate_control::health::why_unusable;
@@ -9,6 +11,7 @@ pub use quorate_replica::config::open_certificates;
 use quorate_replica::{
     config::{Listeners, ServerConfig},
     security::Security,
+    transport::Transport,
 };
 pub use quorate_storage::OpenError;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
@@ -59,7 +62,26 @@ pub async fn serve(
     services: Handle,
     waits_for: watch::Sender<String>,
 ) -> Result<Node, StartError> {
-    Node::serve_sockets(Node::prepare(server).await?, sockets, services, waits_for).await
+    serve_wrapped(server, sockets, services, waits_for, Box::new(|transport| transport)).await
+}
+
+/// Wraps the transport between members, to inject faults.
+pub type WrapTransport = Box<dyn FnOnce(Arc<dyn Transport>) -> Arc<dyn Transport> + Send>;
+
+/// Like [`serve`], with a wrapped transport.
+///
+/// # Errors
+/// [`StartError`].
+pub async fn serve_wrapped(
+    server: ServerConfig,
+    sockets: Sockets,
+    services: Handle,
+    waits_for: watch::Sender<String>,
+    wrap: WrapTransport,
+) -> Result<Node, StartError> {
+    let (server, security, mut environment) = Node::prepare(server).await?;
+    environment.transport = wrap(environment.transport);
+    Node::serve_sockets((server, security, environment), sockets, services, waits_for).await
 }
 
 /// Starts a node without sockets, for a simulation. The caller serves [`Replica::peer`] and [`routes`].
@@ -107,4 +129,18 @@ pub async fn announce_stop(node: &Node) -> bool {
 /// Performs the first part of a graceful stop: transfers the member's vote and leadership.
 pub async fn leave(replica: &Replica) {
     replica.inner.leave().await;
+}
+
+/// Applies `security.members` and the seeds of a validated configuration.
+///
+/// # Errors
+/// Fails, and changes nothing, if the other members would reject this one.
+pub fn reload(node: &Node, server: &ServerConfig) -> Result<(), String> {
+    if server.security.files().is_some() {
+        node.security.set_members(&server.security.members).map_err(|it| it.to_string())?;
+    }
+    if let Some(seeds) = &server.seeds {
+        node.replica.inner.set_seeds(seeds.clone());
+    }
+    Ok(())
 }

@@ -5,6 +5,7 @@
 """
 
 import importlib.metadata
+import pkgutil
 
 from quorate._native import AppliedNetwork, Change, Condition, Hold, Leader, Message, Record, Step, TransactionResult
 from quorate.builtin_components import builtin
@@ -33,6 +34,8 @@ from quorate.watches import Changes, States
 from quorate.worker import Worker, run
 
 __version__ = importlib.metadata.version("quorate")
+# Stubs generated from Quorate's .proto files are the package `quorate.v1`, in a directory of the user's.
+__path__ = pkgutil.extend_path(__path__, __name__)
 
 __all__ = [
     "Allocation",

@@ -1,4 +1,4 @@
-"""Clusters for tests: real coordinators on this machine, that can be killed, paused and started again.
+"""Clusters for tests: real coordinators on this machine, that can be partitioned, killed, paused and restarted.
 
     with quorate.testing.cluster(3) as cluster:
         client = cluster.client()
@@ -17,10 +17,11 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import sysconfig
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from quorate.errors import QuorateError
 from quorate.sync import Client
@@ -58,8 +59,10 @@ class Cluster:
     def __init__(self, folder: pathlib.Path, members: int) -> None:
         self._folder = folder
         self._running: dict[int, subprocess.Popen[bytes]] = {}
-        ports = _free_ports(3 * members)
-        self._client, self._peer, self._metrics = ports[::3], ports[1::3], ports[2::3]
+        ports = _free_ports(4 * members)
+        self._client, self._peer, self._metrics, self._proxy = (ports[first::4] for first in range(4))
+        self._links: subprocess.Popen[str] | None = None
+        self._groups = [0] * members
         self.members = list(range(1, members + 1))
         self.endpoints = [f"127.0.0.1:{port}" for port in self._client]
         for member in self.members:
@@ -73,8 +76,27 @@ class Cluster:
         """Starts one, with the data that it had."""
         command = [binary(), "serve", "--config", str(self._file(member))]
         environment = {name: it for name, it in os.environ.items() if not name.startswith("QUORATE_")}
+        self._update_links()
         with self._log(member).open("ab") as log:
             self._running[member] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment)
+        self._update_links()
+
+    def partition(self, *groups: Iterable[int]) -> None:
+        """Cuts the links between members of different groups, and heals all others.
+
+        Members in no group form one more, so `partition([cluster.leader()])` isolates the leader. Clients reach every
+        member: to cut a client off, give it only the endpoint of an isolated one.
+        """
+        named = [(member, number) for number, group in enumerate(groups, 1) for member in group]
+        group_of = dict(named)
+        if len(group_of) < len(named) or not group_of.keys() <= set(self.members):
+            raise ValueError(f"the groups must name each of the members {self.members} at most once")
+        self._groups = [group_of.get(member, 0) for member in self.members]
+        self._update_links()
+
+    def heal(self) -> None:
+        """Heals all links."""
+        self.partition()
 
     def kill(self, member: int) -> None:
         """Kills one, as a lost machine would. It keeps its data."""
@@ -96,14 +118,16 @@ class Cluster:
         self._running[member].send_signal(signal.SIGCONT)
 
     def leader(self) -> int:
-        """Who leads. Waits until somebody does."""
+        """Waits for a leader, on the majority's side of a partition, and returns it."""
         until = time.monotonic() + _READY_WITHIN_S
         command = [binary(), "--endpoints", ",".join(self.endpoints), "--output", "json", "status"]
         while time.monotonic() < until:
             answer = subprocess.run(command, capture_output=True, text=True, check=False)
             for row in map(json.loads, answer.stdout.splitlines()):
                 if row.get("role") == "leader" and row.get("endpoint") in self.endpoints:
-                    return self.endpoints.index(row["endpoint"]) + 1
+                    at = self.endpoints.index(row["endpoint"])
+                    if 2 * self._groups.count(self._groups[at]) > len(self.members):
+                        return at + 1
             time.sleep(0.05)
         raise TimeoutError(f"no leader after {_READY_WITHIN_S} s")
 
@@ -122,6 +146,8 @@ class Cluster:
 
     def stop(self) -> None:
         """Ends all."""
+        if self._links is not None and self._links.poll() is None:
+            self.heal()
         for process in self._running.values():
             process.send_signal(signal.SIGCONT)
             process.terminate()
@@ -132,6 +158,21 @@ class Cluster:
                 process.kill()
                 process.wait()
         self._running.clear()
+        if self._links is not None:
+            self._links.kill()
+            self._links.communicate()
+            self._links = None
+
+    def _update_links(self) -> None:
+        if self._links is None:
+            script = str(pathlib.Path(__file__).with_name("_links.py"))
+            command = [sys.executable, "-I", script, json.dumps(list(zip(self._proxy, self._peer, strict=True)))]
+            pipe = subprocess.PIPE
+            self._links = subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, start_new_session=True)
+        pids = [self._running[member].pid if member in self._running else 0 for member in self.members]
+        print(json.dumps([self._groups, pids]), file=self._links.stdin, flush=True)
+        if not (self._links.stdout and self._links.stdout.readline()):
+            raise RuntimeError("the proxies between the members have exited")
 
     def _file(self, member: int) -> pathlib.Path:
         return self._folder / f"node{member}.toml"
@@ -141,7 +182,7 @@ class Cluster:
 
     def _config(self, member: int) -> str:
         others = ", ".join(
-            f'{{ id = {one}, peer = "127.0.0.1:{self._peer[one - 1]}", client = "{self.endpoints[one - 1]}" }}'
+            f'{{ id = {one}, peer = "127.0.0.1:{self._proxy[one - 1]}", client = "{self.endpoints[one - 1]}" }}'
             for one in self.members
         )
         data = json.dumps(str(self._folder / f"data{member}"))

@@ -34,6 +34,7 @@ pub struct NodeBuilder {
     seeds: Vec<String>,
     start_timeout: Duration,
     changes: Vec<Configure>,
+    wrap: internal::WrapTransport,
 }
 
 enum Listen {
@@ -52,6 +53,7 @@ impl NodeBuilder {
             seeds: Vec::new(),
             start_timeout: Duration::MAX,
             changes: Vec::new(),
+            wrap: Box::new(|transport| transport),
         }
     }
 
@@ -209,13 +211,18 @@ impl NodeBuilder {
         let http = futures::future::OptionFuture::from(self.http.as_deref().map(bind));
         let sockets = Sockets::new(peer, client.await.transpose()?, http.await.transpose()?);
         let (files, data_dir) = (server.security.files(), server.config.node.data_dir.clone());
-        let node = internal::serve(server, sockets, services, waiting)
+        let node = internal::serve_wrapped(server, sockets, services, waiting, self.wrap)
             .await
             .map_err(|cause| StartError::of_coordinator(cause, &data_dir))?;
         // The client needs no certificate, but the links of a worker or caller that it starts do.
         let security = files.map(Security::read).transpose().map_err(invalid)?;
         Ok((node, security.unwrap_or_default()))
     }
+}
+
+/// Wraps the transport between members, to inject faults.
+pub fn wrap_transport(builder: NodeBuilder, wrap: internal::WrapTransport) -> NodeBuilder {
+    NodeBuilder { wrap, ..builder }
 }
 
 impl std::fmt::Debug for NodeBuilder {

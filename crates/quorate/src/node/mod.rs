@@ -18,7 +18,7 @@ use tokio::{sync::oneshot, time::timeout};
 use tonic::service::Routes;
 
 pub use self::{
-    builder::NodeBuilder,
+    builder::{NodeBuilder, wrap_transport},
     start_error::{StartError, StartErrorKind},
 };
 use crate::{Client, Error, background::Threads, shards::pause::save_other_copies};
@@ -141,6 +141,13 @@ impl Node {
         if let Err(error) = thread::Builder::new().name("quorate-stop".into()).spawn(stop) {
             tracing::warn!(%error, "no thread for a graceful shutdown; stopping abruptly");
         }
+    }
+}
+
+/// Ends the node's tasks where they are, as a crash would. Blocks until its threads have ended.
+pub fn kill(mut node: Node) {
+    if let Some(Running { threads, consensus, .. }) = node.running.take() {
+        drop((consensus, threads));
     }
 }
 

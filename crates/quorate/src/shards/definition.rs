@@ -12,6 +12,7 @@ use quorate_core::{
     Name, NetworkSpec, Partition, PartitionPolicy, PartitionState, PlacedProcess, Process,
     RecordValue as _, Resources, Worker,
     component::{COMPONENT_VALUE, component_label},
+    internal::network_key,
     internal::{
         policy::shard_set_label,
         replicas::{RESIZABLE_LABEL, SHARDS_MAX, process_id, shard_number},
@@ -187,7 +188,7 @@ impl Definition {
             // Applying a network replaces it, so copies that start concurrently serialize on a
             // lock.
             let session = client.raw.open_session(SessionOptions::new(client.session_ttl)).await?;
-            let _turn = match session.lock(&format!("networks/{}/creating", self.name)).await {
+            let _turn = match session.lock(&network_key(&self.name, "creating")).await {
                 Ok(lock) => lock,
                 Err(LockError::Call(error)) => return Err(error.into()),
                 // The session was lost in an outage.

@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, join_all};
 use quorate_client::{Client, Error, FoundWorker, Session, SessionOptions};
-use quorate_core::{Filter, Key, Kind, Name};
+use quorate_core::{Filter, Key, Kind, Name, internal::network_key};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -39,7 +39,7 @@ pub(crate) struct ServedSet {
 }
 
 fn key(set: &Name) -> String {
-    format!("networks/{set}/stopping")
+    network_key(&set, "stopping")
 }
 
 /// Ends a pause, if there is one.

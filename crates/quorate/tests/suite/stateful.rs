@@ -74,6 +74,14 @@ async fn a_failed_save_a_stuck_request_and_a_lost_ownership_are_reported_as_lost
         "the state of shards [0] of failing is lost: save failed: disk full"
     );
     assert!(failing.stop().await.is_err(), "a second stop fails too");
+    let status = quorate_core::Key::of::<quorate_core::PartitionStatus>(
+        &quorate_core::PartitionId::parse("failing/0").unwrap(),
+    );
+    let status = format!("{:?}", connect(&cluster).get(&status).await.unwrap().value);
+    assert!(
+        status.contains("disk full"),
+        "the last report is stored before the copy leaves: {status}"
+    );
     assert!(held.unwrap_err().to_string().contains("saved while a request still held it"));
 
     let deleted = start("deleted", true).await;

@@ -12,9 +12,10 @@ use super::{
     Config, ConfigError, Problem, RecoveryActions, Seeds,
     http::{Http, bool_or_string, names},
     initial::{InitialSettings, Values},
-    number::{some_millis, values},
+    number::{some_bytes, some_millis, values},
     section::{
-        Advertise, Cluster, Health, Limits, Listen, Log, Member, Metrics, Node, Raft, Storage,
+        Advertise, Cluster, Health, Limits, Listen, Log, LogFormat, Member, Metrics, Node, Raft,
+        Storage,
     },
     security::Security,
 };
@@ -38,7 +39,7 @@ pub(super) struct File {
     #[serde(default)]
     storage: Storage,
     #[serde(default)]
-    log: Log,
+    pub(super) log: FileLog,
     #[serde(default)]
     metrics: Metrics,
     #[serde(default, deserialize_with = "values")]
@@ -58,6 +59,7 @@ pub(super) struct File {
 struct FileNode {
     id: Option<MemberId>,
     data_dir: Option<PathBuf>,
+    #[serde(default, deserialize_with = "some_bytes")]
     memory_bytes: Option<u64>,
 }
 
@@ -98,11 +100,13 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<SocketAddr>, D::
 
 /// Defines the file form of a section: the fields of its released struct plus those added later.
 macro_rules! file_section {
-    ($file:ident for $section:ident { $($later:tt)* } millis: $($millis:ident),*; numbers: $($number:ident: $type:ty),*) => {
+    ($file:ident for $section:ident { $($later:tt)* } millis: $($millis:ident),*;
+     bytes: $($bytes:ident: $size:ty),*; others: $($other:ident: $type:ty),*) => {
         #[derive(Debug, Default, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub(super) struct $file {
-            $($number: Option<$type>,)*
+            $($other: Option<$type>,)*
+            $(#[serde(deserialize_with = "some_bytes")] $bytes: Option<$size>,)*
             $(#[serde(deserialize_with = "some_millis")] $millis: Option<u64>,)*
             $($later)*
         }
@@ -112,7 +116,8 @@ macro_rules! file_section {
                 let default = Self::default();
                 Self {
                     $($millis: file.$millis.unwrap_or(default.$millis),)*
-                    $($number: file.$number.unwrap_or(default.$number),)*
+                    $($bytes: file.$bytes.unwrap_or(default.$bytes),)*
+                    $($other: file.$other.unwrap_or(default.$other),)*
                 }
             }
         }
@@ -125,19 +130,31 @@ file_section! {
         pub(super) silence_ms_max: Option<u64>,
     }
     millis: heartbeat_ms, election_ms_min, election_ms_max, install_idle_ms_max;
-    numbers: payload_entries_max: u64, payload_bytes_max: u64, batch_commands_max: usize,
-        batch_bytes_max: usize, checkpoint_entries: u64, checkpoint_bytes: u64, kept_entries: u64,
-        purge_entries: u64
+    bytes: payload_bytes_max: u64, batch_bytes_max: usize, checkpoint_bytes: u64;
+    others: payload_entries_max: u64, batch_commands_max: usize, checkpoint_entries: u64,
+        kept_entries: u64, purge_entries: u64
 }
 
 file_section! {
     FileLimits for Limits {
+        #[serde(deserialize_with = "some_bytes")]
         pub(super) etcd_write_bytes_max: Option<usize>,
     }
     millis: snapshot_idle_ms_max, deadline_ms_default, deadline_ms_max;
-    numbers: request_bytes_max: usize, response_bytes_max: usize, proposals_max: usize,
+    bytes: request_bytes_max: usize, response_bytes_max: usize;
+    others: proposals_max: usize,
         watchers_max: usize, snapshots_max: usize, plans_max: usize, connection_streams_max: u32,
         connections_max: usize
+}
+
+file_section! {
+    FileLog for Log {
+        #[serde(deserialize_with = "some_millis")]
+        pub(super) slow_request_ms: Option<u64>,
+    }
+    millis: ;
+    bytes: ;
+    others: filter: String, format: LogFormat
 }
 
 /// The `[health]` section, which mixes node-local fields with cluster settings.
@@ -232,7 +249,7 @@ impl From<File> for Config {
             raft: file.raft.into(),
             limits: file.limits.into(),
             storage: file.storage,
-            log: file.log,
+            log: file.log.into(),
             metrics: file.metrics,
             health: Health {
                 webhook_url: file.health.webhook_url.unwrap_or(health.webhook_url),

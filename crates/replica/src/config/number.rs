@@ -1,30 +1,39 @@
-//! Deserializers for numbers: integers, or durations with a unit for fields in milliseconds.
+//! Deserializers for numbers, which may be written with their unit.
 
-use quorate_core::duration;
+use std::collections::BTreeMap;
+
+use quorate_core::internal::parse_named;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use super::initial::Values;
 
-/// An integer, or a string that may be a duration.
 #[derive(Debug, Deserialize)]
-#[serde(untagged, expecting = "expected a whole number, or a duration such as \"5s\"")]
+#[serde(
+    untagged,
+    expecting = "expected a whole number, or a duration such as \"5s\", or a size such as \"64MiB\""
+)]
 enum Number {
     Whole(u64),
+    Switch(bool),
     Text(String),
 }
 
 impl Number {
-    fn millis(&self) -> Option<u64> {
+    /// Reads it in the unit that `name` implies.
+    fn read(&self, name: &str) -> Result<u64, String> {
         match self {
-            Self::Whole(number) => Some(*number),
-            Self::Text(text) => duration::millis(text, 1),
+            Self::Whole(number) => Ok(*number),
+            Self::Switch(is_on) => Self::Text(is_on.to_string()).read(name),
+            Self::Text(text) => {
+                parse_named(name, text).map_err(|rule| format!("{rule}, is {text:?}"))
+            }
         }
     }
 }
 
 /// Deserializes an integer or a duration string into milliseconds.
 pub(super) fn millis<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    Number::deserialize(from)?.millis().ok_or_else(|| D::Error::custom(duration::RULE))
+    Number::deserialize(from)?.read("_ms").map_err(D::Error::custom)
 }
 
 /// Like `millis`, for an optional field.
@@ -32,17 +41,24 @@ pub(super) fn some_millis<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u
     millis(from).map(Some)
 }
 
-/// Deserializes settings by name. Only those with `_ms` in their name accept a duration string.
+/// Deserializes an integer or a size with a unit into bytes.
+pub(super) fn bytes<'de, D: Deserializer<'de>, T: TryFrom<u64>>(from: D) -> Result<T, D::Error> {
+    let bytes = Number::deserialize(from)?.read("bytes").map_err(D::Error::custom)?;
+    T::try_from(bytes).map_err(|_| D::Error::custom("is too large for this machine"))
+}
+
+/// Like `bytes`, for an optional field.
+pub(super) fn some_bytes<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    bytes(from).map(Some)
+}
+
+/// Deserializes settings by name.
 pub(super) fn values<'de, D: Deserializer<'de>>(from: D) -> Result<Values, D::Error> {
-    let given = std::collections::BTreeMap::<String, Number>::deserialize(from)?;
-    let value = |(name, number): (String, Number)| match (&number, name.contains("_ms")) {
-        (Number::Text(text), false) => {
-            Err(D::Error::custom(format!("{name} must be a whole number, is {text:?}")))
-        }
-        _ => match number.millis() {
-            Some(number) => Ok((name, number)),
-            None => Err(D::Error::custom(format!("{name} {}", duration::RULE))),
-        },
+    let value = |(name, number): (String, Number)| match number.read(&name) {
+        Ok(number) => Ok((name, number)),
+        Err(rule) => Err(D::Error::custom(format!("{name} {rule}"))),
     };
-    given.into_iter().map(value).collect()
+    BTreeMap::<String, Number>::deserialize(from)?.into_iter().map(value).collect()
 }

@@ -10,7 +10,7 @@ use std::{
 use quorate_core::{MemberId, Name};
 use serde::Deserialize;
 
-use super::number::millis;
+use super::number::{bytes, millis};
 
 /// `[node]`: member id and data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,14 +134,17 @@ pub struct Raft {
     /// Maximum number of log entries in one replication message.
     pub payload_entries_max: u64,
     /// Maximum bytes in one replication message. A larger entry is sent on its own.
+    #[serde(deserialize_with = "bytes")]
     pub payload_bytes_max: u64,
     /// Maximum number of commands in one log entry.
     pub batch_commands_max: usize,
     /// Maximum bytes of commands in one log entry. A larger command gets an entry of its own.
+    #[serde(deserialize_with = "bytes")]
     pub batch_bytes_max: usize,
     /// Number of log entries after which a checkpoint is made. Grows in proportion to a state above 64 MiB.
     pub checkpoint_entries: u64,
     /// Bytes of log after which a checkpoint is made. Grows in proportion to a state above 64 MiB.
+    #[serde(deserialize_with = "bytes")]
     pub checkpoint_bytes: u64,
     /// Maximum number of log entries kept behind a checkpoint for a member that still needs them.
     pub kept_entries: u64,
@@ -178,9 +181,11 @@ impl Default for Raft {
 pub struct Limits {
     /// Maximum request size in bytes. A request that describes a network may be eight times as
     /// large.
+    #[serde(deserialize_with = "bytes")]
     pub request_bytes_max: usize,
     /// Maximum size of a paginated response in bytes, including framing. `more` is set when records
     /// are left out. A larger record is returned on its own.
+    #[serde(deserialize_with = "bytes")]
     pub response_bytes_max: usize,
     /// Maximum number of writes queued in one lane of this member. Further writes are shed as
     /// OVERLOADED.
@@ -233,9 +238,11 @@ impl Default for Limits {
 #[serde(deny_unknown_fields, default)]
 pub struct Storage {
     /// Page cache size in bytes, for the log and for checkpoints each.
+    #[serde(deserialize_with = "bytes")]
     pub cache_bytes: u64,
     /// Maximum bytes of recent log entries cached in memory, so that apply and replication do not
     /// read the disk.
+    #[serde(deserialize_with = "bytes")]
     pub tail_bytes_max: usize,
 }
 

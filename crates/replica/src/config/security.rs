@@ -31,6 +31,9 @@ pub struct Security {
     pub admin: String,
     /// Which field of a client's certificate is its account name.
     pub name_from: NameSource,
+    /// Whether etcd's `MemberList` needs no authentication, as in etcd 3.5. It reveals the members' ids and addresses.
+    #[serde(deserialize_with = "super::http::bool_or_string")]
+    pub open_member_list: bool,
 }
 
 /// The field of a certificate that names its holder.

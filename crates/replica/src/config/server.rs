@@ -39,6 +39,8 @@ pub struct ServerConfig {
     /// `node.memory_bytes`: the memory that this coordinator may use, if that is less than the limit of its process.
     /// The default store quota follows the smallest member's.
     pub memory_bytes: Option<u64>,
+    /// `log.slow_request_ms`: requests that take longer are logged. 0: none is. `None`: 100.
+    pub slow_request_ms: Option<u64>,
 }
 
 /// The configured limits of etcd's API.
@@ -75,6 +77,7 @@ impl From<Config> for ServerConfig {
             health_actions: RecoveryActions::new(),
             seeds: None,
             memory_bytes: None,
+            slow_request_ms: None,
         }
     }
 }
@@ -107,6 +110,7 @@ impl ServerConfig {
         let (memory_bytes, etcd) = (file.memory_bytes(), file.etcd());
         let (etcd_write_bytes_max, health_actions) =
             (file.limits.etcd_write_bytes_max, file.actions());
+        let slow_request_ms = file.log.slow_request_ms;
         let mut config = Config::from(file);
         config.node.data_dir =
             home::expand("node.data_dir", &config.node.data_dir, home.as_deref())?;
@@ -121,6 +125,7 @@ impl ServerConfig {
             health_actions,
             seeds,
             memory_bytes,
+            slow_request_ms,
         };
         server.validate()?;
         Ok(server)

@@ -9,15 +9,22 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use openraft::async_runtime::watch::WatchReceiver;
+use parking_lot::Mutex;
 use quorate_core::{MemberId, Term};
-use quorate_storage::Membership;
+use quorate_storage::{Histogram, Membership};
 use tokio::{sync::watch, time::Instant};
 
 use super::Raft;
+
+/// Beyond this many members, the latencies of former ones are dropped.
+const LATENCIES_MAX: usize = 256;
 
 /// A moment on this member. The sequence number orders stamps even if the clock has not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +38,16 @@ pub(super) struct Stamp {
 pub(crate) struct Acknowledgements {
     sequence: AtomicU64,
     latest: watch::Sender<Latest>,
+    latencies: Mutex<BTreeMap<MemberId, Arc<Latencies>>>,
+}
+
+/// How long a member took to acknowledge this leader's requests.
+#[derive(Debug, Default)]
+pub struct Latencies {
+    /// Heartbeats, which measure the network and the member's CPU.
+    pub heartbeat: Histogram,
+    /// Appends with entries, which also wait for its fsync.
+    pub append: Histogram,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +59,15 @@ pub(super) struct Latest {
 }
 
 impl Acknowledgements {
+    /// Returns the latencies of a member, which are forgotten some time after its replication has ended.
+    pub(crate) fn latencies(&self, member: MemberId) -> Arc<Latencies> {
+        let mut all = self.latencies.lock();
+        if all.len() > LATENCIES_MAX {
+            all.retain(|_, it| Arc::strong_count(it) > 1);
+        }
+        all.entry(member).or_default().clone()
+    }
+
     /// Returns a stamp for the current moment.
     pub(super) fn stamp(&self) -> Stamp {
         Stamp { sequence: self.sequence.fetch_add(1, Ordering::SeqCst), at: Instant::now() }

@@ -27,7 +27,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    acknowledgements::{Acknowledgements, Stamp},
+    acknowledgements::{Acknowledgements, Latencies, Stamp},
     commit_delay::{self, Interested},
     pace::{self, Pace},
     wire,
@@ -46,6 +46,7 @@ pub(super) struct Follower {
     /// The deadline of an empty request.
     idle_max: Duration,
     pace: Mutex<Pace>,
+    pub(super) latencies: Arc<Latencies>,
 }
 
 /// Guards one stream. Dropping it ends the requests.
@@ -85,6 +86,7 @@ impl Follower {
     ) -> Self {
         Self {
             id,
+            latencies: acknowledgements.latencies(id),
             acknowledgements,
             interested,
             idle_max,
@@ -184,6 +186,9 @@ impl Shared {
         state.responded_at = Some(Instant::now());
         drop(state);
         self.follower.pace.lock().observe(sent.bytes, since.elapsed());
+        if sent.bytes > 0 {
+            self.follower.latencies.append.observe(sent.stamp.at.elapsed());
+        }
         self.acknowledged.notify_one();
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             self.follower.acknowledgements.record(sent.term, self.follower.id, sent.stamp);

@@ -121,6 +121,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let sent = self.parts.acknowledgements.stamp();
         let answer = within(option.hard_ttl(), self.peer.heartbeat(message)).await;
         let result = answer.and_then(wire::append_response).map_err(rpc_error)?;
+        self.follower.latencies.heartbeat.observe(sent.at.elapsed());
         if !matches!(result, Err(AppendError::HigherVote(_))) {
             let (term, member) = (Term(request.vote.leader_id.term), MemberId(self.header.to));
             self.parts.acknowledgements.record(term, member, sent);

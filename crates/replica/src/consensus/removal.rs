@@ -35,17 +35,21 @@ pub(crate) struct Removal {
 impl Removal {
     /// Waits until this coordinator is known to be removed, and returns the evidence as text.
     pub(crate) async fn noticed(self) -> String {
-        let mut applied = self.published.subscribe();
+        let (mut applied, mut roles) = (self.published.subscribe(), self.raft.roles());
         let mut peers: BTreeMap<(MemberId, String), Arc<dyn Peer>> = BTreeMap::new();
         loop {
             if members::standing(&self.published.load(), self.me) == Some(Standing::Removed) {
                 return "its own log records it".to_owned();
             }
             if *self.contact.subscribe().borrow() {
+                // A removal changes the membership first, so a listed member need not check every entry.
+                let logged = self.raft.server_metrics().borrow_watched().membership_config.clone();
+                let is_listed = logged.membership().get_node(&self.me.get()).is_some();
                 tokio::select! {
                     biased;
                     () = self.contact.lost() => {}
-                    changed = applied.changed() => if changed.is_err() { break },
+                    changed = applied.changed(), if !is_listed => if changed.is_err() { break },
+                    is_running = roles.next() => if !is_running { break },
                 }
                 continue;
             }

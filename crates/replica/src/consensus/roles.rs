@@ -28,6 +28,7 @@ impl Raft {
     /// Returns the handle, and the work that notifies of changes. That ends with consensus, and returns why.
     pub(crate) fn new(inner: Inner) -> (Self, impl Future<Output = String> + Send + 'static) {
         let ((changed, roles), mut metrics) = (watch::channel(()), inner.metrics());
+        let mut server = inner.server_metrics();
         let following = async move {
             let mut known = None::<Role>;
             loop {
@@ -43,6 +44,20 @@ impl Raft {
                         known = role;
                         changed.send_replace(());
                     }
+                }
+                // The server metrics change less often, but are published first.
+                let is_current = {
+                    let now = server.borrow_and_update();
+                    known
+                        == Some((
+                            now.state,
+                            now.vote,
+                            now.current_leader,
+                            now.membership_config.clone(),
+                        ))
+                };
+                if is_current && server.changed().await.is_ok() {
+                    continue;
                 }
                 if metrics.changed().await.is_err() {
                     return "consensus stopped".to_owned();

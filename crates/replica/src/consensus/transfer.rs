@@ -43,8 +43,8 @@ pub(super) async fn hand_over(
     let Some(target) = target.or_else(|| most_up_to_date(raft)) else {
         return Err(refused(raft, "no other voter is in contact with the leader".into()));
     };
-    let latest = deadline.min(Instant::now() + Duration::from_secs(10));
-    catch_up(raft, target, latest).await?;
+    let until = deadline.min(Instant::now() + Duration::from_secs(10));
+    catch_up(raft, target, until).await?;
     log::info!(%target, "transferring leadership");
     let stopped = |_| Unanswered::Stopped { fate: Fate::Unknown };
     let mut metrics = raft.server_metrics();
@@ -56,7 +56,7 @@ pub(super) async fn hand_over(
         |leader, message| Unanswered::Unavailable { fate: Fate::Unknown, leader, message };
     let elected = metrics.wait_until(|now| now.vote != before && now.current_leader.is_some());
     let late = |_| unknown(None, format!("member {target} did not become the leader in time"));
-    let elected = tokio::time::timeout_at(latest, elected).await.map_err(late)?;
+    let elected = tokio::time::timeout_at(until, elected).await.map_err(late)?;
     let elected = elected.map_err(|_| Unanswered::Stopped { fate: Fate::Unknown })?;
     let leader = elected.current_leader.map_or(me, MemberId);
     if leader == target || (leader != me && !is_chosen) {

@@ -97,6 +97,7 @@ impl Replica {
             reads,
             contact,
             transport: self.environment.transport.clone(),
+            acknowledgements: self.acknowledgements.clone(),
             rivals: self.start_rivals(&members),
             members,
             sessions,

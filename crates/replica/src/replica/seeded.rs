@@ -98,7 +98,7 @@ impl Applicant {
             config.node.id = member.identity.member_id;
             (config.advertise.peer, config.advertise.client) = (own.peer, own.client);
             // These addresses are searched for members that have moved.
-            config.cluster.join = member.context.seeds.distinct();
+            config.cluster.join = member.context.seeds();
             let mut replica = Replica::over(storage, config, environment);
             replica.seeded = Some(member);
             Ok(replica)
@@ -112,6 +112,13 @@ impl Applicant {
 }
 
 impl Replica {
+    /// Replaces the seeds, if this member has started with seeds.
+    pub fn set_seeds(&self, seeds: Seeds) {
+        if let Some(seeded) = &self.seeded {
+            seeded.context.seeds.send_replace(seeds);
+        }
+    }
+
     /// Starts enrollment and the autopilot. Every founder writes the initial membership before it
     /// votes, so that founding does not depend on any single one of them.
     pub(super) async fn start_seeded(
@@ -128,7 +135,8 @@ impl Replica {
         }
         let context = &seeded.context;
         context.state.attach(members.clone());
-        let autopilot = Autopilot::new(members.clone(), context.client.clone(), &context.seeds);
+        let autopilot =
+            Autopilot::new(members.clone(), context.client.clone(), context.seeds.subscribe());
         self.tasks.spawn_critical("autopilot", autopilot.run(self.stop.clone()));
         Ok(())
     }

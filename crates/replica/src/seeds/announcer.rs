@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use quorate_core::ClusterId;
 
 use super::Context;
@@ -18,13 +19,18 @@ const SEED_INTERVAL: Duration = Duration::from_secs(10);
 /// Probes the seeds until one reports that this member was removed, and returns that evidence as
 /// text.
 pub(crate) async fn announce(context: &Context, contact: &Contact) -> String {
-    let seeds = context.seeds.distinct();
-    if seeds.is_empty() {
-        return std::future::pending().await;
+    let mut reloaded = context.seeds.subscribe();
+    loop {
+        let seeds = context.seeds();
+        // One loop for each seed, so that an unreachable one does not delay the others.
+        let mut loops: FuturesUnordered<_> =
+            seeds.iter().map(|seed| announce_to(seed, context, contact)).collect();
+        tokio::select! {
+            biased;
+            Some(evidence) = loops.next() => return evidence,
+            _ = reloaded.changed() => {}
+        }
     }
-    // One loop for each seed, so that an unreachable one does not delay the others.
-    let loops = seeds.iter().map(|seed| Box::pin(announce_to(seed, context, contact)));
-    futures::future::select_all(loops).await.0
 }
 
 async fn announce_to(seed: &str, context: &Context, contact: &Contact) -> String {

@@ -75,8 +75,14 @@ impl Discovery {
         let state = Arc::new(SeedState::new(state, client.clone()));
         *state.former_clusters.lock() = former_clusters::read(disk.as_ref());
         let own = watch::Sender::new(config.own_address());
-        let context =
-            Arc::new(Context { seeds, state, client, own, endpoints, is_seed: false.into() });
+        let context = Arc::new(Context {
+            seeds: watch::Sender::new(seeds),
+            state,
+            client,
+            own,
+            endpoints,
+            own_seed: None.into(),
+        });
         context.locate(None);
         let quiet_period = config.raft.call_max() + 2 * ANNOUNCE_INTERVAL;
         let discovery = Self { context, storage, disk, draw, quiet_period };
@@ -115,7 +121,7 @@ impl Discovery {
                 Step::Propose(plan) => {
                     let before = proposed.take().filter(|(before, _)| *before == plan);
                     let since = before.map(|(_, since)| since);
-                    let is_alone = self.context.seeds.addresses.is_empty();
+                    let is_alone = self.context.seeds().is_empty();
                     if is_alone || since.is_some_and(|since| since.elapsed() >= self.quiet_period) {
                         self.store(token, Some(plan))?;
                         continue;
@@ -169,7 +175,7 @@ impl Discovery {
     }
 
     async fn next_step(&self) -> Step {
-        let (state, seeds) = (&self.context.state, self.context.seeds.distinct());
+        let (state, seeds) = (&self.context.state, self.context.seeds());
         let mut responses = self.probe_seeds().await;
         let me = state.get();
         let mut others = BTreeSet::from_iter(state.known_members());
@@ -196,7 +202,7 @@ impl Discovery {
 
     /// Probes all seeds, and detects which of them is this coordinator.
     async fn probe_seeds(&self) -> Responses {
-        let responses = self.probe(self.context.seeds.distinct()).await;
+        let responses = self.probe(self.context.seeds()).await;
         let process = self.context.state.get().process;
         let is_me = |response: &Result<v1::ProbeResponse, _>| {
             response.as_ref().is_ok_and(|there| there.process == process)

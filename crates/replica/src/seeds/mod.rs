@@ -27,14 +27,9 @@ mod discovery;
 mod plan;
 mod service;
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{net::SocketAddr, sync::Arc};
 
+use parking_lot::Mutex;
 use quorate_storage::NodeIdentity;
 use tokio::sync::watch;
 
@@ -58,29 +53,35 @@ pub(crate) struct SeededMember {
 
 /// State shared by discovery and the running member.
 pub(crate) struct Context {
-    pub(crate) seeds: Seeds,
+    pub(crate) seeds: watch::Sender<Seeds>,
     pub(crate) state: Arc<SeedState>,
     pub(crate) client: Arc<SeedClient>,
     pub(crate) own: watch::Sender<OwnAddress>,
     endpoints: Endpoints,
-    is_seed: AtomicBool,
+    /// The seed at which this coordinator has reached itself.
+    own_seed: Mutex<Option<String>>,
 }
 
 impl Context {
+    /// Returns the distinct addresses of the seeds.
+    pub(crate) fn seeds(&self) -> Vec<String> {
+        self.seeds.borrow().distinct()
+    }
+
     pub(crate) fn cluster_name(&self) -> String {
         self.state.get().cluster_name
     }
 
     /// Whether this coordinator has reached itself at one of its seeds.
     pub(crate) fn is_seed(&self) -> bool {
-        self.is_seed.load(Ordering::Relaxed)
+        self.own_seed.lock().as_ref().is_some_and(|it| self.seeds.borrow().addresses.contains(it))
     }
 
     /// Updates this coordinator's addresses. `seed` is the seed address at which it reached itself,
     /// if any.
     fn locate(&self, seed: Option<&str>) {
-        self.is_seed.store(seed.is_some(), Ordering::Relaxed);
-        let own = self.endpoints.addresses(seed, self.seeds.addresses.is_empty());
+        *self.own_seed.lock() = seed.map(str::to_owned);
+        let own = self.endpoints.addresses(seed, self.seeds().is_empty());
         self.state.update(|state| {
             state.peer_address = own.peer.clone().unwrap_or_default();
             state.client_address = own.client.clone().unwrap_or_default();

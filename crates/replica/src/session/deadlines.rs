@@ -72,7 +72,7 @@ impl Deadlines {
     }
 
     /// Whether there are far more timers than sessions.
-    pub(super) fn should_linger(&self, sessions: usize) -> bool {
+    pub(super) fn has_stale_timers(&self, sessions: usize) -> bool {
         self.timers.len() > sessions.saturating_mul(2).saturating_add(1_024)
     }
 
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn sessions_that_ended_otherwise_leave_nothing_behind() {
         let (mut deadlines, start) = leading(2_000);
-        assert!(deadlines.should_linger(400));
+        assert!(deadlines.has_stale_timers(400));
         deadlines.prune(|id| id.revision.get() <= 10);
         assert_eq!((deadlines.timers.len(), deadlines.queue.len()), (10, 10));
         let exists = |id: SessionId| id == session(3);

@@ -250,7 +250,7 @@ impl Keeper {
                 }
                 let mut new = view.state.sessions_after(deadlines.armed()).take(CHUNK).peekable();
                 if new.peek().is_none() {
-                    if deadlines.should_linger(view.state.sessions().len()) {
+                    if deadlines.has_stale_timers(view.state.sessions().len()) {
                         deadlines.prune(|id| view.state.session(id).is_some());
                     }
                     return true;

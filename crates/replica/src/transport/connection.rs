@@ -70,6 +70,8 @@ struct State {
     attempt: Option<watch::Receiver<Attempt>>,
     backoff: Backoff,
     used_at: Instant,
+    /// The failed attempts before the last one.
+    failures: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -99,7 +101,8 @@ impl Drop for CloseOnDrop {
 impl Connection {
     pub(super) fn new(dialer: Arc<Dialer>, endpoint: Endpoint) -> Self {
         let backoff = Backoff::new(BACKOFF_MIN, HANDSHAKE_BACKOFF_MAX);
-        let state = Mutex::new(State { attempt: None, backoff, used_at: Instant::now() });
+        let state =
+            Mutex::new(State { attempt: None, backoff, used_at: Instant::now(), failures: 0 });
         Self { dialer, name: endpoint.uri().host().and_then(Name::of), endpoint, state }
     }
 
@@ -127,6 +130,13 @@ impl Connection {
         }
     }
 
+    /// Returns how many attempts have failed.
+    pub(super) fn failed_dials(&self) -> u64 {
+        let state = self.state.lock();
+        let has_failed = |it: &watch::Receiver<_>| matches!(*it.borrow(), Attempt::Failed { .. });
+        state.failures + u64::from(state.attempt.as_ref().is_some_and(has_failed))
+    }
+
     /// Returns the time since the last use.
     pub(super) fn idle_for(&self) -> Duration {
         self.state.lock().used_at.elapsed()
@@ -148,6 +158,7 @@ impl Connection {
                         return attempt.clone();
                     }
                     state.backoff.next_delay();
+                    state.failures += 1;
                 }
             }
         }

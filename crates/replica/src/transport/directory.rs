@@ -98,6 +98,10 @@ impl Peer for LocatedPeer {
         self.now().connect().await
     }
 
+    fn failed_dials(&self) -> u64 {
+        self.now().failed_dials()
+    }
+
     fn disconnect(&self) {
         self.now().disconnect();
     }

@@ -229,6 +229,10 @@ impl Peer for GrpcPeer {
         self.connection.clone()?.open().await
     }
 
+    fn failed_dials(&self) -> u64 {
+        self.connection.as_ref().map_or(0, |it| it.failed_dials())
+    }
+
     fn disconnect(&self) {
         if let Ok(connection) = &self.connection {
             connection.close();

@@ -69,6 +69,12 @@ pub trait Peer: Send + Sync + 'static {
     #[doc(hidden)]
     fn disconnect(&self) {}
 
+    /// Returns how many attempts to open the connection have failed.
+    #[doc(hidden)]
+    fn failed_dials(&self) -> u64 {
+        0
+    }
+
     /// Replicates log entries. Each request gets one response, in order.
     async fn append(
         &self,

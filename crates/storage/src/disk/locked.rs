@@ -93,6 +93,8 @@ impl Directory for LockedDirectory {
         let (new, path) = (self.dir.join(format!("{path}.new")), self.dir.join(path));
         let folder = path.parent().unwrap_or(&self.dir);
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        // The first check spares the reserve; the second has a fresh measurement.
+        self.space.check_fits(bytes)?;
         self.space.release_reserve(bytes);
         self.space.check_fits(bytes)?;
         let written = with_path_context(&path, || {

@@ -13,7 +13,7 @@
 //! Invariant: the file is touched only while the directory is locked. Must not know about other members.
 
 use std::{
-    fs, io, mem,
+    fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -73,6 +73,8 @@ struct Reserve {
     /// The largest amount that a write has requested since the last measurement. Refilling the
     /// reserve leaves this much free.
     promised: u64,
+    /// The size to which the file is refilled.
+    wanted: u64,
 }
 
 /// The result of [`Space::maintain`].
@@ -134,16 +136,21 @@ impl Space {
         let measurement = self.measure()?;
         let mut reserve = self.reserve.lock();
         let reserve = reserve.as_mut().ok_or_else(super::closed)?;
-        let kept_free = mem::take(&mut reserve.promised).max(MARGIN_BYTES);
-        let spare = self.refresh(reserve)?.saturating_sub(kept_free);
-        let bytes = (reserve.bytes + spare).min(2 * self.floor.load(Relaxed));
-        if !measurement.is_plenty
-            && bytes >= reserve.bytes + MIB
+        reserve.wanted = if measurement.is_plenty { 0 } else { 2 * self.floor.load(Relaxed) };
+        self.refill(reserve)?;
+        reserve.promised = 0;
+        Ok(measurement)
+    }
+
+    fn refill(&self, reserve: &mut Reserve) -> io::Result<()> {
+        let spare = self.refresh(reserve)?.saturating_sub(reserve.promised.max(MARGIN_BYTES));
+        let bytes = (reserve.bytes + spare).min(reserve.wanted);
+        if bytes >= reserve.bytes + MIB
             && let Err(error) = self.resize(reserve, bytes)
         {
             tracing::debug!(%error, "cannot allocate the reserve file");
         }
-        Ok(measurement)
+        Ok(())
     }
 
     /// Returns whether the log must shrink, so that the next checkpoint and the next start fit.
@@ -252,10 +259,10 @@ impl Space {
         }
     }
 
-    /// Refreshes the free space after files were removed. Blocks.
+    /// Refills the reserve file with the space of removed files, before another program takes it. Blocks.
     pub(super) fn note_removal(&self) {
         // Errors are left for the next measurement to report.
-        drop(self.reserve.lock().as_ref().map(|reserve| self.refresh(reserve)));
+        drop(self.reserve.lock().as_mut().map(|reserve| self.refill(reserve)));
     }
 
     /// Starts tracking the directory, which must be locked and have no reserve file. Blocks.

@@ -1,5 +1,5 @@
-//! What the project's own tests need beyond the documented API: default settings, programs, pauses
-//! and new members. Not part of the released API. An id that does not fit is a panic.
+//! What the project's own tests need beyond the documented API: default settings, pauses and new
+//! members. Only `program` is part of the released API. An id that does not fit is a panic.
 
 use std::sync::Arc;
 
@@ -22,6 +22,14 @@ use crate::{
     transcript::Recording,
     wait::{DEADLINE, until},
 };
+
+impl SimCluster {
+    /// Starts a program on a simulated host of its own.
+    #[must_use]
+    pub fn program(&self) -> SimProgram {
+        SimProgram::start(&self.network)
+    }
+}
 
 #[doc(hidden)]
 impl SimCluster {
@@ -106,11 +114,6 @@ impl SimCluster {
     /// A member's client address.
     pub fn endpoint(&self, id: MemberId) -> String {
         address(id).client
-    }
-
-    /// Starts a program on a host of its own.
-    pub fn program(&self) -> SimProgram {
-        SimProgram::start(&self.network)
     }
 
     /// A client of all members with the default configuration, in a new program.

@@ -38,24 +38,24 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Changes the configuration of each member.
 type Change = Arc<dyn Fn(&mut ServerConfig) + Send + Sync>;
 
-/// What a simulated cluster is like.
+/// The configuration of a simulated cluster.
 #[derive(Debug, Clone)]
 pub struct SimOptions {
     /// How many members it has; their ids are 1, 2, and so on.
     pub members: u64,
-    /// Draws delays, breaks, and what a crash loses.
+    /// Seeds delays, broken connections, and the data lost in a crash.
     pub seed: u64,
-    /// How good the links are.
+    /// The latency and reliability of the links.
     pub conditions: Conditions,
-    /// How long a disk takes to make something durable.
+    /// The latency of an fsync.
     pub barrier: Duration,
-    /// Timing of consensus, and how often it makes checkpoints.
+    /// Raft timing, and the checkpoint interval.
     pub raft: Raft,
-    /// What whoever leads checks.
+    /// The leader's health checks.
     pub checks: Checks,
 }
 
-/// Three members on good links, which check nothing.
+/// Three members on reliable links, without health checks.
 impl Default for SimOptions {
     fn default() -> Self {
         let (conditions, raft) = (Conditions::default(), Raft::default());
@@ -69,22 +69,22 @@ impl Default for SimOptions {
 #[error("member {0} is not running")]
 pub struct NotRunning(pub MemberId);
 
-/// Nobody led in time.
+/// No leader was elected in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("no leader within {0:?}")]
 pub struct NoLeader(pub Duration);
 
-/// The members that run had not the same state in time.
+/// The running members did not reach the same state in time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("not the same state everywhere within {within:?}: {members:?}")]
 pub struct NotConverged {
-    /// How long it was waited for.
+    /// The timeout.
     pub within: Duration,
-    /// Where each of them is.
+    /// Each member's position.
     pub members: Vec<(MemberId, Agreed)>,
 }
 
-/// A state that was reached.
+/// The position and hash of a state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
     /// The last log entry in it.
@@ -95,7 +95,7 @@ pub struct Agreed {
     pub hash: StateHash,
 }
 
-/// A cluster. See the crate.
+/// A simulated cluster. The [crate] documentation has an example.
 pub struct SimCluster {
     network: SimNetwork,
     members: BTreeMap<MemberId, SimMember>,
@@ -109,8 +109,8 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// Starts all members and waits until they have formed a cluster. Must be called in a tokio
-    /// runtime. In one of a current thread with paused time, equal options give equal courses.
+    /// Starts all members, and waits until they have formed a cluster. On a current-thread runtime with
+    /// paused time, the options determine the execution.
     ///
     /// # Errors
     /// [`StartError`] of the first member that did not start.
@@ -118,7 +118,7 @@ impl SimCluster {
         Self::start_at(Level::NEWEST, options).await
     }
 
-    /// As [`SimCluster::start`], with members of the release that knows this level.
+    /// Like [`SimCluster::start`], with members that support only this feature level.
     ///
     /// # Errors
     /// [`StartError`] of the first member that did not start.
@@ -193,8 +193,7 @@ impl SimCluster {
         Ok(self.life(id)?.node.coordinator())
     }
 
-    /// The change streams of a member that runs, as its clients call them: a service for
-    /// `WatchServiceClient`. What it opens ends with the member.
+    /// A running member's watch service, for `WatchServiceClient`. Its streams end with the member.
     ///
     /// # Errors
     /// [`NotRunning`].
@@ -210,7 +209,7 @@ impl SimCluster {
         self.members.get(&id).map(|member| &member.clock).ok_or(NotRunning(id))
     }
 
-    /// From now on a member's disk takes so long to make something durable.
+    /// Sets a member's fsync latency.
     ///
     /// # Errors
     /// [`NotRunning`] when there is no such member.
@@ -220,7 +219,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// A member takes its leader for gone and asks the others for votes, whether it is or not.
+    /// Makes a member start an election, as if its leader had failed.
     ///
     /// # Errors
     /// [`NotRunning`].
@@ -229,7 +228,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// From now on all disks take as long as they did at first.
+    /// Restores the initial fsync latency of all members.
     pub fn mend_disks(&self) {
         self.members.values().for_each(|member| member.barrier.set(self.options.barrier));
     }
@@ -243,8 +242,8 @@ impl SimCluster {
         self.leader_among(&running, within).await
     }
 
-    /// Waits until one of these members leads; of several the one with the highest term. One that
-    /// was cut off leads in its own eyes until it has missed its quorum for long enough.
+    /// Waits until one of these members is a leader, and returns the one with the highest term. An isolated
+    /// leader counts until it steps down.
     ///
     /// # Errors
     /// [`NoLeader`].
@@ -287,8 +286,8 @@ impl SimCluster {
         }
     }
 
-    /// A member loses its power: its connections break at once, and of what it had not synced, a
-    /// part that the seed draws is lost. Nothing happens to one that does not run.
+    /// Simulates a power loss: connections break, and a seeded part of the unsynced data is lost. Does nothing
+    /// if the member is not running.
     pub fn crash(&mut self, id: MemberId) {
         let Some(running) = self.take(id) else { return };
         self.network.end_life(id);
@@ -301,7 +300,7 @@ impl SimCluster {
         self.endings.push(tokio::spawn(running.end()));
     }
 
-    /// Stops a member as an operator would. Nothing happens to one that does not run.
+    /// Stops a member gracefully, if it is running.
     pub async fn stop(&mut self, id: MemberId) {
         if let Some(running) = self.take(id) {
             running.stop().await;
@@ -312,7 +311,7 @@ impl SimCluster {
         }
     }
 
-    /// From its next start on, a member knows this level: it runs another release.
+    /// Sets the feature level that a member supports from its next start, as another release would.
     ///
     /// # Errors
     /// [`NotRunning`] when there is no such member.
@@ -321,7 +320,7 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Starts a member that does not run, on the disk that it had.
+    /// Starts a stopped member with its data.
     ///
     /// # Errors
     /// [`StartError`]; the member does not run then.

@@ -12,8 +12,7 @@
 //! everybody saw against each invariant, one file each in `invariant`. `liveness` checks that the
 //! cluster serves while a fault lasts.
 //!
-//! A run of one seed takes the same course again on the same build ([`crate::repeats`]), and its
-//! trace tells whether it did.
+//! On one build, a seed determines the execution ([`crate::repeats`]). The trace verifies that.
 //!
 //! What it does not do: HTTP/2 and TLS, full disks, real time. `quorate-jepsen` does.
 
@@ -59,27 +58,26 @@ const EXPIRY_SLACK: Duration = Duration::from_secs(2);
 /// What to simulate.
 #[derive(Debug, Clone, Copy)]
 pub struct Simulation {
-    /// Everything is drawn from it.
+    /// Seeds all random choices.
     pub seed: u64,
-    /// How long faults are made, in simulated time.
+    /// How long faults are injected, in simulated time.
     pub length: Duration,
     /// How many members the cluster has.
     pub members: u64,
 }
 
-/// Simulates and checks. Takes the thread: a thread of its own for each call makes the course the
-/// same, whatever ran before.
+/// Runs a simulation and checks its history. It blocks, and is deterministic only on a fresh thread.
 ///
 /// # Errors
-/// When the runtime cannot be made. What went wrong in the cluster is in the report.
+/// Fails if the runtime cannot be created. Violations are in the report.
 pub fn run(simulation: Simulation) -> io::Result<Report> {
     simulate(simulation.seed, course(simulation, None))
 }
 
-/// As [`run`], on a thread of its own. Whatever ends it badly, a panic too, is told in words.
+/// Like [`run`], on a new thread.
 ///
 /// # Errors
-/// What ended it badly.
+/// Fails if the simulation cannot start, or panics.
 pub fn run_apart(simulation: Simulation) -> Result<Report, String> {
     run_apart_with(simulation, None)
 }

@@ -15,7 +15,7 @@ use crate::course::escaped_tasks;
 /// What one simulation did.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The simulation.
+    /// The seed.
     pub seed: u64,
     /// Calls that were answered.
     pub answered: u64,
@@ -23,29 +23,29 @@ pub struct Report {
     pub unanswered: u64,
     /// Writes that a client sent again with the same sequence number.
     pub repeated: u64,
-    /// Faults that were made.
+    /// Injected faults.
     pub faults: u64,
     /// Different kinds of them.
     pub kinds: u64,
-    /// Lives that ended with a loss of power.
+    /// Power losses.
     pub crashes: u64,
-    /// Terms in which somebody was seen to lead.
+    /// Terms with an observed leader.
     pub leaders: u64,
     /// Sessions that were opened.
     pub sessions: u64,
     /// Revisions that were applied.
     pub revisions: u64,
-    /// Events that subscribers were told.
+    /// Events delivered to watchers.
     pub told: u64,
     /// Messages between members.
     pub messages: u64,
-    /// A hash of everything that passed between members, and when.
+    /// A hash of all messages between members, with their times.
     pub trace: u64,
-    /// What did not hold. Empty: it passed.
+    /// The violations; empty if it passed.
     pub violations: Vec<Violation>,
 }
 
-/// Something that must not be.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The rule.

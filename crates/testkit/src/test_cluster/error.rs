@@ -6,7 +6,7 @@ use quorate_node::{StartError, core::MemberId};
 
 use crate::cluster::{NotConverged, NotRunning};
 
-/// A cluster for tests did not do what it was told.
+/// An operation on a test cluster failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TestClusterError {
     /// No member has this id.
@@ -18,42 +18,42 @@ pub enum TestClusterError {
     /// The groups of a partition overlap.
     #[error("member {0} is in two groups")]
     TwoGroups(MemberId),
-    /// A member refused to start.
+    /// A member failed to start.
     #[error("member {member} did not start: {source}")]
     NotStarted {
         /// The member.
         member: MemberId,
-        /// Why not.
+        /// The cause.
         source: StartError,
     },
-    /// A member neither started nor refused to.
+    /// A member's start timed out.
     #[error("member {member} did not start within {within:?}")]
     StartsForever {
         /// The member.
         member: MemberId,
-        /// How long it was waited for.
+        /// The timeout.
         within: Duration,
     },
-    /// Nobody led, or no majority followed.
+    /// No leader was confirmed by a majority in time.
     #[error("no leader that a majority follows within {within:?}: {members}")]
     NoLeader {
-        /// How long it was waited for.
+        /// The timeout.
         within: Duration,
-        /// What each member takes itself for.
+        /// Each member's role.
         members: String,
     },
-    /// Members have not the same state.
+    /// The members' states differ.
     #[error(transparent)]
     NotConverged(#[from] NotConverged),
-    /// A client could not be made.
+    /// A client could not be created.
     #[error(transparent)]
     Client(#[from] quorate_client::Error),
-    /// The machine has no port, thread or room left.
+    /// The machine is out of ports, threads or disk space.
     #[error("{what}: {source}")]
     Io {
-        /// What there is none of.
+        /// The missing resource.
         what: &'static str,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
 }

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use quorate_node::{
     core::MemberId,
+    internal::Seed,
     transport::{Lane, Peer, Transport},
 };
 
@@ -42,6 +43,12 @@ impl Links {
         own.map(|((_, to), proxy)| (self.peers[to].clone(), proxy.endpoint())).collect()
     }
 
+    /// Discards all traffic from and to one member, until the next [`Links::set`].
+    pub(super) fn silence(&self, id: MemberId) {
+        let own = self.proxies.iter().filter(|((from, to), _)| *from == id || *to == id);
+        own.for_each(|(_, proxy)| proxy.set(Faults::Blackhole));
+    }
+
     /// Opens those links, and cuts those, of which `open` says so.
     pub(super) fn set(&self, open: impl Fn(MemberId, MemberId) -> bool) {
         for ((from, to), proxy) in &self.proxies {
@@ -60,5 +67,9 @@ impl Transport for Linked {
     fn peer(&self, id: MemberId, address: &str, lane: Lane) -> Arc<dyn Peer> {
         let by = self.detours.get(address).map_or(address, String::as_str);
         self.transport.peer(id, by, lane)
+    }
+
+    fn seed(&self, address: &str) -> Option<Arc<dyn Seed>> {
+        self.transport.seed(self.detours.get(address).map_or(address, String::as_str))
     }
 }

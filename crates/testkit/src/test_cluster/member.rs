@@ -311,7 +311,7 @@ async fn live(
 }
 
 /// Waits until the threads of the storage have let go of the data directory.
-fn wait_released(data_dir: &Path) {
+pub(super) fn wait_released(data_dir: &Path) {
     let give_up = Instant::now() + RELEASE_MAX;
     while let Err(error) = check_unused(data_dir) {
         if Instant::now() >= give_up {

@@ -14,6 +14,7 @@ mod internal;
 mod leader;
 mod links;
 mod member;
+mod service;
 mod side;
 
 use std::{
@@ -30,6 +31,7 @@ use quorate_node::{
 };
 
 pub use error::TestClusterError;
+pub use service::TestService;
 
 use self::{
     leader::Electorate,
@@ -47,7 +49,8 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 
 type Change = Box<dyn Fn(&mut Config) + Send + Sync>;
 
-/// A cluster of real coordinators in this process, with faults to make.
+/// A cluster of real coordinators in this process, with fault injection. To test shards or an embedded
+/// service, use [`TestService`]: this cluster balances only every 10 s, and never splits partitions.
 ///
 /// ```
 /// use quorate_testkit::TestCluster;
@@ -58,21 +61,21 @@ type Change = Box<dyn Fn(&mut Config) + Send + Sync>;
 ///     let client = cluster.client()?;
 ///     client.put("orders/17", "paid").await?;
 ///
-///     // The leader is cut off from the others: they elect another one and go on.
+///     // The leader is cut off from the others: they elect another one and continue.
 ///     let old = cluster.leader().await?;
 ///     cluster.partition(&[&[old]])?;
 ///     let new = cluster.leader().await?;
 ///     assert_ne!(old, new);
 ///     client.put("orders/17", "shipped").await?;
 ///
-///     // The links are mended, and the new leader dies.
+///     // The partition heals, and the new leader dies.
 ///     cluster.heal();
 ///     cluster.kill(new).await?;
 ///     assert_ne!(cluster.leader().await?, new);
 ///     let found = client.get("orders/17").await?.value.expect("it was acknowledged");
 ///     assert_eq!(found.version, 2);
 ///
-///     // It comes back with what it had, and all have the same state.
+///     // It restarts with its data, and catches up.
 ///     cluster.restart(new).await?;
 ///     cluster.converge().await?;
 ///     cluster.shutdown().await;
@@ -80,23 +83,20 @@ type Change = Box<dyn Fn(&mut Config) + Send + Sync>;
 /// }
 /// ```
 ///
-/// What a fault is, and what it is not:
+/// The faults, and their limits:
 ///
-/// | | like | but |
+/// | | simulates | limit |
 /// | --- | --- | --- |
-/// | [`partition`](Self::partition) | cables between coordinators pulled out: nothing passes, nobody is told, TCP sends again after [`heal`](Self::heal) | clients reach every member |
-/// | [`pause`](Self::pause) | `SIGSTOP`: no task runs, no timer fires, sockets take connections and answer nothing | what was handed to the disk's threads is still written |
-/// | [`kill`](Self::kill) | `SIGKILL`: no task goes on, nothing more is written, connections break | sled writes what it held in memory, which a real kill loses and the journal has |
+/// | [`partition`](Self::partition) | silent packet loss between coordinators; TCP retransmits after [`heal`](Self::heal) | clients reach every member |
+/// | [`pause`](Self::pause) | `SIGSTOP`: no task runs, and sockets accept connections without responding | queued disk writes complete |
+/// | [`kill`](Self::kill) | `SIGKILL`: tasks and writes end, and connections break | sled flushes its buffers, which a real restart recovers from the journal |
 /// | [`stop`](Self::stop) | `SIGTERM` | |
 ///
-/// It runs in real time: a test with paused time is for [`SimCluster`](crate::SimCluster), which
-/// also loses power. Elections take one to two seconds unless [`start_with`](Self::start_with) says
-/// otherwise. A call that was under way at a coordinator that is paused moves on when another one
-/// answers; a watch does when the client notices that the connection is dead, which takes some eight
-/// seconds with the defaults.
+/// It runs in real time; [`SimCluster`](crate::SimCluster) has simulated time and power loss. Elections take
+/// one to two seconds, unless you configure them with [`start_with`](Self::start_with). A call to a paused
+/// member fails over when another one responds, and a watch after the keepalive timeout of about eight seconds.
 ///
-/// When it is dropped, all members are killed; threads, ports and directory are gone when that
-/// returns.
+/// Dropping it kills all members, and frees their threads, ports and data.
 pub struct TestCluster {
     /// Ends first: nothing of it may reach what follows.
     lives: BTreeMap<MemberId, Life>,
@@ -110,19 +110,19 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// Starts so many members, with the ids 1, 2 and so on, and waits until they have a leader.
+    /// Starts members with the ids 1, 2 and so on, and waits for a leader.
     ///
     /// # Errors
-    /// [`TestClusterError`] of whatever did not start.
+    /// Fails if a member does not start, or no leader is elected.
     pub async fn start(members: u64) -> Result<Self, TestClusterError> {
         Self::start_with(members, |_| {}).await
     }
 
-    /// The same with a configuration that is changed, at every start of a member: shorter election
-    /// timeouts, say, or checkpoints after fewer entries. Addresses, ids and data directory stay.
+    /// Like [`TestCluster::start`], and applies `change` at every start of a member. It cannot change
+    /// addresses, ids or data directories.
     ///
     /// # Errors
-    /// [`TestClusterError`] of whatever did not start.
+    /// Fails if a member does not start, or no leader is elected.
     pub async fn start_with(
         members: u64,
         change: impl Fn(&mut Config) + Send + Sync + 'static,
@@ -154,12 +154,12 @@ impl TestCluster {
         self.places.keys().copied()
     }
 
-    /// The members that run, those that are paused among them.
+    /// The running members, including paused ones.
     pub fn running(&self) -> impl Iterator<Item = MemberId> {
         self.lives.keys().copied()
     }
 
-    /// Where a member serves clients, host:port.
+    /// A member's client address, as `host:port`.
     ///
     /// # Errors
     /// [`TestClusterError::NoSuchMember`].
@@ -167,12 +167,12 @@ impl TestCluster {
         Ok(self.place(id)?.client.to_string())
     }
 
-    /// Where all members serve clients.
+    /// The client addresses of all members.
     pub fn endpoints(&self) -> impl Iterator<Item = String> {
         self.places.values().map(|place| place.client.to_string())
     }
 
-    /// The folder of a member's data.
+    /// A member's data directory.
     ///
     /// # Errors
     /// [`TestClusterError::NoSuchMember`].
@@ -180,8 +180,8 @@ impl TestCluster {
         Ok(&self.place(id)?.data_dir)
     }
 
-    /// A client of all members, which connects when it is first used. Its calls have 20 seconds;
-    /// for another configuration see [`TestCluster::endpoints`].
+    /// A client of all members, with a timeout of 20 seconds. It connects on first use. For another
+    /// configuration, use [`TestCluster::endpoints`].
     ///
     /// # Errors
     /// [`TestClusterError::Client`].
@@ -189,8 +189,7 @@ impl TestCluster {
         Ok(Client::new(ClientConfig::new(self.endpoints()).with_timeout(CALL_MAX))?)
     }
 
-    /// A client of one member alone, for what is seen from there. Its calls have the default time,
-    /// five seconds.
+    /// A client that uses only this member, with the default timeout of five seconds.
     ///
     /// # Errors
     /// [`TestClusterError::NoSuchMember`], [`TestClusterError::Client`].
@@ -198,8 +197,7 @@ impl TestCluster {
         Ok(Client::new(ClientConfig::new([self.endpoint(id)?]))?)
     }
 
-    /// The handle of a member that runs, to read and write without gRPC as an embedder does. It
-    /// answers nothing while the member is paused.
+    /// A running member's in-process handle. It does not respond while the member is paused.
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
@@ -207,36 +205,34 @@ impl TestCluster {
         Ok(self.life(id)?.coordinator().clone())
     }
 
-    /// Waits for a leader that a majority of all members follows, and that has just heard from
-    /// them; at most a minute.
+    /// Waits up to a minute for a leader that a majority has just confirmed.
     ///
     /// # Errors
-    /// [`TestClusterError::NoLeader`], with what each member takes itself for.
+    /// [`TestClusterError::NoLeader`], with each member's role.
     pub async fn leader(&self) -> Result<MemberId, TestClusterError> {
         self.leader_within(DEADLINE).await
     }
 
-    /// The same with another limit.
+    /// Like [`TestCluster::leader`], with another timeout.
     ///
     /// # Errors
-    /// [`TestClusterError::NoLeader`], with what each member takes itself for.
+    /// [`TestClusterError::NoLeader`], with each member's role.
     pub async fn leader_within(&self, within: Duration) -> Result<MemberId, TestClusterError> {
         self.side.run(self.electorate().leader(within)).await
     }
 
-    /// Waits until all members that run, but for paused ones, have applied the same log to the same
-    /// state; at most a minute.
+    /// Waits up to a minute until all running, unpaused members have the same log index and state.
     ///
     /// # Errors
-    /// [`TestClusterError::NotConverged`], with how far each is.
+    /// [`TestClusterError::NotConverged`], with each member's position.
     pub async fn converge(&self) -> Result<Agreed, TestClusterError> {
         self.side.run(self.electorate().converge(DEADLINE)).await
     }
 
-    /// Cuts every link between members of different groups, and mends all others. Members that are
-    /// in no group make one more. So `partition(&[&[leader]])` cuts the leader off.
+    /// Cuts the links between members of different groups, and heals all others. Members in no group form
+    /// one more, so `partition(&[&[leader]])` isolates the leader.
     ///
-    /// What had arrived before may still have an effect, as in any network.
+    /// Messages that were already delivered can still take effect.
     ///
     /// # Errors
     /// [`TestClusterError::NoSuchMember`], [`TestClusterError::TwoGroups`]; nothing is cut then.
@@ -255,14 +251,13 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Mends all links. Members that are paused or do not run stay so.
+    /// Heals all links. It neither resumes nor restarts members.
     pub fn heal(&self) {
         self.links.set(|_, _| true);
         tracing::debug!("mended all links");
     }
 
-    /// A member stands still until [`TestCluster::resume`]; see [`TestCluster`] for what that is.
-    /// Returns when it does. Nothing happens to one that is paused already.
+    /// Pauses a member until [`TestCluster::resume`], and returns once it is paused. Idempotent.
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
@@ -272,7 +267,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// A paused member goes on, as if no time had passed for it.
+    /// Resumes a paused member.
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
@@ -282,7 +277,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// A member dies where it stands. Returns when nothing of it is left but its data directory.
+    /// Kills a member, and waits until its threads have ended. Its data directory stays.
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
@@ -292,8 +287,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Stops a member in good order: it hands leadership over and closes its storage. One that is
-    /// paused goes on first.
+    /// Stops a member gracefully: it transfers leadership and closes its storage. A paused one is resumed first.
     ///
     /// # Errors
     /// [`TestClusterError::NotRunning`].
@@ -303,8 +297,8 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Starts a member, from its data directory and at its addresses; one that runs is stopped in
-    /// good order before. Returns when it serves, whether or not there is a leader.
+    /// Starts a member with its data and addresses, after a graceful stop if it is running. Does not wait for
+    /// a leader.
     ///
     /// # Errors
     /// [`TestClusterError`]; the member does not run then.
@@ -316,7 +310,7 @@ impl TestCluster {
         self.begin(&[id]).await
     }
 
-    /// Mends all links and stops all members in good order.
+    /// Heals all links, and stops all members gracefully.
     pub async fn shutdown(mut self) {
         self.heal();
         let lives = std::mem::take(&mut self.lives);

@@ -199,7 +199,11 @@ fn http_status(code: Code) -> StatusCode {
 }
 
 fn refuse(status: &Status) -> Response {
-    (http_status(status.code()), [JSON], json::error(status).to_string()).into_response()
+    let mut error = json::error(status);
+    if let Some(hint) = status.metadata().get("hint").and_then(|it| it.to_str().ok()) {
+        error["hint"] = hint.into();
+    }
+    (http_status(status.code()), [JSON], error.to_string()).into_response()
 }
 
 fn stream_error(status: &Status) -> Bytes {

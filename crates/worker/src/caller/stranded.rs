@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_client::{Client, Error, SessionOptions};
+use quorate_core::internal::network_key;
 use tokio::time::sleep;
 
 use crate::flow::{ProcessName, RunId};
@@ -15,7 +16,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// Keeps the key in the store until this is dropped.
 pub(super) async fn announce(client: Client, to: ProcessName, run: RunId) {
-    let key = format!("networks/{}/status/caller/{}/{:016x}", to.network, to.process, run.0);
+    let key = network_key(&to.network, format_args!("status/caller/{}/{:016x}", to.process, run.0));
     loop {
         if let Err(error) = hold(&client, &key).await {
             tracing::debug!(%error, "cannot announce unfinished messages");

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_client::{Client, Error, entries};
-use quorate_core::{Name, Revision};
+use quorate_core::{Name, Revision, internal::network_key};
 
 use super::{
     FailedMessage, failed_prefix,
@@ -131,7 +131,7 @@ impl Overflow {
     /// # Errors
     /// Fails if the cluster is unreachable or denies the read.
     pub async fn list(client: &Client, network: &Name) -> Result<Vec<Self>, Error> {
-        let prefix = format!("networks/{network}/overflow/");
+        let prefix = network_key(&network, "overflow/");
         let found = read_prefix(client, &prefix).await?.entries.into_iter().filter_map(|entry| {
             let process = Name::new(std::str::from_utf8(&entry.suffix).ok()?).ok()?;
             let discarded = String::from_utf8_lossy(&entry.value).parse().unwrap_or(0);
@@ -156,5 +156,5 @@ impl Overflow {
 }
 
 fn parts_prefix(network: &Name, process: &str, id: &str) -> String {
-    format!("networks/{network}/failed-parts/{process}/{id}/")
+    network_key(&network, format_args!("failed-parts/{process}/{id}/"))
 }

@@ -10,6 +10,7 @@ mod redelivered;
 
 use bytes::Bytes;
 use quorate_core::Name;
+use quorate_core::internal::network_key;
 use serde::{Deserialize, Serialize};
 
 pub use self::admin::{DeadLetter, Overflow};
@@ -37,7 +38,7 @@ pub struct FailedMessage {
 #[must_use]
 pub fn failed_prefix(network: &Name, process: Option<&Name>) -> String {
     let process = process.map(|process| format!("{process}/")).unwrap_or_default();
-    format!("networks/{network}/failed/{process}")
+    network_key(&network, format_args!("failed/{process}"))
 }
 
 /// Serializes bytes as a string if they are UTF-8, otherwise as `{"base64": ...}`.

@@ -13,6 +13,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_core::internal::network_key;
 use tokio::time::Instant;
 
 pub(crate) use self::publish::publish;
@@ -136,7 +137,7 @@ impl Problems {
     /// ends each key.
     fn entries(&self) -> Vec<(String, String)> {
         let key = |name: &ProcessName, area, kind| {
-            format!("networks/{}/{area}/{kind}/{}/", name.network, name.process)
+            network_key(&name.network, format_args!("{area}/{kind}/{}/", name.process))
         };
         let problems = self.current().into_iter();
         let mut entries: Vec<_> = problems

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_client::{Client, Error};
 use quorate_core::Name;
+use quorate_core::internal::network_key;
 use tokio::time::sleep;
 
 use super::{ProblemKind, Problems};
@@ -34,7 +35,7 @@ pub async fn reported_problems(
     client: &Client,
     network: &Name,
 ) -> Result<Vec<ReportedProblem>, Error> {
-    let found = read_prefix(client, &format!("networks/{network}/problems/")).await?;
+    let found = read_prefix(client, &network_key(&network, "problems/")).await?;
     let problems = found.entries.iter().filter_map(|entry| {
         let text = |bytes| String::from_utf8_lossy(bytes).replace(char::is_control, " ");
         let suffix = text(&entry.suffix);
@@ -51,7 +52,7 @@ pub async fn reported_problems(
 /// # Errors
 /// Fails if the cluster is unreachable or denies the read.
 pub async fn reported_lag(client: &Client, network: &Name) -> Result<BTreeMap<String, Lag>, Error> {
-    let found = read_prefix(client, &format!("networks/{network}/status/lag/")).await?;
+    let found = read_prefix(client, &network_key(&network, "status/lag/")).await?;
     let all = found.entries.iter().filter_map(|entry| {
         let process = str::from_utf8(&entry.suffix).ok()?.split('/').next()?;
         Some((process.to_owned(), Lag::parse(&entry.value)?))

@@ -112,6 +112,9 @@ impl Handler {
         let result = returned?;
         self.process = Some(process);
         result?;
+        if is_batch {
+            output.check_batch()?;
+        }
         let (bytes, max) = (output.largest(), self.context.message_bytes_max);
         if bytes > max {
             let why =

@@ -107,8 +107,8 @@ pub trait BatchProcess: Send + 'static {
     /// Handles a batch. The outputs descend from all its messages. A batch that fails permanently
     /// is bisected to isolate the failing message.
     ///
-    /// Only [`Output::send`] takes effect. A batch has no single key or caller, so calls that save
-    /// or forget state, set or cancel a timer, or respond to a request are silently ignored.
+    /// Only [`Output::send`] takes effect. A batch has no single key or caller: using state or
+    /// timers fails its messages, and a response is dropped with a warning.
     ///
     /// # Errors
     /// As [`Process::handle`].

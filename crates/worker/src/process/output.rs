@@ -5,6 +5,7 @@ use std::{
     error::Error,
     str::FromStr,
     sync::Arc,
+    sync::Once,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -197,6 +198,18 @@ impl Output {
     /// Cancels a timer of the message's key, if it is set. It does not fire, even if it is due already.
     pub fn cancel_timer(&mut self, name: &str) {
         self.changes.timers.insert(name.to_owned(), None);
+    }
+
+    /// Fails if a batch has used what needs a single key.
+    pub(super) fn check_batch(&self) -> Result<(), Failure> {
+        static WARNED: Once = Once::new();
+        if self.answer.is_some() {
+            WARNED.call_once(|| {
+                tracing::warn!("a batch has no single caller, so its `answer` is dropped")
+            });
+        }
+        let why = "a batch cannot use state or timers: send its result to a process that has state";
+        if self.changes.is_empty() { Ok(()) } else { Err(Failure::refuse(why)) }
     }
 
     fn set_timer_since_epoch(&mut self, name: &str, at: Duration) {

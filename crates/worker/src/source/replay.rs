@@ -14,6 +14,7 @@ use std::{
 };
 
 use quorate_core::internal::deployment::counted_up_to;
+use quorate_core::internal::network_key;
 
 use crate::store::{ProcessStore, read_prefix};
 
@@ -67,7 +68,7 @@ impl Replay {
 }
 
 async fn highest_counted(store: &ProcessStore, source: u64) -> u64 {
-    let prefix = format!("networks/{}/commits/", store.name.network);
+    let prefix = network_key(&store.name.network, "commits/");
     let records = store.read(&prefix, || read_prefix(&store.client, &prefix)).await.entries;
     let counted = records.iter().filter_map(|it| counted_up_to(&it.value));
     counted.filter(|(of, _)| *of == source).map(|(_, number)| number).max().unwrap_or(0)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_client::{Client, Error, TransactionBuilder};
-use quorate_core::{Name, Record};
+use quorate_core::{Name, Record, internal::network_key};
 
 use super::position::{StoredPosition, parse, text};
 use crate::identity::all_workers_are_current;
@@ -23,7 +23,7 @@ impl Rewind {
     /// Fails if the cluster is unreachable or denies a read.
     pub async fn read(client: &Client, network: &Name, source: &Name) -> Result<Self, Error> {
         let keys = ["position", "source", "sent"]
-            .map(|area| format!("networks/{network}/{area}/{source}"));
+            .map(|area| network_key(&network, format_args!("{area}/{source}")));
         let found = client.get(&keys[0]).await?.value;
         let parsed = found.as_ref().and_then(|found| match &found.value {
             Record::Entry(entry) => parse(&entry.value),

@@ -11,13 +11,15 @@ use std::collections::BTreeMap;
 use quorate_core::{ClusterId, MemberId};
 
 use super::{
-    Check, Finding, Found, Work, healed_at,
+    Check, Finding, Found, Work,
+    counter::{self, Counted, by_count},
+    healed_at,
     order::{self, FINDINGS_MAX, Place},
 };
 use crate::{
     history::{
         Line, LineIndex, Nanos, Stage, Start, What,
-        pair::{self, End, Malformed, Paired},
+        pair::{self, Malformed, Paired},
         shards::{CartAnswer, CartCall, SEEDS, SHARDS},
     },
     nemesis::fault::FaultClass,
@@ -25,13 +27,14 @@ use crate::{
 
 type Request = Paired<CartCall, CartAnswer>;
 
-/// An acknowledged increment or read.
-#[derive(Clone, Copy)]
-struct Acknowledged<'a> {
-    count: u64,
-    at: Nanos,
-    host: MemberId,
-    request: &'a Request,
+impl Counted for Request {
+    fn is_read(&self) -> bool {
+        matches!(self.call, CartCall::Read { .. })
+    }
+
+    fn count(&self) -> Option<u64> {
+        self.answer().map(|(CartAnswer::Counted { count }, _)| *count)
+    }
 }
 
 /// All rules.
@@ -45,7 +48,9 @@ pub(crate) fn check<'a>(lines: &'a [Line], registers: Vec<Place<'a>>) -> Result<
         carts.entry(request.call.cart()).or_default().push(request);
     }
     let mut findings = Vec::from_iter(one_cluster(lines));
-    findings.extend(carts.values().filter_map(|cart| counter(cart)).take(FINDINGS_MAX));
+    findings.extend(
+        carts.values().filter_map(|cart| counter::check(Check::Shards, cart)).take(FINDINGS_MAX),
+    );
     findings.extend(enough_voters(lines));
     findings.extend(order::check(&registers));
     let Some(What::Start(start)) = lines.first().map(|line| &line.what) else {
@@ -73,62 +78,8 @@ fn shares(owners: &BTreeMap<u32, MemberId>) -> BTreeMap<u64, usize> {
     shares
 }
 
-fn acknowledged(request: &Request) -> Option<Acknowledged<'_>> {
-    let End::Ok { at, answer: CartAnswer::Counted { count }, stamp } = request.end else {
-        return None;
-    };
-    Some(Acknowledged { count, at, host: stamp.member, request })
-}
-
-fn is_read(request: &Request) -> bool {
-    matches!(request.call, CartCall::Read { .. })
-}
-
-/// The reads of a count follow the increment that returned it, in the order of their invocation.
-fn by_count<'a>(cart: &[&'a Request]) -> Vec<Acknowledged<'a>> {
-    let mut sorted: Vec<_> = cart.iter().filter_map(|it| acknowledged(it)).collect();
-    sorted.sort_by_key(|it| (it.count, is_read(it.request)));
-    sorted
-}
-
-/// The first violation in one cart's requests, which are ordered by invocation.
-///
-/// The counts fix the only possible order, so no search is needed. It must agree with real time, and
-/// each count that nobody received needs an increment of unknown outcome that began early enough.
-fn counter(cart: &[&Request]) -> Option<Finding> {
-    let invalid = |message: &str, shown: &[&Request]| {
-        Some(Finding::about(Check::Shards, message.to_owned(), shown))
-    };
-    let sorted = by_count(cart);
-    let written: Vec<_> = sorted.iter().filter(|it| !is_read(it.request)).collect();
-    if let Some(zero) = written.first().filter(|it| it.count == 0) {
-        return invalid("an increment returned no positive count", &[zero.request]);
-    }
-    if let Some(pair) = written.windows(2).find(|pair| pair[0].count == pair[1].count) {
-        return invalid("a count was returned twice", &[pair[0].request, pair[1].request]);
-    }
-    let unknown: Vec<Nanos> = cart
-        .iter()
-        .filter(|it| it.end == End::Unknown && !is_read(it))
-        .map(|it| it.invoked)
-        .collect();
-    // The first to be acknowledged among those with at least the current count.
-    let mut first = *sorted.last()?;
-    for this in sorted.iter().rev() {
-        if this.at < first.at {
-            first = *this;
-        }
-        if first.at < this.request.invoked {
-            return invalid("a counter went back", &[first.request, this.request]);
-        }
-        let known = written.partition_point(|it| it.count <= this.count);
-        let possible = known + unknown.partition_point(|invoked| *invoked <= first.at);
-        if this.count > possible as u64 {
-            let message = format!("a count exceeds the {possible} increments that can precede it");
-            return invalid(&message, &[this.request]);
-        }
-    }
-    None
+fn served_by(request: &Request) -> Option<MemberId> {
+    request.answer().map(|(_, stamp)| stamp.member)
 }
 
 /// An unfinished founding may be abandoned, but not once it had a leader or acknowledged a write.
@@ -163,9 +114,9 @@ fn enough_voters(lines: &[Line]) -> Option<Finding> {
 }
 
 fn all_served(requests: &[Request], healed: Nanos, copies: usize) -> Option<Finding> {
-    let last =
-        requests.iter().filter(|it| it.invoked > healed && !is_read(it)).filter_map(acknowledged);
-    let owners: BTreeMap<_, _> = last.map(|it| (it.request.call.cart(), it.host)).collect();
+    let last = requests.iter().filter(|it| it.invoked > healed && !it.is_read());
+    let owners: BTreeMap<_, _> =
+        last.filter_map(|it| Some((it.call.cart(), served_by(it)?))).collect();
     let message = if owners.len() < SHARDS as usize {
         format!("after healing only {} of {SHARDS} shards are served", owners.len())
     } else if !is_spread(&owners, copies) {
@@ -194,7 +145,9 @@ fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Request>>) -> 
     // Shards also move while the copies first join, which says nothing about the faults.
     let first_fault = lines.iter().find(|it| matches!(&it.what, What::Fault(it) if !it.bootstrap));
     let since = first_fault.map(|line| line.time).unwrap_or_default();
-    let is_move = |pair: &&[Acknowledged<'_>]| pair[0].host != pair[1].host && pair[0].at >= since;
+    let is_move = |pair: &&[(u64, Nanos, &Request)]| {
+        served_by(pair[0].2) != served_by(pair[1].2) && pair[0].1 >= since
+    };
     let moves = carts.values().map(|cart| by_count(cart).windows(2).filter(is_move).count() as u64);
     let wipes = start.nemeses.iter().any(|it| matches!(it, FaultClass::Wipe | FaultClass::Mixed));
     // A hold is shorter than the session TTL, so owners should keep their shards.

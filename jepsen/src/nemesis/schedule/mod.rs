@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
@@ -156,6 +157,7 @@ pub(crate) struct Schedule {
     rng: StdRng,
     nodes: Vec<MemberId>,
     spare: Option<MemberId>,
+    workers: Vec<MemberId>,
     decks: Vec<Deck>,
     turn: usize,
     pace: Pace,
@@ -168,6 +170,7 @@ struct Deck {
     dealt: bool,
     is_next_long: bool,
     has_struck: bool,
+    turns: u64,
 }
 
 /// How long faults and the calm between them last, in milliseconds.
@@ -221,6 +224,7 @@ impl Schedule {
             dealt: false,
             is_next_long: Some(class) == first_long,
             has_struck: false,
+            turns: 0,
         };
         let mut decks: Vec<Deck> = classes.iter().map(deck).collect();
         // Until a wiped voter is replaced, the first fault of another class can cause no election.
@@ -230,6 +234,7 @@ impl Schedule {
             nodes,
             spare,
             decks,
+            workers: Vec::new(),
             turn: 0,
             pace,
             outlasts_sessions: false,
@@ -254,7 +259,11 @@ impl Schedule {
         leader: Option<MemberId>,
         at_work: &[FaultClass],
     ) -> Option<Injection> {
-        let kind = self.next_kind(at_work)?;
+        let turn = self.next_deck(at_work)?;
+        if let Some(injection) = self.strike_worker(turn) {
+            return Some(injection);
+        }
+        let kind = self.next_kind(turn)?;
         let deck = self.decks.iter_mut().find(|deck| deck.class == kind.class())?;
         let is_long = self.outlasts_sessions && deck.is_next_long;
         deck.is_next_long = !deck.is_next_long;
@@ -290,6 +299,7 @@ impl Schedule {
                 let nodes = ways.nodes();
                 (Effect::Lose { ways, percent }, nodes, Some(detail))
             }
+            FaultKind::Worker(_) => unreachable!("no deck has this kind"),
             FaultKind::Kill(target) => (Effect::Kill, self.pick(target, leader), None),
             FaultKind::Pause(target) => (Effect::Pause, self.pick(target, leader), None),
             FaultKind::Disk(target) => (Effect::Fill, self.pick(target, leader), None),
@@ -495,8 +505,7 @@ impl Schedule {
         (effect, nodes, Some(order.join(", then ")))
     }
 
-    fn next_kind(&mut self, at_work: &[FaultClass]) -> Option<FaultKind> {
-        let nodes = self.nodes.len();
+    fn next_deck(&mut self, at_work: &[FaultClass]) -> Option<usize> {
         let turns = self.decks.len();
         let fits = |at: &usize| {
             let class = self.decks[*at].class;
@@ -504,6 +513,11 @@ impl Schedule {
         };
         let turn = (0..turns).map(|step| (self.turn + step) % turns).find(fits)?;
         self.turn = (turn + 1) % turns;
+        Some(turn)
+    }
+
+    fn next_kind(&mut self, turn: usize) -> Option<FaultKind> {
+        let nodes = self.nodes.len();
         let deck = self.decks.get_mut(turn)?;
         if deck.cards.is_empty() {
             let mut kinds = deck.class.kinds(nodes);

@@ -73,7 +73,7 @@ async fn every_metric_is_named_and_described() {
     let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
     assert!(samples.len() > 40, "{text}");
     for sample in samples {
-        assert!(sample.starts_with("quorate_"), "{sample}");
+        assert!(sample.starts_with("quorate_") || sample.starts_with("process_"), "{sample}");
         assert!(sample.rsplit_once(' ').unwrap().1.parse::<f64>().is_ok(), "{sample}");
     }
     let described = text.lines().filter(|line| line.starts_with("# HELP")).count();

@@ -87,10 +87,12 @@ fn of_people(all: &mut Requests) {
         "Sender/Authorize": GetNetworkRequest { name: n() };
         "Sender/Check": StatusRequest {};
         "Sender/IssueTicket": StatusRequest {};
+        "Token/ListUses": StatusRequest {};
         "Session/Close": CloseSessionRequest { session: session() };
         "Session/KeepAlive": KeepAliveRequest {};
         "Session/List": ListSessionsRequest {};
         "Session/Open": OpenSessionRequest { ttl_ms: 10_000 };
+        "Export/Entries": StatusRequest {};
         "Snapshot/Save": SaveSnapshotRequest {};
     }
 }
@@ -258,7 +260,7 @@ fn of_etcd(who: &str, password: &str) -> Vec<(&'static str, &'static str, Value)
     vec![
         ("Auth/AuthStatus", any, json!({})),
         ("Auth/Authenticate", "an account's name, and one of its tokens as the password", pair),
-        ("Cluster/MemberList", any, json!({})),
+        ("Cluster/MemberList", "an account, unless `security.open_member_list` is set", json!({})),
         ("Election/Campaign", queue, json!({ "name": election })),
         ("Election/Leader", read_queue, json!({ "name": election })),
         ("Election/Observe", read_queue, json!({ "name": election })),

@@ -21,15 +21,15 @@ tests:
       - series: quorate_in_contact{job="quorate", instance="b"}
         values: 1x10 stale
     alert_rule_test:
-      - { eval_time: 5m, alertname: QuorateNoLeader, exp_alerts: [] }
+      - { eval_time: 5m, alertname: QuorateScrapeFailing, exp_alerts: [] }
       - eval_time: 7m
-        alertname: QuorateNoLeader
+        alertname: QuorateScrapeFailing
         exp_alerts:
           - exp_labels: { severity: critical, job: quorate }
             exp_annotations: &outage
-              summary: No coordinator answers, or none is in contact with a quorum
-              description: >-
-                Writes and linearizable reads fail. Start the coordinators that are down: `quorate status` shows which ones answer.
+              summary: Prometheus can scrape no coordinator
+              description: All are down, or the scrape's token or certificate has expired. Prometheus's page of targets has the error.
+      - { eval_time: 7m, alertname: QuorateNoLeader, exp_alerts: [] }
 
   - name: one cluster of two is down
     interval: 30s
@@ -40,7 +40,7 @@ tests:
         values: 1x40
     alert_rule_test:
       - eval_time: 10m
-        alertname: QuorateNoLeader
+        alertname: QuorateScrapeFailing
         exp_alerts: [{ exp_labels: { severity: critical, job: east }, exp_annotations: *outage }]
 
   - name: nobody was ever heard
@@ -48,7 +48,7 @@ tests:
     input_series: []
     alert_rule_test:
       - eval_time: 5m
-        alertname: QuorateNoLeader
+        alertname: QuorateScrapeFailing
         exp_alerts: [{ exp_labels: { severity: critical }, exp_annotations: *outage }]
 
   - name: they answer, and none has a quorum
@@ -59,7 +59,10 @@ tests:
     alert_rule_test:
       - eval_time: 5m
         alertname: QuorateNoLeader
-        exp_alerts: [{ exp_labels: { severity: critical, job: quorate }, exp_annotations: *outage }]
+        exp_alerts:
+          - exp_labels: { severity: critical, job: quorate }
+            exp_annotations: {"summary": "No coordinator that responds is in contact with a quorum", "description": "Writes and linearizable reads fail. Start the coordinators that are down: `quorate status` shows which ones answer."}
+      - { eval_time: 5m, alertname: QuorateScrapeFailing, exp_alerts: [] }
 
   - name: two disks are low, one of them critically, and every coordinator tells of both
     interval: 30s
@@ -221,3 +224,25 @@ tests:
             exp_annotations:
               summary: The cluster has no backup from the last 26 hours
               description: "Check the job that runs `quorate snapshot save FILE`."
+
+  - name: one scrape fails, and one token of two expires soon
+    interval: 30s
+    input_series:
+      - { series: 'quorate_in_contact{job="quorate", instance="a"}', values: 1x40 }
+      - { series: 'up{job="quorate", instance="b"}', values: 0x40 }
+      - { series: 'up{job="other", instance="c"}', values: 0x40 }
+      - { series: 'quorate_token_valid_until_seconds{job="quorate", account="web", token="old"}', values: 1000000x40 }
+      - { series: 'quorate_token_valid_until_seconds{job="quorate", account="web", token="new"}', values: 7000000x40 }
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateTargetDown
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, instance: b }
+            exp_annotations: {"summary": "Prometheus cannot scrape a coordinator", "description": "Its disk and memory are not monitored. Prometheus's page of targets has the error."}
+      - eval_time: 15m
+        alertname: QuorateTokenExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: quorate, account: web, token: old }
+            exp_annotations:
+              summary: Token old of account web expires soon, or just has
+              description: Create another one, give it to the clients, and revoke this one. `quorate account list` shows its last use.

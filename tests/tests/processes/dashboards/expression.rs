@@ -19,7 +19,7 @@ struct Selector {
 /// The selectors of an expression.
 fn selectors(expression: &str) -> Vec<Selector> {
     let (mut found, mut rest) = (Vec::new(), expression);
-    while let Some(at) = rest.find("quorate_") {
+    while let Some(at) = ["quorate_", "process_"].iter().filter_map(|it| rest.find(it)).min() {
         rest = &rest[at..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
         let (name, after) = rest.split_at(end);

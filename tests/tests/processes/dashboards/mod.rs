@@ -57,7 +57,9 @@ async fn the_dashboard_uses_only_exported_metrics() {
     }
     let expected = [
         "Consensus",
+        "Peers",
         "Storage",
+        "Limits",
         "Watches",
         "Calls",
         "Partitions and workers",

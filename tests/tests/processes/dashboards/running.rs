@@ -7,14 +7,19 @@ use quorate_core::{
     ApplyNetwork, Command, ConnectionPolicy, Key, Kind, Level, Load, LoadId, MemberId, Name,
     NetworkSpec, Operation, PartitionId, PartitionPolicy, Pool, Process, ProcessEdge, Record,
     RegisterWorker, Reply, Resources, SessionId, State, Tenant, Transaction,
-    internal::{QuotaId, disk_budget, set_quota},
+    internal::{disk_budget, limit_prefix},
 };
 use quorate_node::{
     Node,
-    config::{Config, Listeners, Security, SecurityMode, ServerConfig},
+    config::{Config, Listeners, Member, Security, SecurityMode, ServerConfig},
 };
 use quorate_testkit::internal::{DEADLINE, soon};
-use quorate_tests::calls::metrics_page;
+use quorate_tests::{
+    calls::metrics_page,
+    cluster::binary,
+    command::finish,
+    wait::{NotYet, try_until},
+};
 use quorate_tls::{Authority, Purpose};
 use tokio::time::Instant;
 
@@ -31,7 +36,18 @@ pub(crate) async fn scraped() -> Result<String> {
     let node = Node::serve_on(server, listeners).await?;
     let happened = happen(&node).await;
     let of_worker = worker::scraped(&member.client).await;
-    let text = metrics_page(node.metrics_address()).await;
+    let second = tempfile::tempdir()?;
+    let peer = add_token_and_peer(&member, second.path()).await?;
+    let text = try_until(async || {
+        let text = metrics_page(node.metrics_address()).await?;
+        let has_all = ["quorate_peer_lag_entries", "quorate_key_prefix_bytes"]
+            .iter()
+            .all(|it| text.contains(it));
+        anyhow::ensure!(has_all, NotYet("a peer or a prefix is missing".into()));
+        Ok(text)
+    })
+    .await;
+    peer.shutdown().await;
     node.shutdown().await;
     happened?;
     Ok(text? + &of_worker?)
@@ -71,7 +87,7 @@ async fn done(node: &Node, command: Command) -> Result<Reply> {
 async fn happen(node: &Node) -> Result<()> {
     until_state(node, "the newest level", |state| state.level() == Level::NEWEST).await?;
     until_state(node, "the disk budget", |state| disk_budget(state).is_some()).await?;
-    done(node, set_quota(QuotaId::Prefix("a/".into()), Some(1 << 20))).await?;
+    done(node, limit_prefix("a/", Some(1 << 20))).await?;
     // The lost worker raises an alert at the first health check, and the janitor acts without delay.
     for (setting, value) in [
         ("health_interval_ms", "100"),
@@ -110,6 +126,23 @@ async fn happen(node: &Node) -> Result<()> {
     let partition = PartitionId { network: name("net"), index: 0 };
     let loads = vec![(LoadId::Partition(partition), Load { load_ppm: 500_000 })];
     done(node, Command::ReportLoads { loads }).await.map(drop)
+}
+
+/// Adds a token, and a learner with its data in `directory`.
+async fn add_token_and_peer(leader: &Member, directory: &Path) -> Result<Node> {
+    let listeners = Listeners::local().await?;
+    let own = listeners.member(MemberId(2))?;
+    let add = format!("member add 2 --peer {} --client {}", own.peer, own.client);
+    for line in ["account set web", "account token web", &add] {
+        let mut command = std::process::Command::new(binary()?);
+        let ran = finish(
+            command.args(["--timeout", "30s", "--endpoints", &leader.client]).args(line.split(' ')),
+        )?;
+        anyhow::ensure!(ran.code == 0, "{}", ran.stderr);
+    }
+    let mut config = Config::local(own.id, std::slice::from_ref(&own), directory);
+    (config.cluster.initial_members, config.cluster.join) = (Vec::new(), vec![leader.peer.clone()]);
+    Ok(Node::start_on(config, listeners).await?)
 }
 
 async fn worker(node: &Node, text: &str) -> Result<SessionId> {

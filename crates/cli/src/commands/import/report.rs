@@ -4,6 +4,7 @@ use std::path::Path;
 
 use quorate_core::{
     Kind,
+    internal::NETWORKS,
     internal::{etcd::key_value, store_quota},
 };
 use quorate_etcd_api::request::WRITE_BYTES_DEFAULT;
@@ -54,7 +55,7 @@ impl Report {
             report.keys += 1;
             report.keys_above_native_limits += u64::from(is_large);
             report.keys_above_request_limit += u64::from(key + value > WRITE_BYTES_DEFAULT);
-            report.network_keys += u64::from(entry.key.starts_with(b"networks/"));
+            report.network_keys += u64::from(entry.key.starts_with(NETWORKS.as_bytes()));
         }
         report.leased_keys = copied.keys - report.keys;
         report

@@ -1,7 +1,6 @@
 //! `network send`, `request` and `failed`: messages from outside a network.
 
 mod failed;
-mod input;
 mod retry;
 mod send;
 mod waiting;
@@ -15,6 +14,7 @@ use serde::Serialize;
 
 pub(super) use self::{failed::failed, send::send};
 use super::Context;
+use super::input;
 use crate::{
     args::NetworkRequest,
     failure::{Exit, Failure},

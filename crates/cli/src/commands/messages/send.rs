@@ -40,7 +40,10 @@ pub(in crate::commands) async fn send(context: &Context, args: NetworkSend) -> R
     let (network, process) = (args.network.clone(), args.process.clone());
     let _stalls =
         super::waiting::explain_stalls(context.client()?, caller.clone(), network, process);
-    let mut lines = input::open(&args.file, args.keyed).await?;
+    // The tab after a key is not part of the message.
+    let bytes_max =
+        quorate_worker::CallerOptions::default().message_bytes_max + usize::from(args.keyed);
+    let mut lines = input::open(&args.file, bytes_max).await?;
     let mut row = SentRow::default();
     let (mut in_flight, mut has_more) = (VecDeque::new(), true);
     let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use quorate_client::{Client, Error, IntoRange as _, definition::options_key, entries};
-use quorate_core::{KeyRange, Name};
+use quorate_core::{KeyRange, Name, internal::network_key};
 
 use crate::{
     commands::bulk::{Bulk, bounds, prefix_end},
@@ -36,7 +36,7 @@ impl Stored {
     /// Finds a network's keys, except the reserved areas and its options, which belong to its
     /// definition.
     pub(super) async fn of_network(client: &Client, network: &Name) -> Result<Self, Error> {
-        let (prefix, mut stored) = (format!("networks/{network}/"), Self::default());
+        let (prefix, mut stored) = (network_key(&network, ""), Self::default());
         let (mut start, end) = (prefix.clone().into(), prefix_end(prefix.as_bytes()));
         loop {
             let page = client.keys(bounds(start, end.clone())).without_count().limit(1).await?;
@@ -66,7 +66,7 @@ impl Stored {
         let (all, mut stored) = (Self::of_network(client, network).await?, Self::default());
         for area in all.by_area().keys() {
             for process in processes {
-                let key = format!("networks/{network}/{area}/{process}");
+                let key = network_key(&network, format_args!("{area}/{process}"));
                 stored.add(client, area, entries(format!("{key}/"))).await?;
                 stored.add(client, area, key.into_range()).await?;
             }

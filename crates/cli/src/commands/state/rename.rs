@@ -9,6 +9,7 @@ use quorate_client::{
 };
 use quorate_core::{
     Name,
+    internal::network_key,
     internal::{deployment::paths_key, logical_id},
 };
 use quorate_worker::internal::{DeadLetter, Journal};
@@ -187,8 +188,9 @@ async fn move_keys(
     stored: &Stored,
 ) -> Result<(), Error> {
     let NetworkRename { network, old, new, .. } = args;
-    let keys =
-        |area: &str| [old, new].map(|process| format!("networks/{network}/{area}/{process}"));
+    let keys = |area: &str| {
+        [old, new].map(|process| network_key(&network, format_args!("{area}/{process}")))
+    };
     // One at a time: dead letters are retried in the order of the revisions that created them.
     let [from, to] = keys("failed");
     for letter in DeadLetter::list(client, network, Some(old)).await? {

@@ -6,6 +6,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use quorate_client::{Client, Error, definition::NetworkDefinition, entries};
 use quorate_core::Name;
+use quorate_core::internal::network_key;
 use quorate_worker::internal::Rewind;
 use serde::Serialize;
 
@@ -179,7 +180,7 @@ impl Request {
 
 /// Lists the processes that have a stored offset.
 async fn sources(client: &Client, network: &Name) -> Result<Vec<Name>, Error> {
-    let prefix = format!("networks/{network}/{}/", OFFSET[0]);
+    let prefix = network_key(network, format_args!("{}/", OFFSET[0]));
     let keys = client.keys(entries(prefix.clone())).all().await?.value;
     let suffixes = keys.iter().map(|(key, _)| &key.bytes[prefix.len()..]);
     Ok(suffixes.filter_map(|it| Name::new(std::str::from_utf8(it).ok()?).ok()).collect())

@@ -11,6 +11,7 @@
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
+//! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned |
 //! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
 //! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long |
@@ -56,6 +57,7 @@ mod standby;
 mod status;
 #[cfg(test)]
 mod tests;
+mod token;
 mod worker;
 
 use std::{path::Path, sync::Arc};
@@ -94,6 +96,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("partition_failed", status::partitions)),
         Arc::new(OfState::new("worker_cannot_load", status::workers)),
         Arc::new(OfState::new("standby_missing", standby::missing)),
+        Arc::new(OfState::new("token_expiring", token::expiring)),
     ];
     all.extend(pipeline::checks());
     all

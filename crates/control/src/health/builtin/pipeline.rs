@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use quorate_core::{
     Key, KeyRange, Kind, Name, Network, Partition, PartitionState, Record, Settings, Severity,
     State,
+    internal::network_key,
     internal::{deployment::pending_key, unsettled},
 };
 
@@ -114,7 +115,7 @@ fn entries(state: &State, area: &str) -> Vec<(String, String, String)> {
     };
     let mut found = Vec::new();
     for (network, _) in state.records_of(Kind::Network) {
-        let prefix = format!("networks/{}/{area}/", network.text());
+        let prefix = network_key(&network.text(), format_args!("{area}/"));
         let range = KeyRange::Prefix(Kind::Entry, prefix.clone().into());
         for (key, record) in state.range(&range).take(PER_NETWORK_MAX) {
             if let Record::Entry(entry) = &record.value {

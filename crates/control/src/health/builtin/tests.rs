@@ -254,9 +254,9 @@ async fn a_voter_that_stands_still_is_found_while_the_others_go_on() {
 }
 
 /// What a member says of its state: index, revision, hash.
-type LogThrottle<'a> = &'a [(u64, u64, u64)];
+type MarkRows<'a> = &'a [(u64, u64, u64)];
 
-fn marks(members: &[LogThrottle<'_>]) -> BTreeMap<MemberId, Vec<Mark>> {
+fn marks(members: &[MarkRows<'_>]) -> BTreeMap<MemberId, Vec<Mark>> {
     let mark = |&(index, revision, hash): &(u64, u64, u64)| Mark {
         index: LogIndex(index),
         revision: Revision(revision),
@@ -266,13 +266,13 @@ fn marks(members: &[LogThrottle<'_>]) -> BTreeMap<MemberId, Vec<Mark>> {
     ids.zip(members).map(|(id, marks)| (id, marks.iter().map(mark).collect())).collect()
 }
 
-fn compare(members: &[LogThrottle<'_>], count: usize) -> Findings {
+fn compare(members: &[MarkRows<'_>], count: usize) -> Findings {
     replica::compare(&marks(members), count).findings(&BTreeSet::new(), BTreeMap::new())
 }
 
 #[test]
 fn equal_states_and_states_after_other_entries_are_no_finding() {
-    let none: [&[LogThrottle<'_>]; 4] = [
+    let none: [&[MarkRows<'_>]; 4] = [
         &[],
         &[&[(1_024, 7, 0xa), (2_000, 9, 0xb)]],
         // The newest is one that is kept, too; the last one is behind and has nothing in common.
@@ -289,8 +289,8 @@ fn equal_states_and_states_after_other_entries_are_no_finding() {
     }
 }
 
-const GOOD: LogThrottle<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xb), (3_072, 9, 0xc)];
-const BAD: LogThrottle<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xbad), (3_072, 9, 0xdad)];
+const GOOD: MarkRows<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xb), (3_072, 9, 0xc)];
+const BAD: MarkRows<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xbad), (3_072, 9, 0xdad)];
 
 #[test]
 fn a_member_whose_state_differs_is_found_at_the_oldest_entry_that_shows_it() {
@@ -300,7 +300,7 @@ fn a_member_whose_state_differs_is_found_at_the_oldest_entry_that_shows_it() {
                    state 000000000000000b at revision 8";
     assert_eq!((&*differing["2"].message, differing["2"].value), (message, 8));
     // The first one, and while another lags: what that one can say is enough.
-    let behind: LogThrottle<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xb)];
+    let behind: MarkRows<'_> = &[(1_024, 7, 0xa), (2_048, 8, 0xb)];
     assert_eq!(found(&compare(&[BAD, GOOD, behind], 3)), [("1", Severity::Critical)]);
     // At equal hashes another revision would be a difference as well.
     let differing = compare(&[&[(1, 1, 0xa)], &[(1, 2, 0xa)], &[(1, 2, 0xa)]], 3);
@@ -322,7 +322,7 @@ fn without_a_majority_nobody_is_accused() {
                    0000000000000bad at revision 8: there is no majority for any of these states";
     assert_eq!(compare(&[BAD, GOOD], 3)["members"].message, message);
     // A later entry tells.
-    let late: LogThrottle<'_> = &[(3_072, 9, 0xc)];
+    let late: MarkRows<'_> = &[(3_072, 9, 0xc)];
     assert_eq!(found(&compare(&[BAD, GOOD, late], 3)), [("1", Severity::Critical)]);
 }
 
@@ -334,7 +334,7 @@ fn what_differed_is_not_forgotten_before_it_is_seen_to_agree() {
         BTreeMap::from([(subject.to_owned(), raised(Severity::Critical, "it differed"))])
     };
     let all: BTreeSet<MemberId> = [1, 2, 3].map(MemberId).into();
-    let judged = |members: &[LogThrottle<'_>], subject: &str| {
+    let judged = |members: &[MarkRows<'_>], subject: &str| {
         let compared = replica::compare(&marks(members), 3);
         compared.findings(&all, standing(subject)).len()
     };

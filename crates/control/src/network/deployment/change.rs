@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Name, NetworkSpec, State,
     definition::{EdgeShare, NetworkOptions},
+    internal::network_key,
     internal::{
         deployment::{PendingDefinition, below, find},
         logical_name,
@@ -54,9 +55,10 @@ fn may_count_twice<'a>(
     restarted: impl Iterator<Item = &'a Name>,
 ) -> bool {
     let has = |area: &str, id: &Name| {
-        below(state, format!("networks/{name}/{area}/{id}/")).next().is_some()
+        below(state, network_key(&name, format_args!("{area}/{id}/"))).next().is_some()
     };
-    let is_source = |id: &Name| find(state, format!("networks/{name}/position/{id}")).is_some();
+    let is_source =
+        |id: &Name| find(state, network_key(&name, format_args!("position/{id}"))).is_some();
     // A stuck process cannot drain, and the change may be the fix.
     let is_exempt = |id| {
         is_source(id)

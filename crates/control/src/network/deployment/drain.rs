@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Name, Partition, Revision, State,
     component::names_components,
+    internal::network_key,
     internal::{
         deployment::{
             DRAIN, DRAINED, Deployment, Found, below, confirmations_prefix, counted_up_to, find,
@@ -44,7 +45,7 @@ pub fn status(state: &State, name: &Name) -> v1::DeploymentStatus {
 /// Returns the revision at which the deployment last made progress.
 pub fn progress(state: &State, name: &Name) -> Revision {
     let prefixes =
-        [orders_prefix(name), confirmations_prefix(name), format!("networks/{name}/position/")];
+        [orders_prefix(name), confirmations_prefix(name), network_key(&name, "position/")];
     let entries = prefixes.into_iter().flat_map(|prefix| below(state, prefix)).map(|(_, it)| it);
     let entries = entries.chain(find(state, pending_key(name)));
     entries.map(|it| it.modified).max().unwrap_or_default()
@@ -105,8 +106,9 @@ fn runs(state: &State, name: &Name, process: &str) -> bool {
 /// Returns the first problem that keeps in-flight messages from finishing, in parentheses.
 fn obstacle(state: &State, name: &Name) -> Option<String> {
     let kinds = ["process_stuck", "state_corrupt", "source_failing", "link_failing"];
-    let mut problems =
-        kinds.iter().flat_map(|kind| below(state, format!("networks/{name}/problems/{kind}/")));
+    let mut problems = kinds
+        .iter()
+        .flat_map(|kind| below(state, network_key(&name, format_args!("problems/{kind}/"))));
     let Some((suffix, found)) = problems.next() else {
         let (id, _) = state.all_in::<Partition>(name).find(|(_, it)| it.owner.is_none())?;
         return Some(format!(" (no worker runs partition {id})"));
@@ -123,7 +125,7 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
     let (_, network) = stored(state, name)?;
     let processes: BTreeSet<&str> =
         network.spec.processes.iter().map(|it| logical_id(&it.id)).collect();
-    let key = |area: &str, process: &str| format!("networks/{name}/{area}/{process}");
+    let key = |area: &str, process: &str| network_key(&name, format_args!("{area}/{process}"));
     let numbers = |area, process| two_numbers(&find(state, key(area, process))?.entry.value);
     let mut counted = None;
     processes.into_iter().find(|process| {
@@ -149,7 +151,7 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
 /// offset.
 pub(super) fn may_have_callers(state: &State, name: &Name) -> bool {
     let mut senders = highest_counted(state, name);
-    for (process, _) in below(state, format!("networks/{name}/position/")) {
+    for (process, _) in below(state, network_key(&name, "position/")) {
         senders.remove(&source_id(name.as_str(), &String::from_utf8_lossy(process)));
     }
     !senders.is_empty()
@@ -157,7 +159,7 @@ pub(super) fn may_have_callers(state: &State, name: &Name) -> bool {
 
 /// Returns, for each source, the highest message number that any saved state has counted.
 fn highest_counted(state: &State, name: &Name) -> BTreeMap<u64, u64> {
-    let records = below(state, format!("networks/{name}/commits/"));
+    let records = below(state, network_key(&name, "commits/"));
     let ascending: BTreeSet<_> =
         records.filter_map(|(_, it)| counted_up_to(&it.entry.value)).collect();
     ascending.into_iter().collect()

@@ -23,7 +23,11 @@ use super::{
     Reservation, ResponseMemory,
     ledger::{Claim, Pool, Stage},
 };
-use crate::{identity::Identity, metrics::Resource};
+use crate::{
+    identity::Identity,
+    metrics::Resource,
+    rpc::trace::{self, Trace},
+};
 
 /// A response's first message is not even counted up to this size: the limits on connections and calls bound those.
 const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
@@ -119,20 +123,23 @@ impl Share {
     /// Those of `build` and [`Self::reserve`], and `LIMIT_EXCEEDED` when the response can never fit.
     pub(crate) async fn fit<M: Message, F: Future<Output = Result<M, Status>>>(
         &self,
-        (caller, deadline): (&Identity, Instant),
+        (caller, deadline, trace): (&Identity, Instant, &Trace),
         mut build: impl FnMut() -> F,
     ) -> Result<M, Status> {
         loop {
             let bytes = {
                 let response = build().await?;
                 let bytes = response.encoded_len();
+                trace.with(|record| record.response_bytes = Some(bytes));
                 self.check_size(bytes)?;
                 if self.try_reserve(bytes) {
                     return Ok(response);
                 }
                 bytes
             };
+            trace.enter(trace::Stage::Memory);
             self.reserve(bytes, caller, deadline).await?;
+            trace.enter(trace::Stage::Work);
         }
     }
 
@@ -278,7 +285,8 @@ mod tests {
 
     /// Builds a message of this size, on a coordinator with 512 MiB.
     async fn fit(share: &Share, bytes: usize) -> Result<Bytes, Status> {
-        let caller = (&Identity::default(), Instant::now() + Duration::from_secs(5));
+        let caller =
+            (&Identity::default(), Instant::now() + Duration::from_secs(5), &Trace::default());
         share.fit(caller, || async { Ok(Bytes::from(vec![0; bytes])) }).await
     }
 

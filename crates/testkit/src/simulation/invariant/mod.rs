@@ -21,9 +21,9 @@ use super::story::Told;
 /// One rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// Coordinators never tell the same thing differently.
+    /// Replicas agree on every revision.
     Agreement,
-    /// Answers respect real time: nothing acknowledged is ever unseen later.
+    /// Responses respect real time: later operations see what was acknowledged.
     Order,
     /// Reads and conditions see what the order of revisions says; what was acknowledged is there.
     Values,
@@ -33,7 +33,7 @@ pub enum Invariant {
     Sessions,
     /// A partition or a lock has one holder that may act at any time.
     Ownership,
-    /// A change stream tells every matching change once, in order.
+    /// A change stream delivers every matching change once, in order.
     Streams,
     /// The cluster serves while a majority is connected, and recovers from every fault.
     Progress,

@@ -29,6 +29,7 @@ use quorate_client::Error;
 use quorate_core::{
     Revision,
     internal::deployment::{paths_key, two_numbers},
+    internal::network_key,
     mutation::{Mutation, planted},
 };
 use tokio::time::{Instant, sleep};
@@ -306,7 +307,7 @@ impl SavedState {
     /// while a quota blocks the process.
     async fn sweep(&self, store: &ProcessStore) {
         let network = store.name.network.as_str();
-        let prefix = format!("networks/{network}/position/");
+        let prefix = network_key(&network, "position/");
         let positions = store.read(&prefix, || read_prefix(&store.client, &prefix)).await.entries;
         let origins = positions.iter().filter_map(|it| {
             Some(Origin::of_source(

@@ -93,6 +93,7 @@ fn of_cluster() -> Vec<Row> {
         Operators "access/delete-account" { "name": "payroll" }
         Operators "access/delete-role" { "name": "payroll" }
         Operators "access/list" {}
+        Operators "token/list-uses" {}
         Operators "access/put-account" { "name": "shop", "roles": ["payroll"] }
         Operators "access/put-role" { "name": "shop", "role": { "permissions": ["admin all"] } }
         Operators "access/revoke-token" { "account": "payroll", "id": "t" }
@@ -110,6 +111,7 @@ fn of_cluster() -> Vec<Row> {
         Operators "quota/list" {}
         Operators "quota/set" { "prefix": "payroll/", "bytes_max": 1 }
         Operators "snapshot/save" {}
+        Owner "export/entries" { "prefix": "payroll/" }
     }
 }
 

@@ -31,7 +31,7 @@ impl Recorder {
         let mut proven = BTreeMap::new();
         for (id, address) in self.announced.all() {
             if let Some(known) = recorded.get(&id).filter(|known| **known != address)
-                && self.search.has_contact(id, &address, known).await
+                && self.search.has_moved(id, &address, known).await
             {
                 proven.insert(id.get(), address);
             }

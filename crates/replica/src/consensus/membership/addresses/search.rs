@@ -70,7 +70,7 @@ impl Search {
 
     /// Whether a member responds at its announced address, and no second process runs with its data
     /// at the recorded one.
-    pub(super) async fn has_contact(
+    pub(super) async fn has_moved(
         &self,
         id: MemberId,
         says: &MemberAddress,

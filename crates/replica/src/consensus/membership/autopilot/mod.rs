@@ -18,6 +18,7 @@ use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver};
 use quorate_core::{Command, MemberId, Origin, Term};
 use quorate_proto::v1;
 use quorate_storage::StoredMembership;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -41,19 +42,25 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Autopilot {
     members: Members,
     client: Arc<SeedClient>,
-    policy: Policy,
+    seeds: watch::Receiver<Seeds>,
     /// The term that `silent_since` belongs to.
     term: Option<Term>,
     silent_since: BTreeMap<MemberId, Instant>,
 }
 
 impl Autopilot {
-    pub(crate) fn new(members: Members, client: Arc<SeedClient>, seeds: &Seeds) -> Self {
-        let policy = Policy {
-            voters_min: seeds.distinct().len(),
-            replace_voters_after: seeds.replace_voters_after_ms.map(Duration::from_millis),
-        };
-        Self { members, client, policy, term: None, silent_since: BTreeMap::new() }
+    pub(crate) fn new(
+        members: Members,
+        client: Arc<SeedClient>,
+        seeds: watch::Receiver<Seeds>,
+    ) -> Self {
+        Self { members, client, seeds, term: None, silent_since: BTreeMap::new() }
+    }
+
+    fn policy(&self) -> Policy {
+        let seeds = self.seeds.borrow();
+        let replace_voters_after = seeds.replace_voters_after_ms.map(Duration::from_millis);
+        Policy { voters_min: seeds.distinct().len(), replace_voters_after }
     }
 
     /// Runs until `stop`.
@@ -92,7 +99,7 @@ impl Autopilot {
         for (member, occupant) in observed.iter_mut().zip(&occupants) {
             member.occupant = member.occupant.or(*occupant);
         }
-        if !is_joint && self.policy.next(&observed).is_none() {
+        if !is_joint && self.policy().next(&observed).is_none() {
             return Ok(());
         }
 
@@ -111,7 +118,7 @@ impl Autopilot {
                 member.occupant.or(occupant.filter(|_| member.is_silent_for(SILENCE_MIN)));
         }
         let client = (self.client.as_ref(), members.cluster_name.as_str());
-        match spares::next_action(self.policy, observed, &now.view, client).await {
+        match spares::next_action(self.policy(), observed, &now.view, client).await {
             Some(action) => self.execute(action, &now.members).await,
             None => Ok(()),
         }

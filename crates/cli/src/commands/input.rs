@@ -1,4 +1,4 @@
-//! The input of `network send`: the lines of a file or of standard input.
+//! The lines of a file or of standard input.
 
 use std::{
     io,
@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
-use quorate_worker::{CallerOptions, internal::read_lines};
+use quorate_worker::internal::read_lines;
 use tokio::{fs::File, sync::mpsc};
 
 use crate::{failure::Failure, output};
@@ -18,11 +18,11 @@ use crate::{failure::Failure, output};
 /// How many lines are read ahead. The reader waits when the queue is full.
 const QUEUED_MAX: usize = 64;
 
-/// A line, or why it cannot be a message.
+/// A line, or why it cannot be read.
 pub(super) type Line = Result<Bytes, String>;
 
 /// Starts a thread that reads the lines of `path`. An error is the channel's last item.
-pub(super) async fn open(path: &Path, is_keyed: bool) -> Result<mpsc::Receiver<Result<Line>>> {
+pub(super) async fn open(path: &Path, bytes_max: usize) -> Result<mpsc::Receiver<Result<Line>>> {
     let (file, name) = if path == Path::new("-") {
         let stdin = io::stdin().as_fd().try_clone_to_owned();
         (stdin.context("cannot read standard input")?.into(), PathBuf::from("standard input"))
@@ -30,8 +30,6 @@ pub(super) async fn open(path: &Path, is_keyed: bool) -> Result<mpsc::Receiver<R
         let failure = |error| Failure::usage(format!("cannot read {}: {error}", path.display()));
         (File::open(path).await.map_err(failure)?.into_std().await, path.to_owned())
     };
-    // The tab after a key is not part of the message.
-    let bytes_max = CallerOptions::default().message_bytes_max + usize::from(is_keyed);
     let (sender, receiver) = mpsc::channel(QUEUED_MAX);
     let read = move || {
         let deliver = |line| match sender.blocking_send(Ok(line)) {

@@ -1,5 +1,10 @@
 //! `kv`: reads and writes the key-value store.
 
+mod export;
+mod import;
+mod scan;
+mod usage;
+
 use std::{
     fs,
     io::{self, Read},
@@ -38,6 +43,9 @@ pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
         KvCommand::List(args) => list(context, args).await,
         KvCommand::Delete(args) => delete(context, args).await,
         KvCommand::Txn(args) => txn::run(context, args).await,
+        KvCommand::Export { prefix } => export::run(context, prefix).await,
+        KvCommand::Import { file } => import::run(context, &file).await,
+        KvCommand::Usage { prefix } => usage::run(context, prefix).await,
     }
 }
 

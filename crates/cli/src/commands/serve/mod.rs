@@ -1,5 +1,8 @@
 //! `serve`: one coordinator in this process.
 
+mod reload;
+mod systemd;
+
 use std::{path::Path, thread, time::Duration};
 
 use anyhow::{Context as _, Result};
@@ -7,11 +10,9 @@ use quorate_node::{
     Node, StartError,
     config::{self, Listeners, ServerConfig},
     internal,
-    storage::Fatal,
 };
 use tokio::{
     runtime::{Builder, Handle},
-    signal::unix::{SignalKind, signal},
     sync::{oneshot, watch},
 };
 
@@ -54,6 +55,7 @@ async fn start(server: ServerConfig, services: Handle) -> Result<Node, StartErro
 
 async fn serve(args: Serve, services: Handle) -> Result<()> {
     let mut server = load(&args.config)?;
+    let reloader = reload::Reloader::install(&args)?;
     let config = &mut server.config;
     let options = options_of(&args.config, args.data_dir.as_deref());
     let rejoin = REJOIN.replace("--config FILE", &options);
@@ -76,7 +78,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     if args.stop_with_stdin {
         stop = stop.with_stdin()?;
     }
-    let is_secured = server.security.files().is_some();
+    systemd::notify("STATUS=waiting for its cluster");
     let dir = config.node.data_dir.display().to_string();
     let node = tokio::select! {
         started = start(server, services) => started.map_err(|error| {
@@ -91,12 +93,14 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     };
     let failed = tokio::select! {
         fatal = node.failed() => Some(fatal),
-        never = reload_on_hangup(&node), if is_secured => never?,
+        never = reloader.run(&node) => match never {},
+        never = systemd::report_readiness(&node) => match never {},
         why = stop.requested() => {
             tracing::info!(why, "shutdown requested");
             None
         }
     };
+    systemd::notify("STOPPING=1");
     exit_after(SHUTDOWN_TIMEOUT, if failed.is_some() { Exit::Rejected as i32 } else { 0 })?;
     node.shutdown().await;
     match failed {
@@ -108,15 +112,6 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
                 .into())
         }
     }
-}
-
-/// Reloads the certificates on every SIGHUP.
-async fn reload_on_hangup(node: &Node) -> Result<Option<Fatal>> {
-    let mut hangup = signal(SignalKind::hangup())?;
-    while hangup.recv().await.is_some() {
-        node.read_certificates_again().await;
-    }
-    std::future::pending().await
 }
 
 /// Disables transparent huge pages. The allocator touches only small parts of them, so they would

@@ -1,0 +1,45 @@
+//! Notifications for a unit of `Type=notify`. Source: `sd_notify(3)`.
+
+use std::{
+    convert::Infallible,
+    env,
+    ffi::OsStr,
+    io,
+    os::unix::net::{SocketAddr, UnixDatagram},
+};
+
+use quorate_node::{Node, internal};
+
+/// Reports what the node waits for, until it is ready. So `systemctl restart` returns when the next member may stop.
+pub(super) async fn report_readiness(node: &Node) -> Infallible {
+    let report = |pending: &Option<&str>| {
+        match pending {
+            Some(what) => notify(&format!("STATUS=waiting for {what}")),
+            None => notify("READY=1\nSTATUS=serving"),
+        }
+        pending.is_none()
+    };
+    drop(internal::pending(node).wait_for(report).await);
+    std::future::pending().await
+}
+
+/// Sends a notification, if a service manager has asked for them.
+pub(super) fn notify(state: &str) {
+    let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
+    let sent = UnixDatagram::unbound().and_then(|socket| {
+        socket.set_nonblocking(true)?;
+        socket.send_to_addr(state.as_bytes(), &address(&name)?)
+    });
+    if let Err(error) = sent {
+        tracing::warn!(%error, state, "cannot notify the service manager");
+    }
+}
+
+fn address(name: &OsStr) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(name)
+}

@@ -1,0 +1,43 @@
+//! What this member has measured of each other member.
+
+use std::sync::Arc;
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use quorate_core::MemberId;
+
+use super::Store;
+use crate::consensus::acknowledgements::Latencies;
+
+/// The measurements of one member.
+#[derive(Debug)]
+pub struct PeerReport {
+    /// The member.
+    pub id: MemberId,
+    /// Its response times while this member has led.
+    pub latencies: Arc<Latencies>,
+    /// The log entries that it has not acknowledged. `None`: this member does not lead.
+    pub lag_entries: Option<u64>,
+    /// The failed attempts to open the control connection to its current address.
+    pub failed_dials: u64,
+}
+
+impl Store {
+    /// Returns a report on each other member, voters first.
+    pub fn peer_reports(&self) -> Vec<PeerReport> {
+        let metrics = self.parts.raft.metrics().borrow_watched().clone();
+        let (members, last) = (metrics.membership_config.membership(), metrics.last_log_index);
+        let report = |id: u64| {
+            let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
+            Some(PeerReport {
+                id: MemberId(id),
+                latencies: self.parts.acknowledgements.latencies(MemberId(id)),
+                lag_entries: matched
+                    .zip(last)
+                    .map(|(matched, last)| last.saturating_sub(matched.map_or(0, |it| it.index))),
+                failed_dials: self.peer(MemberId(id), &members.get_node(&id)?.peer).failed_dials(),
+            })
+        };
+        let all = members.voter_ids().chain(members.non_write_voter_ids());
+        all.filter(|id| *id != metrics.id).filter_map(report).collect()
+    }
+}

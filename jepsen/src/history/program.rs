@@ -1,0 +1,117 @@
+//! The vocabulary of a test of the user's program: what the registry said, and what the program logged.
+
+use std::fmt;
+
+use quorate_core::{Epoch, MemberId};
+use serde::{Deserialize, Serialize};
+
+use super::{Event, Nanos};
+
+/// A logged operation begins or ends.
+pub(crate) type LoggedEvent = Event<LoggedCall, LoggedAnswer>;
+
+/// Where the copies run, and what is required of them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Copies {
+    /// Their hosts.
+    pub(crate) hosts: Vec<MemberId>,
+    /// Whether they are the coordinators too.
+    pub(crate) embedded: bool,
+    /// The longest that a shard may be unserved.
+    pub(crate) unserved_ms_max: Option<u64>,
+}
+
+/// An operation on a register, counter or set. Values are JSON text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LoggedCall {
+    /// Names the object. The operations on it determine its type.
+    pub(crate) key: String,
+    /// The operation.
+    #[serde(flatten)]
+    pub(crate) function: Function,
+}
+
+/// What an operation does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "f", rename_all = "snake_case")]
+pub(crate) enum Function {
+    Read,
+    Write { value: String },
+    Cas { expected: String, value: String },
+    Increment,
+    Add { value: String },
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LoggedAnswer {
+    /// JSON text, or `ok` for an operation that returns nothing.
+    pub(crate) value: String,
+}
+
+/// The owner of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Holder {
+    pub(crate) worker: String,
+    pub(crate) session: String,
+    pub(crate) epoch: Epoch,
+    /// `None` if neither its name nor its address identifies a host.
+    pub(crate) host: Option<MemberId>,
+}
+
+/// A partition's record and status.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shard {
+    pub(crate) holder: Option<Holder>,
+    /// Why its owner does not serve it: it is loading, failed or being released.
+    pub(crate) not_served: Option<String>,
+}
+
+/// Anything about the program other than an operation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "about", rename_all = "snake_case")]
+pub(crate) enum ProgramEvent {
+    /// The change stream reported a partition. `None`: it was deleted.
+    Registry { partition: String, now: Option<Shard> },
+    /// The copies have started, and the faults begin.
+    Started,
+    /// A copy acted as the owner. `shard` is a partition or its number.
+    Act { shard: String, epoch: Epoch, at: Nanos },
+    /// The wait for all shards to be served, after healing, has ended.
+    Recovered,
+    /// A planned move without faults has ended.
+    Handoff { partition: String, error: Option<String> },
+    /// The user's final check has ended.
+    Checked { error: Option<String> },
+    /// The test itself is broken, so it cannot pass.
+    Broken { error: String },
+}
+
+/// Shortens a value for a message.
+pub(crate) fn abridged(text: &str) -> String {
+    match text.char_indices().nth(60) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+impl fmt::Display for LoggedCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = abridged(&self.key);
+        match &self.function {
+            Function::Read => write!(f, "read {key}"),
+            Function::Write { value } => write!(f, "write {} to {key}", abridged(value)),
+            Function::Cas { expected, value } => {
+                write!(f, "cas {key} from {} to {}", abridged(expected), abridged(value))
+            }
+            Function::Increment => write!(f, "increment {key}"),
+            Function::Add { value } => write!(f, "add {} to {key}", abridged(value)),
+        }
+    }
+}
+
+impl fmt::Display for LoggedAnswer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&abridged(&self.value))
+    }
+}

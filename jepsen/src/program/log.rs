@@ -1,0 +1,164 @@
+//! Parses the file to which programs append what they do, one JSON object per line.
+//!
+//! All processes append to the same file, so the order of its lines is their order in real time, however
+//! late the harness reads them.
+
+use std::{collections::HashMap, net::Ipv4Addr};
+
+use quorate_core::{Epoch, MemberId};
+use serde::Deserialize;
+use serde_json::{Value, from_slice};
+
+use crate::{
+    history::{
+        Event, Nanos, Process, Stamp, Step, What,
+        program::{Function, LoggedAnswer, LoggedCall, ProgramEvent},
+    },
+    net::Host,
+};
+
+/// The harness's own clients have lower numbers.
+const FIRST_PROCESS: u64 = 1_000_000_000;
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+enum Entry {
+    Act {
+        shard: Value,
+        epoch: Value,
+        at_ms: f64,
+    },
+    Invoke {
+        id: Value,
+        f: String,
+        key: Value,
+        #[serde(default)]
+        value: Value,
+        #[serde(default)]
+        expected: Value,
+    },
+    Ok {
+        id: Value,
+        #[serde(default)]
+        value: Value,
+        host: Option<String>,
+    },
+    Fail {
+        id: Value,
+        #[serde(default)]
+        error: Value,
+    },
+    Info {
+        id: Value,
+        #[serde(default)]
+        error: Value,
+    },
+}
+
+/// The operations that are open.
+pub(crate) struct Parser {
+    /// The Unix time of the history's time 0.
+    origin_ms: f64,
+    open: HashMap<String, (Process, LoggedCall)>,
+    invoked: u64,
+}
+
+/// The host with this address, which may have a port.
+pub(super) fn host_at(address: &str) -> Option<MemberId> {
+    let address: Ipv4Addr = address.split(':').next()?.parse().ok()?;
+    Some(MemberId(address.octets()[3].into())).filter(|host| Host::Node(*host).address() == address)
+}
+
+fn text(value: Value) -> String {
+    if let Value::String(text) = value { text } else { canonical(value) }
+}
+
+fn canonical(mut value: Value) -> String {
+    value.sort_all_objects();
+    value.to_string()
+}
+
+impl Parser {
+    pub(crate) fn new(origin_ms: f64) -> Self {
+        Self { origin_ms, open: HashMap::new(), invoked: 0 }
+    }
+
+    /// Parses a line that was read at `now`, or says what is wrong with it.
+    pub(crate) fn parse(&mut self, line: &[u8], now: Nanos) -> Result<What, String> {
+        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        let reason =
+            |error: Value| if error.is_null() { "no reason".to_owned() } else { text(error) };
+        let (id, mut step) = match from_slice(line).map_err(|error| error.to_string())? {
+            Entry::Act { shard, epoch, at_ms } => return self.act(text(shard), &epoch, at_ms, now),
+            Entry::Invoke { id, f, key, value, expected } => {
+                return self.invoke(
+                    text(id),
+                    LoggedCall { key: text(key), function: function(&f, value, expected)? },
+                );
+            }
+            Entry::Ok { id, value, host } => {
+                let stamp =
+                    Stamp::of_host(host.as_deref().and_then(host_at).unwrap_or(MemberId(0)));
+                (id, Step::Ok { answer: LoggedAnswer { value: canonical(value) }, stamp })
+            }
+            Entry::Fail { id, error } => (id, Step::Fail { error: reason(error) }),
+            Entry::Info { id, error } => (id, Step::Info { error: reason(error) }),
+        };
+        let (process, call) = self.open.remove(&text(id)).ok_or("no open operation has this id")?;
+        if let Step::Ok { answer, .. } = &mut step {
+            match call.function {
+                Function::Increment if answer.value == "null" => {
+                    return Err("an increment's result needs the new count as `value`".to_owned());
+                }
+                Function::Read | Function::Increment => {}
+                _ => answer.value = "ok".to_owned(),
+            }
+        }
+        Ok(What::Logged(Event { process, node: None, call, step }))
+    }
+
+    fn invoke(&mut self, id: String, call: LoggedCall) -> Result<What, String> {
+        self.invoked += 1;
+        let process = Process(FIRST_PROCESS + self.invoked);
+        if self.open.insert(id, (process, call.clone())).is_some() {
+            return Err(
+                "an open operation has this id; ids must be unique across processes and restarts"
+                    .to_owned(),
+            );
+        }
+        Ok(What::Logged(Event { process, node: None, call, step: Step::Invoke }))
+    }
+
+    fn act(&self, shard: String, epoch: &Value, at_ms: f64, now: Nanos) -> Result<What, String> {
+        // Python's epochs are pairs.
+        let epoch = epoch
+            .as_str()
+            .map_or_else(|| Epoch::parse(&format!("{}.{}", epoch[0], epoch[1])), Epoch::parse);
+        let epoch =
+            epoch.ok_or("`epoch` must be as it was granted, such as \"0.74\" or [0, 74]")?;
+        let at = std::time::Duration::try_from_secs_f64((at_ms - self.origin_ms) / 1_000.0).ok();
+        let at = at.and_then(|at| u64::try_from(at.as_nanos()).ok()).map(Nanos);
+        let at = at
+            .filter(|at| at.seconds() < now.seconds() + 1.0)
+            .ok_or("`at_ms` must be the current Unix time in milliseconds")?;
+        Ok(What::Program(ProgramEvent::Act { shard, epoch, at }))
+    }
+}
+
+fn function(name: &str, value: Value, expected: Value) -> Result<Function, String> {
+    let value = Some(value)
+        .filter(|it| !it.is_null())
+        .map(canonical)
+        .ok_or_else(|| format!("{name} needs a `value`"));
+    Ok(match name {
+        "read" => Function::Read,
+        "increment" if value.as_deref().is_ok_and(|it| it != "1") => {
+            return Err("an increment adds 1".to_owned());
+        }
+        "increment" => Function::Increment,
+        "write" => Function::Write { value: value? },
+        "cas" => Function::Cas { expected: canonical(expected), value: value? },
+        "add" => Function::Add { value: value? },
+        _ => return Err("`f` must be read, write, cas, increment or add".to_owned()),
+    })
+}

@@ -1,0 +1,337 @@
+//! Tests the user's own program: starts its copies and its client, and after the faults awaits recovery,
+//! moves a shard and runs the final check. It only records; `check::program` judges.
+
+pub(crate) mod args;
+pub(crate) mod log;
+mod observe;
+mod shell;
+
+use std::{collections::BTreeSet, fs, path::Path, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, bail};
+use quorate_core::{Key, MemberId, Name, PartitionId, PartitionStatus, RecordValue as _, Revision};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{
+    args::RunArgs,
+    check::program::service::Service,
+    cluster::launch::Launch,
+    history::{What, program::ProgramEvent, record::Recorder},
+    nemesis::world::World,
+    workload::{Load, Patience, Settling, bench::Bench},
+};
+use args::ProgramArgs;
+use shell::Shell;
+
+/// Longer than the sidecar's timeout for `started`, whose message says more.
+const START_WITHIN: Duration = Duration::from_secs(70);
+/// How long to wait for the first shards of a program that may have none, and for every copy to get some.
+const SPREAD_WITHIN: Duration = Duration::from_secs(15);
+const HANDOFF_WITHIN: Duration = Duration::from_secs(40);
+/// How long all shards must stay served after healing. The client makes its last reads meanwhile.
+const STABLE_FOR: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How a run starts its program. The service of the workload `shards` is an embedded one.
+pub(crate) fn launch(args: &RunArgs, binary: &Path, store: &Path) -> Option<Launch> {
+    let (path, nodes) = (binary.display().to_string(), args.nodes());
+    let (words, hosts) = match args.program() {
+        Some(program) if program.embedded => (program.words(&path), 1..=nodes),
+        Some(program) => (program.words(&path), nodes + 1..=nodes + program.workers),
+        None if args.is_embedded() => {
+            let words =
+                [&path, "{data}", "{address}", "{peer}", "{seeds}", "{client}", "{metrics}"];
+            (words.map(str::to_owned).into(), 1..=nodes)
+        }
+        None => return None,
+    };
+    Some(Launch {
+        words,
+        hosts: hosts.map(MemberId).collect(),
+        coordinators: (1..=nodes).map(MemberId).collect(),
+        tools: binary.parent().map(Path::to_owned),
+        shared: store.join("shared"),
+        log: store.join("program.jsonl"),
+    })
+}
+
+/// The program under test, as a workload.
+pub(crate) struct UserProgram {
+    args: ProgramArgs,
+    launch: Launch,
+    bench: Arc<Bench>,
+    world: Arc<World>,
+    client: Task,
+    log: Task,
+    registry: Task,
+    progress: watch::Sender<Revision>,
+}
+
+/// Background work that is asked to stop when it is dropped.
+#[derive(Default)]
+struct Task(JoinSet<()>, Option<DropGuard>);
+
+impl Task {
+    /// An error of `work` is recorded, and keeps the run from passing.
+    fn spawn<F>(recorder: &Recorder, work: impl FnOnce(Recorder, CancellationToken) -> F) -> Self
+    where
+        F: Future<Output = anyhow::Result<()>> + Send + 'static,
+    {
+        let (recorder, stop, mut tasks) =
+            (recorder.clone(), CancellationToken::new(), JoinSet::new());
+        let work = work(recorder.clone(), stop.clone());
+        tasks.spawn(async move { record_error(&recorder, work.await) });
+        Self(tasks, Some(stop.drop_guard()))
+    }
+
+    async fn stop(&mut self) {
+        self.1 = None;
+        std::mem::take(&mut self.0).join_all().await;
+    }
+}
+
+fn record_error(recorder: &Recorder, result: anyhow::Result<()>) {
+    if let Err(error) = result {
+        eprintln!("quorate-jepsen: this run cannot pass: {error:#}");
+        recorder.add(What::Program(ProgramEvent::Broken { error: format!("{error:#}") }));
+    }
+}
+
+/// Ends a run that can no longer pass.
+pub(crate) async fn stop_when_broken(recorder: Recorder, stop: CancellationToken) {
+    let mut seen = 0;
+    while !stop.is_cancelled() {
+        sleep(POLL_INTERVAL).await;
+        recorder.with_lines(|lines| {
+            let new = &lines[std::mem::replace(&mut seen, lines.len())..];
+            if new.iter().any(|it| matches!(it.what, What::Program(ProgramEvent::Broken { .. }))) {
+                stop.cancel();
+            }
+        });
+    }
+}
+
+impl UserProgram {
+    /// Creates the log and the shared directory, which must exist before any copy starts.
+    pub(crate) fn new(
+        args: ProgramArgs,
+        launch: Launch,
+        bench: Arc<Bench>,
+        world: Arc<World>,
+    ) -> anyhow::Result<Self> {
+        let path = launch.log.clone();
+        fs::create_dir_all(&launch.shared)
+            .and_then(|()| fs::write(&path, ""))
+            .with_context(|| format!("create {}", path.display()))?;
+        let log = Task::spawn(&bench.recorder, async move |recorder, stop| {
+            let read = tokio::task::spawn_blocking(move || observe::log(&path, &recorder, &stop));
+            read.await?.context("the log, program.jsonl")
+        });
+        let (client, registry, progress) = Default::default();
+        Ok(Self { args, launch, bench, world, client, log, registry, progress })
+    }
+
+    fn record(&self, event: ProgramEvent) {
+        self.bench.recorder.add(What::Program(event));
+    }
+
+    fn service<T>(&self, look: impl FnOnce(Service<'_>) -> T) -> T {
+        self.bench.recorder.with_lines(|lines| look(Service::of(lines)))
+    }
+
+    /// Waits a moment, and restarts the copies that have exited.
+    async fn poll(&self) {
+        sleep(POLL_INTERVAL).await;
+        self.world.look();
+    }
+
+    /// Describes the first exit of a copy from this line of the history on.
+    fn exit_since(&self, line: usize) -> Option<String> {
+        let (host, how) = self.bench.recorder.with_lines(|lines| {
+            lines[line..].iter().find_map(|line| match &line.what {
+                What::Ended(end) => Some((end.node, end.detail.clone())),
+                What::Crash(end) => Some((end.node, "it crashed".to_owned())),
+                _ => None,
+            })
+        })?;
+        Some(format!(
+            "the copy on host {host} ended, {how}\n--- its log\n{}",
+            self.world.cluster.node(host).ok()?.last_words()
+        ))
+    }
+
+    async fn deploy(&mut self) -> anyhow::Result<()> {
+        let (client, hosts, progress) =
+            (self.bench.library()?, self.launch.hosts.clone(), self.progress.clone());
+        self.registry = Task::spawn(&self.bench.recorder, async move |recorder, stop| {
+            let followed =
+                stop.run_until_cancelled(observe::registry(client, &hosts, &recorder, &progress));
+            followed.await.unwrap_or(Ok(())).context("watch the registry")
+        });
+        if let Some(line) = &self.args.setup
+            && let Some(failure) = Shell::start(&self.launch, "setup", line)?.finish().await?
+        {
+            bail!(failure);
+        }
+        self.world.cluster.deploy()?;
+        let began = Instant::now();
+        loop {
+            self.poll().await;
+            if let Some(exit) = self.exit_since(0) {
+                let hint = if self.args.has_sidecar() {
+                    ""
+                } else {
+                    "\n--- a program for the sidecar needs --shards"
+                };
+                bail!("before any fault, {exit}{hint}");
+            }
+            let Some(problem) = self.service(|it| self.start_problem(&it, began.elapsed())) else {
+                return Ok(());
+            };
+            if began.elapsed() > START_WITHIN {
+                bail!(
+                    "after {START_WITHIN:?} without any fault, {problem}; see the logs in nodes/"
+                );
+            }
+        }
+    }
+
+    fn start_problem(&self, service: &Service<'_>, waited: Duration) -> Option<String> {
+        let is_patient = waited < SPREAD_WITHIN;
+        if !service.has_shards() {
+            return (is_patient || self.args.has_sidecar())
+                .then(|| "no copy has registered".to_owned());
+        }
+        let owners: BTreeSet<_> = service.served().map(|(_, holder)| &holder.session).collect();
+        let is_spread = owners.len() >= self.launch.hosts.len().min(service.served().count());
+        service
+            .unserved()
+            .or_else(|| (is_patient && !is_spread).then(|| "a copy has no shards".to_owned()))
+    }
+
+    /// Waits until the history has the registry as of now.
+    async fn catch_up(&self, patience: &Patience) {
+        let now = self.bench.revision(patience).await.unwrap_or_default();
+        while patience.is_left() && *self.progress.borrow() < now {
+            self.poll().await;
+        }
+    }
+
+    /// Waits until all shards have been served for a while. Returns whether they have.
+    async fn recover(&self, patience: &Patience) -> bool {
+        self.catch_up(patience).await;
+        let mut since = Instant::now();
+        while since.elapsed() < STABLE_FOR && patience.is_left() {
+            self.poll().await;
+            if self.service(|it| it.unserved()).is_some() {
+                since = Instant::now();
+            }
+        }
+        patience.is_left()
+    }
+
+    /// Moves one shard to another copy, if there is one. Under faults, a program that does not release
+    /// its shards would look like a victim.
+    async fn hand_off(&self) -> anyhow::Result<()> {
+        let planned = self.service(|service| {
+            let (partition, from) = service.served().next()?;
+            let set = partition.split('/').next();
+            let to = service
+                .served()
+                .find(|(id, it)| it.session != from.session && id.split('/').next() == set);
+            Some((
+                partition.to_owned(),
+                from.session.clone(),
+                to.and_then(|(_, it)| Name::new(&it.worker).ok()),
+            ))
+        });
+        let Some((partition, from, to)) = planned.filter(|_| self.launch.hosts.len() > 1) else {
+            return Ok(());
+        };
+        let (line, client) = (self.bench.recorder.with_lines(<[_]>::len), self.bench.library()?);
+        let id = PartitionId::parse(&partition).context("a partition's id")?;
+        let status = Key::of::<PartitionStatus>(&id);
+        client.move_partitions(vec![id], to.as_ref()).await.context("no handoff can be checked")?;
+        let has_moved =
+            || self.service(|it| it.served().any(|(id, it)| id == partition && it.session != from));
+        let moved = timeout(HANDOFF_WITHIN, async {
+            while !has_moved() {
+                sleep(Duration::from_millis(20)).await;
+            }
+            // The client reads what the new owner has loaded.
+            sleep(STABLE_FOR).await;
+        });
+        let mut late =
+            moved.await.err().map(|_| format!("no other copy served it within {HANDOFF_WITHIN:?}"));
+        if let Some(late) = &mut late
+            && let Some(record) = client.get(&status).await?.value
+            && let Some(status) = PartitionStatus::of(&record.value)
+        {
+            *late = format!("{late}: {}", status.error);
+        }
+        self.world.look();
+        self.record(ProgramEvent::Handoff { partition, error: self.exit_since(line).or(late) });
+        Ok(())
+    }
+
+    async fn conclude(&mut self, patience: &Patience) -> anyhow::Result<()> {
+        let has_recovered = self.recover(patience).await;
+        self.record(ProgramEvent::Recovered);
+        if has_recovered {
+            self.hand_off().await?;
+        }
+        self.client.stop().await;
+        if let Some(line) = &self.args.check {
+            let error = Shell::start(&self.launch, "check", line)?.finish().await?;
+            self.record(ProgramEvent::Checked { error });
+        } else if self.args.client.is_some() && fs::metadata(&self.launch.log)?.len() == 0 {
+            bail!(
+                "the work of --client is not checked: append its operations to $JEPSEN_LOG, or give a --check"
+            );
+        }
+        Ok(())
+    }
+}
+
+impl Load for UserProgram {
+    fn prepare(&mut self) -> futures::future::BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(self.deploy())
+    }
+
+    /// The client outlasts the faults, so that it sees what they have lost.
+    fn start(&mut self, _clients: &mut JoinSet<()>, _stop: &CancellationToken) {
+        self.record(ProgramEvent::Started);
+        let Some(line) = &self.args.client else { return };
+        let started = Shell::start(&self.launch, "client", line);
+        self.client = Task::spawn(&self.bench.recorder, async move |_, stop| {
+            let mut client = started?;
+            if let Some(failure) =
+                stop.run_until_cancelled(client.wait()).await.transpose()?.flatten()
+            {
+                bail!(failure);
+            }
+            stop.cancelled().await;
+            client.stop().await;
+            Ok(())
+        });
+    }
+
+    fn settle(&mut self, patience: Patience) -> Settling<'_> {
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                () = patience.stop.cancelled() => {}
+                ended = self.conclude(&patience) => record_error(&self.bench.recorder, ended),
+            }
+            // In this order, the history has the grant of every act.
+            self.log.stop().await;
+            self.catch_up(&Patience::new(Instant::now() + SPREAD_WITHIN, patience.stop)).await;
+            self.registry.stop().await;
+        })
+    }
+}

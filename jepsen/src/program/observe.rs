@@ -1,0 +1,138 @@
+//! Copies the partition registry and the programs' log into the history.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{BufRead as _, BufReader, Read as _},
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{anyhow, ensure};
+use quorate_client::{Client, Start, WatchEvent, WatchOptions};
+use quorate_core::{
+    Filter, Kind, MemberId, OwnerState, Partition, PartitionState, PartitionStatus, Record,
+    RecordValue as _, Revision,
+};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::log::{Parser, host_at};
+use crate::{
+    cluster::launch,
+    history::{
+        Nanos, What,
+        program::{Holder, ProgramEvent, Shard, abridged},
+        record::Recorder,
+    },
+};
+
+const LOG_BYTES_MAX: u64 = 128 << 20;
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Blocks, and reads the log until `stop`. It ends at the first bad line, since a history with a gap
+/// could accuse a correct program, and a prefix cannot.
+pub(super) fn log(
+    path: &Path,
+    recorder: &Recorder,
+    stop: &CancellationToken,
+) -> anyhow::Result<()> {
+    // In this order, a delay between the readings makes acts seem earlier, which accuses nobody.
+    let (elapsed, unix) = (recorder.elapsed(), SystemTime::now().duration_since(UNIX_EPOCH)?);
+    let mut parser = Parser::new(unix.saturating_sub(elapsed).as_secs_f64() * 1_000.0);
+    let mut file = BufReader::new(File::open(path)?).take(LOG_BYTES_MAX);
+    let (mut line, mut number) = (Vec::new(), 0);
+    loop {
+        let is_last = stop.is_cancelled();
+        file.read_until(b'\n', &mut line)?;
+        if line.ends_with(b"\n") {
+            number += 1;
+            let text = line.trim_ascii();
+            if !text.is_empty() {
+                let parsed =
+                    parser.parse(text, Nanos(u64::try_from(recorder.elapsed().as_nanos())?));
+                recorder.add(parsed.map_err(|error| {
+                    anyhow!("line {number}: {error}: {}", abridged(&String::from_utf8_lossy(text)))
+                })?);
+            }
+            line.clear();
+            continue;
+        }
+        ensure!(
+            file.limit() > 0,
+            "it exceeds {} MiB; log less, or shorten the run",
+            LOG_BYTES_MAX >> 20
+        );
+        let length = file.get_ref().get_ref().metadata()?.len();
+        ensure!(length >= LOG_BYTES_MAX - file.limit(), "it was truncated; open it for appending");
+        if is_last {
+            ensure!(number > 0 || line.is_empty(), "it has no line break");
+            return Ok(());
+        }
+        std::thread::sleep(LOG_POLL_INTERVAL);
+    }
+}
+
+/// Follows the registry, and publishes how far it has got. Returns only with an error.
+pub(super) async fn registry(
+    client: Client,
+    hosts: &[MemberId],
+    recorder: &Recorder,
+    progress: &watch::Sender<Revision>,
+) -> anyhow::Result<()> {
+    let mut watch = client.watch(WatchOptions {
+        start: Start::From(Revision(1)),
+        filter: Filter {
+            kinds: vec![Kind::Worker, Kind::Partition, Kind::PartitionStatus],
+            ..Filter::default()
+        },
+        progress_interval: PROGRESS_INTERVAL,
+        ..WatchOptions::default()
+    });
+    let mut records = BTreeMap::new();
+    loop {
+        let event = watch.next().await?;
+        let (revision, mut changed) = (event.revision(), BTreeSet::new());
+        if let WatchEvent::Changes { changes, .. } = event {
+            for change in changes {
+                let id = change.key.text().into_owned();
+                changed.extend((change.key.kind != Kind::Worker).then(|| id.clone()));
+                records.insert((change.key.kind, id), change.current.map(|it| it.value.clone()));
+            }
+        }
+        let get = |kind, id: &str| records.get(&(kind, id.to_owned()))?.as_ref();
+        let host_of = |worker: &str| match get(Kind::Worker, worker) {
+            Some(Record::Worker(it)) if host_at(&it.address).is_some() => host_at(&it.address),
+            _ => hosts.iter().copied().find(|host| worker.ends_with(&launch::name(*host))),
+        };
+        for partition in changed {
+            let status = get(Kind::PartitionStatus, &partition).and_then(PartitionStatus::of);
+            let now = get(Kind::Partition, &partition)
+                .and_then(Partition::of)
+                .map(|it| shard(it, status, host_of));
+            recorder.add(What::Program(ProgramEvent::Registry { partition, now }));
+        }
+        progress.send_replace(revision);
+    }
+}
+
+fn shard(
+    partition: &Partition,
+    status: Option<&PartitionStatus>,
+    host_of: impl Fn(&str) -> Option<MemberId>,
+) -> Shard {
+    let holder = partition.owner.as_ref().zip(partition.epoch).map(|(owner, epoch)| Holder {
+        worker: owner.worker.to_string(),
+        session: owner.session.to_string(),
+        epoch,
+        host: host_of(owner.worker.as_str()),
+    });
+    let not_served = match status.filter(|it| it.state != OwnerState::Serving) {
+        Some(status) if status.error.is_empty() => Some("it is loading".to_owned()),
+        Some(status) => Some(status.error.clone()),
+        None => (partition.state == PartitionState::Releasing)
+            .then(|| "it is being released".to_owned()),
+    };
+    Shard { holder, not_served }
+}
