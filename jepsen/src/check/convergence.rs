@@ -129,6 +129,12 @@ fn come_back(lines: &[Line]) -> Vec<Finding> {
         let message = "the history ends before everything was healed";
         return vec![Finding::unknown(Check::Convergence, message)];
     };
+    if after.iter().any(|line| line.what == What::Interrupted) {
+        return vec![Finding::unknown(
+            Check::Convergence,
+            "the wait for convergence was interrupted",
+        )];
+    }
     let mut findings = Vec::new();
     let refreshed = refreshed(lines);
     let silent: Vec<String> = (1..=nodes)

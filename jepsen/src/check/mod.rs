@@ -395,6 +395,14 @@ mod tests {
     }
 
     #[test]
+    fn an_interruption_after_healing_is_no_failure_to_converge() {
+        let mut history = History::started(0, 0, 0);
+        history.add(What::Healed);
+        history.add(What::Interrupted);
+        assert_eq!(judge(&history.lines).verdict, Verdict::Unknown);
+    }
+
+    #[test]
     fn a_malformed_history_is_invalid() {
         let mut history = History::started(0, 0, 0);
         history.invoke(1, 1, Call::Read);

@@ -123,7 +123,7 @@ pub(crate) fn count(lines: &[Line]) -> Counts {
 pub(crate) fn check(lines: &[Line], counts: &Counts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if lines.iter().any(|line| line.what == What::Interrupted) {
-        findings.push(Finding::unknown(Check::Progress, "the run was interrupted"));
+        return vec![Finding::unknown(Check::Progress, "the run was interrupted")];
     }
     match lines.iter().find_map(|line| match &line.what {
         What::Start(start) => Some(start),

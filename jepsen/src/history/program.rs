@@ -1,11 +1,14 @@
 //! The vocabulary of a test of the user's program: what the registry said, and what the program logged.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use quorate_core::{Epoch, MemberId};
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Nanos};
+
+/// How long all shards must stay served after healing. The client makes its last reads meanwhile.
+pub(crate) const STABLE_FOR: Duration = Duration::from_secs(3);
 
 /// A logged operation begins or ends.
 pub(crate) type LoggedEvent = Event<LoggedCall, LoggedAnswer>;

@@ -21,7 +21,11 @@ use crate::{
     args::RunArgs,
     check::program::service::Service,
     cluster::launch::Launch,
-    history::{What, program::ProgramEvent, record::Recorder},
+    history::{
+        What,
+        program::{ProgramEvent, STABLE_FOR},
+        record::Recorder,
+    },
     nemesis::world::World,
     workload::{Load, Patience, Settling, bench::Bench},
 };
@@ -33,8 +37,6 @@ const START_WITHIN: Duration = Duration::from_secs(70);
 /// How long to wait for the first shards of a program that may have none, and for every copy to get some.
 const SPREAD_WITHIN: Duration = Duration::from_secs(15);
 const HANDOFF_WITHIN: Duration = Duration::from_secs(40);
-/// How long all shards must stay served after healing. The client makes its last reads meanwhile.
-const STABLE_FOR: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How a run starts its program. The service of the workload `shards` is an embedded one.
@@ -102,14 +104,20 @@ fn record_error(recorder: &Recorder, result: anyhow::Result<()>) {
     }
 }
 
-/// Ends a run that can no longer pass.
+/// Ends the faults of a run that can no longer pass.
 pub(crate) async fn stop_when_broken(recorder: Recorder, stop: CancellationToken) {
     let mut seen = 0;
-    while !stop.is_cancelled() {
+    let mut is_healed = false;
+    while !is_healed && !stop.is_cancelled() {
         sleep(POLL_INTERVAL).await;
         recorder.with_lines(|lines| {
             let new = &lines[std::mem::replace(&mut seen, lines.len())..];
-            if new.iter().any(|it| matches!(it.what, What::Program(ProgramEvent::Broken { .. }))) {
+            is_healed = new.iter().any(|it| it.what == What::Healed);
+            if !is_healed
+                && new
+                    .iter()
+                    .any(|it| matches!(it.what, What::Program(ProgramEvent::Broken { .. })))
+            {
                 stop.cancel();
             }
         });

@@ -5,14 +5,16 @@ pub(crate) mod service;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use super::{
     Check, Finding, Found, Work, healed_at,
     order::{self, Place},
 };
 use crate::history::{
-    Line, Stage, What,
-    pair::{self, Malformed},
-    program::ProgramEvent,
+    Line, What,
+    pair::{self, Malformed, Paired},
+    program::{LoggedAnswer, LoggedCall, ProgramEvent, STABLE_FOR},
 };
 use service::Service;
 
@@ -27,7 +29,7 @@ pub(crate) fn check(lines: &[Line], registers: &[Place<'_>]) -> Result<Found, Ma
     let Found { mut findings, mut work } = service.judge();
     findings.extend(objects::check(&operations));
     findings.extend(order::check(registers));
-    findings.extend(degraded(lines));
+    findings.extend(degraded(lines, &operations));
     for line in lines {
         let What::Program(event) = &line.what else { continue };
         is_observed |= matches!(event, ProgramEvent::Checked { .. });
@@ -58,22 +60,28 @@ pub(crate) fn check(lines: &[Line], registers: &[Place<'_>]) -> Result<Found, Ma
 
 /// Finds a program that holds its shards after the faults, but no longer serves many of them. Some
 /// failures are normal for a client, so it is compared with itself before the faults.
-fn degraded(lines: &[Line]) -> Option<Finding> {
-    let percent_ok = |lines: &[Line]| {
-        let stages = lines
-            .iter()
-            .filter(|it| matches!(it.what, What::Logged(_)))
-            .filter_map(|it| Some(it.what.operation()?.stage));
-        let count = |stage| stages.clone().filter(|it| *it == stage).count();
-        let invoked = count(Stage::Invoke);
-        (invoked >= 10).then(|| 100 * count(Stage::Ok) / invoked)
+fn degraded(lines: &[Line], operations: &[Paired<LoggedCall, LoggedAnswer>]) -> Option<Finding> {
+    let first_fault = lines.iter().find(|it| matches!(it.what, What::Fault(_)))?.time;
+    let recovered = lines.iter().find(|it| it.what == What::Program(ProgramEvent::Recovered))?.time;
+    // The operations that succeeded, and all, in these seconds.
+    let count = |seconds: Range<f64>| {
+        let all = operations.iter().filter(|it| seconds.contains(&it.invoked.seconds()));
+        (all.clone().filter(|it| it.answered().is_some()).count() as f64, all.count() as f64)
     };
-    let first_fault = lines.iter().position(|it| matches!(it.what, What::Fault(_)))?;
-    let recovered =
-        lines.iter().position(|it| it.what == What::Program(ProgramEvent::Recovered))?;
-    let (before, after) = (percent_ok(&lines[..first_fault])?, percent_ok(&lines[recovered..])?);
-    let message = format!(
-        "only {after}% of the operations succeeded after the recovery, and {before}% before the faults"
+    let (ok_before, all_before) = count(0.0..first_fault.seconds());
+    let (ok_after, all_after) =
+        count(recovered.seconds() - STABLE_FOR.as_secs_f64()..recovered.seconds());
+    let (before, after, pooled) = (
+        ok_before / all_before,
+        ok_after / all_after,
+        (ok_before + ok_after) / (all_before + all_after),
     );
-    (after + 50 < before).then(|| Finding::unknown(Check::Program, message))
+    // A two-proportion z-test, so that chance explains fewer than one finding in a thousand runs.
+    let error = (pooled * (1.0 - pooled) * (1.0 / all_before + 1.0 / all_after)).sqrt();
+    let message = format!(
+        "only {:.0}% of the operations succeeded after the recovery, and {:.0}% before the faults",
+        100.0 * after,
+        100.0 * before
+    );
+    (before - after > (3.3 * error).max(0.2)).then(|| Finding::unknown(Check::Program, message))
 }

@@ -184,8 +184,8 @@ fn a_shard_is_unserved_from_its_owners_death() {
 
 #[test]
 fn a_service_that_mostly_fails_after_its_recovery_does_not_pass() {
-    let reads = |run, end| (0..10).fold(run, |run: Run, _| run.operate("read", &Value::Null, end));
-    let recovered = || reads(Run::new(), "ok").kill(4).event(ProgramEvent::Recovered);
+    let reads = |run, end| (0..20).fold(run, |run: Run, _| run.operate("read", &Value::Null, end));
+    let recovered = || reads(Run::new(), "ok").kill(4);
     assert_eq!(reads(recovered(), "ok").findings(), []);
     reads(recovered(), "fail").finds(Verdict::Unknown, "only 0%", 0);
 }
