@@ -29,6 +29,8 @@ const WRITES_MAX: usize = 2_000;
 struct Rig {
     cluster: Cluster,
     volumes: Vec<Volume>,
+    /// The member that gets the writes, at first the last.
+    endpoint: u64,
 }
 
 #[expect(clippy::print_stdout, reason = "the tests print a transcript")]
@@ -45,7 +47,7 @@ impl Rig {
         let ids = cluster.ids().into_iter().zip(sizes);
         let volumes = ids.map(|(id, size)| mount(cluster.data_dir(id), size)).collect();
         let mut rig = match volumes {
-            Ok(volumes) => Self { cluster, volumes },
+            Ok(volumes) => Self { cluster, volumes, endpoint: sizes.len() as u64 },
             Err(why) => {
                 quorate_skip::platform(format!("cannot mount a volume: {why:#}"));
                 return Ok(None);
@@ -71,11 +73,15 @@ impl Rig {
         self.cluster.wait_healthy().await.map(drop)
     }
 
-    /// Writes through the last member, and retries as a client would. Some: the disks are full.
+    /// Retries and fails over as a client would: a member without space for its log serves nothing.
+    /// Some: the disks are full.
     async fn put(&mut self, key: &str, number: usize) -> Result<Option<Failure>> {
-        let coordinator = self.cluster.coordinator(MemberId(self.volumes.len() as u64));
         let written = try_within(DISK_DEADLINE, async || {
+            let coordinator = self.cluster.coordinator(MemberId(self.endpoint));
             let Err(failure) = coordinator.put(key, &value(number)).await else { return Ok(None) };
+            if failure.reason == "NO_QUORUM" {
+                self.endpoint = self.endpoint % self.volumes.len() as u64 + 1;
+            }
             if failure.reason == "QUOTA_EXCEEDED" {
                 ensure!(failure.rule.starts_with("disk of member") && failure.not_applied());
                 return Ok(Some(failure));
@@ -279,7 +285,7 @@ async fn a_start_without_space_leaves_nothing_behind_and_loses_nothing() -> Resu
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_exports_its_resources_and_the_last_backup() -> Result<()> {
     const BACKUP: &str = "quorate_last_backup_timestamp_seconds";
-    let mut rig = Rig { cluster: Cluster::start(3).await?, volumes: Vec::new() };
+    let mut rig = Rig { cluster: Cluster::start(3).await?, volumes: Vec::new(), endpoint: 3 };
     let times = async |rig: &Rig| {
         let mut times = Vec::new();
         for id in rig.cluster.ids() {
