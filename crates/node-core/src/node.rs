@@ -28,7 +28,7 @@ use tonic::{service::Routes, transport::server::Router};
 
 use crate::{
     replica::{Environment, Replica, StartError},
-    servers::{Servers, metrics_error, security_error},
+    servers::{Servers, metrics_error, move_to, security_error},
 };
 
 mod applicant;
@@ -246,6 +246,7 @@ impl Node {
         let (addresses, etcd) = (Addresses::of(sockets.as_ref())?, server.etcd_limits());
         let (peer, client, metrics) =
             sockets.map_or((None, None, None), |it| (Some(it.peer), it.client, it.http));
+        let (client, metrics) = (move_to(&services, client)?, move_to(&services, metrics)?);
         let ServerConfig { http, silence_ms_max, webhook_request, memory_bytes, .. } = server;
         let (stop_clients, stop_peers) = (CancellationToken::new(), CancellationToken::new());
         let stop_on_drop = [stop_clients.clone().drop_guard(), stop_peers.clone().drop_guard()];

@@ -37,7 +37,7 @@ use quorate_replica::{
 };
 use quorate_storage::Metrics as StorageMetrics;
 use quorate_tls_core::TlsError;
-use tokio::{net::TcpListener, task::JoinHandle};
+use tokio::{net::TcpListener, runtime::Handle, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{
     service::Routes,
@@ -79,6 +79,15 @@ pub(crate) fn security_error(error: TlsError) -> StartError {
 /// Duplicates a listener, for a temporary server that ends before the socket is closed.
 pub(crate) fn duplicate(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
+}
+
+/// Registers a listener with the runtime that accepts from it. The one that bound it may shut down first.
+pub(crate) fn move_to(
+    runtime: &Handle,
+    listener: Option<TcpListener>,
+) -> io::Result<Option<TcpListener>> {
+    let _runtime = runtime.enter();
+    listener.map(|it| TcpListener::from_std(it.into_std()?)).transpose()
 }
 
 /// The state shared by a node's servers, including the metrics registry.
@@ -285,4 +294,15 @@ impl Servers {
             );
         }
     }
+}
+
+#[test]
+fn a_moved_listener_outlives_the_runtime_that_bound_it() {
+    let [first, second] = [(); 2]
+        .map(|()| tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap());
+    let bound = first.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let moved = move_to(second.handle(), Some(bound)).unwrap().unwrap();
+    drop(first);
+    let client = std::net::TcpStream::connect(moved.local_addr().unwrap()).unwrap();
+    assert_eq!(second.block_on(moved.accept()).unwrap().1, client.local_addr().unwrap());
 }
