@@ -104,6 +104,58 @@ async fn a_delayed_probe_confirms_no_later_read() {
     cluster.shutdown().await;
 }
 
+/// Three members on a network without delay, on whose followers nobody waits.
+async fn start_quick() -> (SimCluster, MemberId, Vec<MemberId>) {
+    let (cluster, leader, others) = start(3, 1).await;
+    let (delay_min, delay_max) = Default::default();
+    cluster.network().set_conditions(Conditions { delay_min, delay_max, ..Conditions::default() });
+    sleep(3 * SECOND).await;
+    (cluster, leader, others)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_follower_gets_batches_until_the_quorum_needs_it() {
+    let (cluster, leader, others) = start_quick().await;
+    cluster.slow_disk(others[0], MS).unwrap();
+    cluster.slow_disk(others[1], 2 * MS).unwrap();
+    let before = cluster.network().counts().delivered;
+    for _ in 0..100 {
+        assert!(write(&cluster, leader, 1, 3 * MS).await);
+    }
+    let messages = cluster.network().counts().delivered - before;
+    assert!(messages < 350, "{messages}; without batches, each write takes four");
+    cluster.slow_disk(others[0], SECOND).unwrap();
+    assert!(write(&cluster, leader, 1, 10 * MS).await);
+    for _ in 0..100 {
+        assert!(write(&cluster, leader, 1, 3 * MS).await);
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_probe_the_quickest_voter_until_it_is_late() {
+    let (cluster, leader, others) = start_quick().await;
+    let network = cluster.network();
+    let hold = |id, time: Duration| {
+        let until = Instant::now() + time;
+        network.hold(id, leader, Hold { percent: 100, until: until..=until });
+    };
+    hold(others[1], 2 * MS);
+    assert!(read(&cluster, leader, 2 * MS).await);
+    sleep(3 * MS).await;
+    let before = network.counts().delivered;
+    for _ in 0..10 {
+        assert!(read(&cluster, leader, 2 * MS).await);
+    }
+    let messages = network.counts().delivered - before;
+    assert!(messages < 30, "{messages}; probing both takes four for each read");
+    hold(others[0], SECOND);
+    assert!(read(&cluster, leader, 5 * MS).await && read(&cluster, leader, 2 * MS).await);
+    hold(others[1], SECOND);
+    assert!(!read(&cluster, leader, 100 * MS).await);
+    cluster.shutdown().await;
+}
+
 /// In a process of its own, since a mutation affects all its threads.
 #[cfg(feature = "mutations")]
 #[test]

@@ -99,6 +99,17 @@ impl Acknowledgements {
         self.latest.borrow().resigned >= term.get()
     }
 
+    /// Returns the members that have acknowledged a request sent after `since`.
+    pub(super) fn members_since(&self, since: Stamp) -> Vec<u64> {
+        self.latest
+            .borrow()
+            .by_member
+            .iter()
+            .filter(|(_, sent)| **sent > since)
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
     #[cfg(test)]
     pub(super) fn of(&self, member: MemberId) -> Stamp {
         self.latest.borrow().by_member[&member.get()]

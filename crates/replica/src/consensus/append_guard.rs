@@ -119,8 +119,12 @@ impl AppendGuard {
             shared.state.lock().idles = idles;
             ready(!idles)
         });
+        let (shared, follower) = (self.0.clone(), &self.0.follower);
+        let unacknowledged = move || {
+            shared.state.lock().in_flight.iter().find(|it| it.bytes > 0).map(|it| it.stamp.at)
+        };
         let source =
-            commit_delay::delay(source, self.0.follower.id, self.0.follower.interested.clone());
+            commit_delay::delay(source, follower.id, follower.interested.clone(), unacknowledged);
         let next = |(shared, mut source, rest): (Arc<Shared>, BoxStream<'static, _>, _)| async move {
             shared.window_open().await;
             let mut request = match rest {

@@ -70,7 +70,7 @@ impl Reads {
     pub(crate) fn expect_commits(&self) {
         let is_due = self.0.asked_at.lock().is_none_or(|at| at.elapsed() >= INTEREST / 2);
         if is_due && !self.0.raft.is_leader() {
-            drop(self.0.asking.join());
+            self.0.asking.request();
         }
     }
 }
@@ -85,7 +85,7 @@ pub(crate) fn start(
     tasks: &Tasks,
     stop: CancellationToken,
 ) -> Reads {
-    let (voters, leader, asked_at) = Default::default();
+    let (voters, quickest, leader, asked_at) = Default::default();
     let probes = Probes {
         acknowledgements,
         transport,
@@ -94,6 +94,7 @@ pub(crate) fn start(
         tasks: tasks.clone(),
         stop,
         voters,
+        quickest,
     };
     let (confirming, asking) = (Rounds::new(), Rounds::new());
     let shared = Arc::new(Shared { raft, probes, confirming, asking, leader, asked_at });
@@ -153,10 +154,7 @@ impl Shared {
             Ok(linearizer) => {
                 let position = linearizer.read_log_id();
                 let term = Term(position.committed_leader_id().term);
-                if !has_resigned(term) {
-                    self.probes.send(raft, term);
-                }
-                acknowledgements.confirm(raft, term, began).await.map_err(|_| deposed(None))?;
+                self.probes.confirm(raft, term, began).await.map_err(|_| deposed(None))?;
                 Ok(LogIndex(position.index()))
             }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {

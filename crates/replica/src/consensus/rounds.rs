@@ -23,25 +23,59 @@ const SPACING_MIN: Duration = Duration::from_millis(1);
 
 /// The callers of the next round. `None` once the rounds have ended.
 pub(super) struct Rounds<T> {
-    waiting: Mutex<Option<Vec<oneshot::Sender<T>>>>,
+    waiting: Mutex<Option<Batch<T>>>,
     arrived: Notify,
+}
+
+struct Batch<T> {
+    callers: Vec<oneshot::Sender<T>>,
+    /// Whether its round may begin.
+    is_announced: bool,
+}
+
+impl<T> Default for Batch<T> {
+    fn default() -> Self {
+        Self { callers: Vec::new(), is_announced: false }
+    }
 }
 
 impl<T: Clone> Rounds<T> {
     pub(super) fn new() -> Self {
-        Self { waiting: Mutex::new(Some(Vec::new())), arrived: Notify::new() }
+        Self { waiting: Mutex::new(Some(Batch::default())), arrived: Notify::new() }
     }
 
-    /// Joins the next round. The receiver fails if the rounds end first.
-    pub(super) fn join(&self) -> oneshot::Receiver<T> {
+    /// Joins the next round. Returns `None` if the rounds end first.
+    pub(super) async fn join(&self) -> Option<T> {
         let (caller, result) = oneshot::channel();
-        if let Some(waiting) = &mut *self.waiting.lock() {
-            waiting.push(caller);
-            if waiting.len() == 1 {
-                self.arrived.notify_one();
-            }
+        // The rounds run on another thread, and would begin before the calls that arrived with this one have joined.
+        // No caller relies on another to announce the batch: one with a slow client may not be polled again.
+        if !self.enqueue(caller)? {
+            tokio::task::yield_now().await;
+            self.announce();
         }
-        result
+        result.await.ok()
+    }
+
+    /// Asks for a round without waiting for it.
+    pub(super) fn request(&self) {
+        self.enqueue(oneshot::channel().0);
+        self.announce();
+    }
+
+    /// Returns whether the batch is announced already.
+    fn enqueue(&self, caller: oneshot::Sender<T>) -> Option<bool> {
+        self.waiting.lock().as_mut().map(|batch| {
+            batch.callers.push(caller);
+            batch.is_announced
+        })
+    }
+
+    fn announce(&self) {
+        let mark =
+            |it: &mut Batch<T>| !it.callers.is_empty() && !mem::replace(&mut it.is_announced, true);
+        if self.waiting.lock().as_mut().is_some_and(mark) {
+            self.arrived.notify_one();
+        }
     }
 
     /// Runs the rounds until it is dropped.
@@ -49,10 +83,10 @@ impl<T: Clone> Rounds<T> {
         let (_ends, mut in_flight) = (Ends(self), FuturesUnordered::new());
         let (mut began, mut spacing) = (Instant::now(), SPACING_MIN);
         loop {
-            let is_wanted = self.waiting.lock().as_ref().is_some_and(|it| !it.is_empty());
+            let is_wanted = self.waiting.lock().as_ref().is_some_and(|it| it.is_announced);
             let is_open = is_wanted && in_flight.len() < IN_FLIGHT_MAX;
             if is_open && (in_flight.is_empty() || began.elapsed() >= spacing) {
-                let callers = self.waiting.lock().as_mut().map(mem::take);
+                let callers = self.waiting.lock().as_mut().map(|it| mem::take(it).callers);
                 let result = round();
                 began = Instant::now();
                 in_flight.push(async move {
@@ -112,7 +146,7 @@ mod tests {
             () = running => unreachable!(),
             waits = join_all((0..1_000).map(call)) => waits,
         };
-        assert!(rounds.join().await.is_err());
+        assert!(rounds.join().await.is_none());
         (*waits[500..].iter().max().unwrap(), count.get())
     }
 
@@ -120,6 +154,21 @@ mod tests {
     async fn a_caller_waits_little_more_than_its_own_round_and_rounds_are_shared() {
         let (longest, count) = steady(Duration::from_millis(100)).await;
         assert!(longest <= Duration::from_millis(110) && count < 200, "{longest:?}, {count}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_that_is_not_polled_again_delays_no_other() {
+        let rounds = Rounds::new();
+        let calling = async {
+            let mut stalled = std::pin::pin!(rounds.join());
+            assert_eq!(futures::FutureExt::now_or_never(&mut stalled), None);
+            (tokio::time::timeout(SPACING_MIN, rounds.join()).await, stalled.await)
+        };
+        tokio::select! {
+            biased;
+            () = rounds.run(|| async { 7 }) => unreachable!(),
+            results = calling => assert_eq!(results, (Ok(Some(7)), Some(7))),
+        }
     }
 
     #[tokio::test(start_paused = true)]
