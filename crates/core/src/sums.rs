@@ -152,7 +152,7 @@ impl Usage {
     /// Updates the totals when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         self.unsettled.note(key, before, after);
-        self.links.note(key, after);
+        self.links.note(key, before, after);
         match before {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),

@@ -40,6 +40,13 @@ pub(super) struct Draft<'a> {
     pub(super) motion: Option<Motion>,
 }
 
+/// A record before and after the changes of a draft.
+#[derive(Clone)]
+pub(super) struct Versions {
+    pub(super) previous: Option<Arc<Versioned<Record>>>,
+    pub(super) current: Option<Arc<Versioned<Record>>>,
+}
+
 impl<'a> Draft<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let revision = state.revision.next();
@@ -102,6 +109,16 @@ impl<'a> Draft<'a> {
             Some(&at) => self.changes[at].current.as_ref(),
             None => self.state.get(key),
         }
+    }
+
+    /// Returns a record as it was before the command, and as it is now.
+    pub(super) fn versions(&self, key: &Key) -> Versions {
+        if let Some(&at) = self.index.get(key) {
+            let Change { previous, current, .. } = &self.changes[at];
+            return Versions { previous: previous.clone(), current: current.clone() };
+        }
+        let stored = self.state.get(key);
+        Versions { previous: stored.cloned(), current: stored.cloned() }
     }
 
     /// Returns the records of a range in key order, including uncommitted changes.

@@ -24,15 +24,24 @@ use crate::{
 
 /// The links that a command has touched.
 #[derive(Default)]
-pub(super) struct Links(BTreeMap<LinkId, Link>);
+pub(super) struct Links {
+    touched: BTreeMap<LinkId, Link>,
+    ends: Ends,
+}
+
+/// The new link end of each worker that was looked up, if it is alive. No worker changes while links do.
+type Ends = BTreeMap<Name, Option<LinkEnd>>;
 
 impl Links {
     /// Returns a link, which is new if the draft has none.
     pub(super) fn get(&mut self, draft: &Draft<'_>, id: &LinkId) -> &mut Link {
-        match self.0.entry(id.clone()) {
+        match self.touched.entry(id.clone()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(slot) => slot.insert(
-                stored(draft, id).cloned().or_else(|| fresh(draft, id)).unwrap_or_default(),
+                stored(draft, id)
+                    .cloned()
+                    .or_else(|| fresh(draft, &mut self.ends, id))
+                    .unwrap_or_default(),
             ),
         }
     }
@@ -48,12 +57,14 @@ impl Links {
     }
 
     /// Stores the links. Resets those with a new address, and deletes those whose sessions or uses have ended.
-    pub(super) fn write(self, draft: &mut Draft<'_>) {
+    pub(super) fn write(mut self, draft: &mut Draft<'_>) {
         let mut readdressed = BTreeMap::new();
-        for (id, mut link) in self.0 {
+        for (id, mut link) in self.touched {
             let key = Key::of::<Link>(&id);
             let sessions = |it: &Link| (it.from.session, it.to.session);
-            let Some(fresh) = fresh(draft, &id).filter(|it| sessions(it) == sessions(&link)) else {
+            let Some(fresh) =
+                fresh(draft, &mut self.ends, &id).filter(|it| sessions(it) == sessions(&link))
+            else {
                 draft.delete(&key);
                 continue;
             };
@@ -65,7 +76,7 @@ impl Links {
             if link.connections == 0 && link.state() != LinkState::Broken && link.dead_ms.is_none()
             {
                 draft.delete(&key);
-            } else if stored(draft, &id) != Some(&link) {
+            } else if draft.get(&key).and_then(|it| Link::of(&it.value)) != Some(&link) {
                 draft.put(&key, Record::Link(Arc::new(link)));
             }
         }
@@ -80,8 +91,8 @@ fn stored<'a>(draft: &'a Draft<'_>, id: &LinkId) -> Option<&'a Link> {
 }
 
 /// Returns a link without connections or observations, if both workers are alive.
-fn fresh(draft: &Draft<'_>, id: &LinkId) -> Option<Link> {
-    let end = |name: &Name| {
+fn fresh(draft: &Draft<'_>, ends: &mut Ends, id: &LinkId) -> Option<Link> {
+    let find = |name: &Name| {
         let worker = worker(draft, name)?;
         Some(LinkEnd {
             session: worker.session?,
@@ -89,6 +100,7 @@ fn fresh(draft: &Draft<'_>, id: &LinkId) -> Option<Link> {
             ..LinkEnd::default()
         })
     };
+    let mut end = |name: &Name| ends.entry(name.clone()).or_insert_with_key(find).clone();
     let (epoch, since_ms) = (draft.epoch(), draft.state().time_ms());
     Some(Link { from: end(&id.from)?, to: end(&id.to)?, epoch, since_ms, ..Link::default() })
 }
@@ -218,7 +230,7 @@ fn report(
         (it.direct().map(|end| end.state), it.from.is_direct(), faults)
     };
     let decided =
-        links.0.iter().filter(|(id, it)| stored(draft, id).map(verdict) != Some(verdict(it)));
+        links.touched.iter().filter(|(id, it)| stored(draft, id).map(verdict) != Some(verdict(it)));
     let decided = decided.map(|(id, link)| (id.clone(), link.clone())).collect();
     for (link, id, status) in carried(draft.state(), &decided) {
         connection::follow_link(draft, &id, status, link);

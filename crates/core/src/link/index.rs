@@ -16,26 +16,38 @@ use crate::{
 pub(crate) struct LinkIndex {
     incoming: imbl::OrdSet<(Name, Key)>,
     troubled: imbl::OrdSet<Key>,
-    unknown: imbl::OrdSet<Key>,
+    /// With the time since when each is unknown.
+    unknown: imbl::OrdMap<Key, u64>,
 }
 
 impl LinkIndex {
     /// Updates the index when a record is created, changed or deleted.
-    pub(crate) fn note(&mut self, key: &Key, after: Option<&Record>) {
-        let Some(id) = key.id::<Link>() else { return };
-        let link = after.and_then(Link::of);
-        set(&mut self.troubled, key.clone(), link.is_some_and(Link::is_troubled));
-        let is_unknown = |it: &Link| it.state() == LinkState::Unknown && it.connections > 0;
-        set(&mut self.unknown, key.clone(), link.is_some_and(is_unknown));
-        set(&mut self.incoming, (id.to, key.clone()), link.is_some());
+    pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        let links = [before, after].map(|it| it.and_then(Link::of));
+        set(&mut self.troubled, links.map(|it| it.is_some_and(Link::is_troubled)), || {
+            Some(key.clone())
+        });
+        set(&mut self.incoming, links.map(|it| it.is_some()), || {
+            Some((key.id::<Link>()?.to, key.clone()))
+        });
+        let is_unknown = |it: &&Link| it.state() == LinkState::Unknown && it.connections > 0;
+        match links.map(|it| it.filter(is_unknown).map(|it| it.since_ms)) {
+            [before, after] if before == after => {}
+            [_, Some(since_ms)] => _ = self.unknown.insert(key.clone(), since_ms),
+            [_, None] => _ = self.unknown.remove(key),
+        }
     }
 }
 
-fn set<T: Ord + Clone>(all: &mut imbl::OrdSet<T>, item: T, is_member: bool) {
-    match (all.contains(&item), is_member) {
-        (false, true) => _ = all.insert(item),
-        (true, false) => _ = all.remove(&item),
-        _ => {}
+fn set<T: Ord + Clone>(
+    all: &mut imbl::OrdSet<T>,
+    [was_member, is_member]: [bool; 2],
+    item: impl FnOnce() -> Option<T>,
+) {
+    if was_member != is_member
+        && let Some(item) = item()
+    {
+        _ = if is_member { all.insert(item) } else { all.remove(&item) };
     }
 }
 
@@ -48,9 +60,12 @@ pub fn troubled(state: &State) -> impl Iterator<Item = (LinkId, &Link)> {
     state.in_use.links.troubled.iter().filter_map(|key| find(state, key))
 }
 
-/// Returns the links that carry connections, and on which neither end has reported.
-pub fn unknown(state: &State) -> impl Iterator<Item = (LinkId, &Link)> {
-    state.in_use.links.unknown.iter().filter_map(|key| find(state, key))
+/// Returns the links that carry connections, and on which neither end has reported: sender, receiver, and since when.
+pub fn unknown(state: &State) -> impl Iterator<Item = (&str, &str, u64)> {
+    state.in_use.links.unknown.iter().filter_map(|(key, since_ms)| {
+        let (from, to) = str::from_utf8(&key.bytes).ok()?.split_once('/')?;
+        Some((from, to, *since_ms))
+    })
 }
 
 /// Returns the links from a worker.

@@ -18,7 +18,7 @@ mod topic;
 pub use self::{
     deletions::{Deletions, missed_nothing},
     related::{WorkerFilter, with_links, worker_keys},
-    topic::{Candidates, Topic, for_each_subject},
+    topic::{Candidates, Topic, for_each_subject_hash, subject_hash},
 };
 pub(crate) use self::{
     deletions::{intervals_of, overlaps},

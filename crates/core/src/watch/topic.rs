@@ -86,7 +86,7 @@ impl Topic {
                 Some(found)
             }
             Self::Subject(subject) => {
-                let (all, wanted) = (index.by_subject(state, event), hash::text(0, subject));
+                let (all, wanted) = (index.by_subject(state, event), subject_hash(subject));
                 let later = &all[all.partition_point(|(hash, _)| *hash < wanted)..];
                 Some(later.iter().take_while(|(hash, _)| *hash == wanted).map(|it| it.1).collect())
             }
@@ -141,7 +141,7 @@ impl EventIndex {
         self.by_subject.get_or_init(|| {
             let mut all = Vec::new();
             for (at, change) in event.changes.iter().enumerate() {
-                let mut add = |subject: &str| all.push((hash::text(0, subject), at));
+                let mut add = |subject: &str| all.push((subject_hash(subject), at));
                 for_each_subject(state, event.revision, change, &mut add);
             }
             all.sort_unstable();
@@ -155,9 +155,26 @@ fn key(event: &Event, at: usize) -> &Key {
     &event.changes[at].key
 }
 
+/// Returns the hash by which a subject is looked up. A collision only adds candidates.
+#[must_use]
+pub fn subject_hash(subject: &str) -> u64 {
+    hash::text(0, subject)
+}
+
+/// Visits the hashes of an event's subjects, some of them repeatedly. The event must be in the state's history.
+pub fn for_each_subject_hash(state: &State, event: &Event, visit: &mut dyn FnMut(u64)) {
+    if let Some(index) = state.history.index_of(event) {
+        let subjects = index.by_subject(state, event).chunk_by(|a, b| a.0 == b.0);
+        return subjects.for_each(|it| visit(it[0].0));
+    }
+    for change in &event.changes {
+        for_each_subject(state, event.revision, change, &mut |it| visit(subject_hash(it)));
+    }
+}
+
 /// Visits the workers and partitions that a change is about, some of them repeatedly. `revision` is
 /// that of the change, and must be in the state's history.
-pub fn for_each_subject(
+fn for_each_subject(
     state: &State,
     revision: Revision,
     change: &Change,

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quorate_core::{
     Change, Command, Filter, Holder, Key, Kind, Name, PartitionId, Record, State, Versioned,
     fixtures,
-    internal::watch::{Topic, WorkerFilter, for_each_subject, worker_keys},
+    internal::watch::{Topic, WorkerFilter, for_each_subject_hash, subject_hash, worker_keys},
 };
 
 use crate::generate::{IDENTITY, steps};
@@ -49,11 +49,11 @@ fn replay(states: &[State], worker: &Name) -> usize {
         let (state, revision) = (&pair[1], pair[1].revision());
         let Some(event) = last.history().get(revision) else { continue };
         let matches = |it: &&Change| filter.matches(it) || related.matches(last, it, revision);
-        for change in event.changes.iter().filter(matches) {
-            let mut is_woken = false;
-            for_each_subject(last, revision, change, &mut |it| is_woken |= it == worker.as_str());
-            assert!(is_woken, "{change:?}");
-        }
+        let mut is_woken = false;
+        for_each_subject_hash(last, event, &mut |it| {
+            is_woken |= it == subject_hash(worker.as_str())
+        });
+        assert!(is_woken || !event.changes.iter().any(|it| matches(&it)), "{event:?}");
         let gained = related.gained(last, topic.changes(last, event), revision);
         let mut mirror = expected(&pair[0]);
         assert!(gained.iter().all(|it| !mirror.contains_key(&it.key)), "sent twice");

@@ -10,10 +10,10 @@ use quorate_core::{
     internal::{
         policy::{
             PROBATION_CRASHES, PolicyRecord, failing_workers, is_cordoned, is_enabled, is_stopping,
-            of_partitions_where, ownership_options,
+            of_partition, of_partitions_where, ownership_options,
         },
         replicas::promotable,
-        setting_table,
+        setting_table, unsettled,
     },
 };
 
@@ -100,8 +100,8 @@ impl Holds {
     #[must_use]
     pub fn of(state: &State, now_ms: u64) -> Self {
         let (mut holds, now_ms) = (Self::default(), now_ms.max(state.time_ms()));
-        let waiting = remembered(state, |it| it.may_wait && it.crashes < PROBATION_CRASHES);
-        for network in waiting.chunk_by(|a, b| a.0.network == b.0.network) {
+        let unowned = unowned(state);
+        for network in unowned.chunk_by(|a, b| a.0.network == b.0.network) {
             holds.find_restarts(state, network, now_ms);
         }
         holds.links = AvoidedLinks::of(state, now_ms);
@@ -109,7 +109,7 @@ impl Holds {
         holds.find_crash_loops(state, now_ms);
         if is_enabled(state, setting_table(state).partition_mass_loss_limit) {
             holds.find_mass_losses(state, now_ms);
-            holds.find_outages(state, now_ms);
+            holds.find_outages(state, &unowned, now_ms);
         }
         // These wait for a worker with the partition's state, or spare others its load.
         let is_cold = |id: &PartitionId| promotable(state, id).is_empty();
@@ -133,7 +133,7 @@ impl Holds {
     }
 
     fn find_restarts(&mut self, state: &State, network: &[Remembered<'_>], now_ms: u64) {
-        let may_wait = |(_, partition, _): &&Remembered<'_>| partition.owner.is_none();
+        let may_wait = |(.., it): &&Remembered<'_>| it.may_wait && it.crashes < PROBATION_CRASHES;
         let Some((first, ..)) = network.iter().find(may_wait) else { return };
         let Some(grace_ms) = ownership_options(state, &first.network).restart_grace_ms else {
             return;
@@ -167,6 +167,17 @@ impl Holds {
             }
         }
     }
+}
+
+/// Returns the unowned partitions that have had an owner.
+fn unowned(state: &State) -> Vec<Remembered<'_>> {
+    let unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
+    let remembered = unowned.filter_map(|(key, _, partition)| {
+        let id = key.as_partition()?;
+        let record = of_partition(state, &id).filter(|it| !it.former.is_empty())?;
+        Some((id, partition, record))
+    });
+    remembered.collect()
 }
 
 pub(super) fn remembered<'a>(

@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, Partition, PartitionId, State, Worker, WorkerState,
+    Name, PartitionId, State, Worker, WorkerState,
     internal::{
         owned_by,
-        policy::{MISSED_MS, expects_worker, lifetime, of_partition},
-        unsettled,
+        policy::{MISSED_MS, expects_worker, lifetime},
     },
 };
 
@@ -88,21 +87,14 @@ impl Holds {
     }
 
     /// Keeps workers that have just registered from the partitions of others that are likely to follow.
-    pub(super) fn find_outages(&mut self, state: &State, now_ms: u64) {
-        let unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
-        let unowned = unowned.filter_map(|(key, _, partition)| {
-            let id = key.as_partition()?;
-            let record = of_partition(state, &id).filter(|it| !it.former.is_empty())?;
-            Some((id, partition, record))
-        });
-        let unowned: Vec<Remembered<'_>> = unowned.collect();
-        self.find_rejoins(state, &unowned, now_ms);
+    pub(super) fn find_outages(&mut self, state: &State, unowned: &[Remembered<'_>], now_ms: u64) {
+        self.find_rejoins(state, unowned, now_ms);
         let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + RETURN_MS;
         if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
             return;
         }
-        let (roster, mut alike) = (Roster::of(state, &unowned), BTreeMap::<_, Vec<_>>::new());
-        for it in &unowned {
+        let (roster, mut alike) = (Roster::of(state, unowned), BTreeMap::<_, Vec<_>>::new());
+        for it in unowned {
             alike.entry(roster.requires(it)).or_default().push(it);
         }
         for (requires, partitions) in alike {

@@ -188,11 +188,11 @@ impl ClusterView {
         let claims = probation.into_iter().chain(&record.pinned).chain(former);
         let (sessions, failures) = (&record.failures.sessions, record.failures.count as usize);
         let is = |wanted| status::of_partition(state, id).is_some_and(|it| it.state == wanted);
-        let given_back = if is(OwnerState::Failed) { failures } else { 0 };
+        let given_back = if failures > 0 && is(OwnerState::Failed) { failures } else { 0 };
         let is_hopeless = given_back >= FAILED_SESSIONS_MAX;
-        let owner = state.partition(id).and_then(|it| it.owner.as_ref());
-        let server = owner.filter(|_| is(OwnerState::Serving)).map(|it| it.session);
-        let failed_on = sessions.iter().filter(|it| Some(**it) != server);
+        let owner = || Some(state.partition(id)?.owner.as_ref()?.session);
+        let failed_on =
+            sessions.iter().filter(|it| Some(**it) != owner() || !is(OwnerState::Serving));
         let failed_on = failed_on.filter_map(|it| state.bound_to(*it));
         let failed_on = failed_on.flatten().filter_map(Key::id::<Worker>);
         Tie {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::{
     Key, KeyRange, Kind, Revision, State,
-    internal::watch::{Candidates, Topic, for_each_subject},
+    internal::watch::{Candidates, Topic, for_each_subject_hash, subject_hash},
 };
 use tokio::sync::Notify;
 
@@ -163,19 +163,21 @@ impl Topics {
         }
         let has_subjects = by_slot.0.keys().next().is_some_and(|(kind, _)| kind.is_none());
         for event in state.history().from(from) {
-            for change in &event.changes {
-                let mut touch = |id| {
-                    if let Some(entry) = entries.get_mut(&id).filter(|it| it.covers(&change.key)) {
-                        entry.note(event.revision, event.revision);
-                        touched.insert(id);
-                    }
-                };
-                by_slot.of_key(&change.key).for_each(&mut touch);
-                if has_subjects {
-                    for_each_subject(state, event.revision, change, &mut |subject| {
-                        by_slot.get(None, subject.as_bytes()).for_each(&mut touch);
-                    });
+            let mut touch = |id, key: Option<&Key>| {
+                if let Some(entry) =
+                    entries.get_mut(&id).filter(|it| key.is_none_or(|key| it.covers(key)))
+                {
+                    entry.note(event.revision, event.revision);
+                    touched.insert(id);
                 }
+            };
+            for change in &event.changes {
+                by_slot.of_key(&change.key).for_each(|id| touch(id, Some(&change.key)));
+            }
+            if has_subjects {
+                for_each_subject_hash(state, event, &mut |hash| {
+                    by_slot.get(None, &hash.to_le_bytes()).for_each(|id| touch(id, None));
+                });
             }
         }
         touched
@@ -230,7 +232,9 @@ impl Slots {
 fn slots(topic: &Topic) -> Vec<Slot> {
     match topic {
         Topic::Ranges(all) => all.iter().map(|it| (Some(it.kind()), shared_prefix(it))).collect(),
-        Topic::Subject(subject) => vec![(None, subject.clone().into())],
+        Topic::Subject(subject) => {
+            vec![(None, subject_hash(subject).to_le_bytes().to_vec().into())]
+        }
     }
 }
 

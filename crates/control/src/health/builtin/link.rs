@@ -94,31 +94,27 @@ fn describe((id, link): &Found<'_>, now_ms: u64) -> String {
 
 /// Finds the senders that say nothing about links that carry connections.
 pub(super) fn unreported(context: &HealthContext) -> Findings {
-    let mut by_sender = BTreeMap::<Name, Vec<Found<'_>>>::new();
-    let is_old = |it: &Link| context.now_ms().saturating_sub(it.since_ms) >= DEAD_MS;
-    for (id, link) in unknown(context.state()).filter(|(id, it)| !id.is_local() && is_old(it)) {
-        by_sender.entry(id.from.clone()).or_default().push((id, link));
-    }
-    let message = |links: &[Found<'_>]| {
+    let is_old = |since_ms| context.now_ms().saturating_sub(since_ms) >= DEAD_MS;
+    let links: Vec<_> = unknown(context.state())
+        .filter(|(from, to, since_ms)| from != to && is_old(*since_ms))
+        .collect();
+    let message = |links: &[(&str, &str, u64)]| {
+        let (from, to, _) = links[0];
         let more =
             if links.len() > 1 { format!(" and {} more", links.len() - 1) } else { String::new() };
         format!(
-            "neither end has reported on link {}{more}, so a failure there would go unnoticed; custom workers \
-             and programs under the sidecar must report on their links",
-            links[0].0
+            "neither end has reported on link {from}->{to}{more}, so a failure there would go unnoticed; custom workers \
+             and programs under the sidecar must report on their links"
         )
     };
-    if by_sender.len() > FINDINGS_MAX {
-        let links: Vec<_> = by_sender.into_values().flatten().collect();
+    let by_sender = || links.chunk_by(|a, b| a.0 == b.0);
+    if by_sender().nth(FINDINGS_MAX).is_some() {
         return [finding(MANY, &links, message(&links))].into();
     }
-    by_sender
-        .iter()
-        .map(|(worker, links)| finding(worker.as_str(), links, message(links)))
-        .collect()
+    by_sender().map(|links| finding(links[0].0, links, message(links))).collect()
 }
 
-fn finding(subject: &str, links: &[Found<'_>], message: String) -> (String, Finding) {
+fn finding<T>(subject: &str, links: &[T], message: String) -> (String, Finding) {
     (
         subject.to_owned(),
         Finding { value: links.len() as u64, ..Finding::new(Severity::Warning, message) },

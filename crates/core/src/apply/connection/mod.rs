@@ -8,14 +8,17 @@
 mod reports;
 mod retries;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 pub(super) use self::{
     reports::{report, validate},
     retries::{manage, retry},
 };
 use super::{
-    draft::Draft,
+    draft::{Draft, Versions},
     link::{Links, carrier},
 };
 use crate::{
@@ -54,7 +57,14 @@ pub(super) fn update_statuses(draft: &mut Draft<'_>) {
             _ => {}
         }
     }
-    touched.iter().for_each(|id| reconcile_status(draft, &mut links, id));
+    let mut versions = BTreeMap::new();
+    for id in &touched {
+        let ends = id.ends().map(|end| {
+            let find = |end: &PartitionId| draft.versions(&Key::partition(end));
+            versions.entry(end).or_insert_with_key(find).clone()
+        });
+        reconcile_status(draft, &mut links, id, &ends);
+    }
     links.write(draft);
 }
 
@@ -71,10 +81,14 @@ fn endpoint(record: Option<&Versioned<Record>>) -> Option<impl PartialEq> {
 }
 
 /// Creates, keeps or deletes a connection's status to match the owners of its ends.
-fn reconcile_status(draft: &mut Draft<'_>, links: &mut Links, id: &ConnectionId) {
-    let end = |id: PartitionId| grant(draft.get(&Key::partition(&id)).map(Arc::as_ref));
-    let [from, to] = id.ends().map(end);
-    let ends = draft.get(&Key::connection(id)).and(from.zip(to));
+fn reconcile_status(
+    draft: &mut Draft<'_>,
+    links: &mut Links,
+    id: &ConnectionId,
+    [from, to]: &[Versions; 2],
+) {
+    let ends = grant(from.current.as_deref()).zip(grant(to.current.as_deref()));
+    let ends = ends.filter(|_| draft.get(&Key::connection(id)).is_some());
     let ends = ends.map(|(from, to)| ((from.0, to.0), LinkId::new(from.1.clone(), to.1.clone())));
     let known = status(draft, id).map(|status| (status.from, status.to));
     if known == ends.as_ref().map(|it| it.0) {
@@ -83,8 +97,12 @@ fn reconcile_status(draft: &mut Draft<'_>, links: &mut Links, id: &ConnectionId)
     // The load was measured between the previous owners.
     draft.delete(&Key::load(&LoadId::Connection(id.clone())));
     let has_links = draft.state().level() >= WITH_LINKS;
-    if let Some(former) = known.filter(|_| has_links).and_then(|_| carrier(draft.state(), id)) {
-        let link = links.get(draft, &former);
+    if has_links
+        && known.is_some()
+        && let Some(((_, from), (_, to))) =
+            grant(from.previous.as_deref()).zip(grant(to.previous.as_deref()))
+    {
+        let link = links.get(draft, &LinkId::new(from.clone(), to.clone()));
         link.connections = link.connections.saturating_sub(1);
         forget_faults(draft, id, link);
     }
