@@ -4,6 +4,8 @@
 //! it takes the next frame, so each such response would cost a system call and a packet. Small payloads are copied here
 //! instead, and that one flush is skipped.
 //!
+//! It also bounds what a connection reads in one turn. The runtime allows megabytes, and other clients wait for each turn.
+//!
 //! Invariant: a skipped flush wakes the connection's task, whose next read, flush or shutdown sends the bytes.
 
 use std::{
@@ -21,17 +23,22 @@ const COPIED_BYTES_MAX: usize = 8 << 10;
 /// Nothing is added to a buffer of this size.
 const BUFFERED_BYTES_MAX: usize = 32 << 10;
 
+/// After reading this much, a connection lets other tasks run.
+const TURN_BYTES_MAX: usize = 16 << 10;
+
 /// A client connection.
 pub struct Coalescing<S> {
     stream: S,
     /// Holds memory only while it holds bytes.
     buffered: BytesMut,
     skips_flush: bool,
+    /// The bytes that were read since a read last had to wait.
+    turn_bytes: usize,
 }
 
 impl<S: AsyncWrite + Unpin> Coalescing<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, buffered: BytesMut::new(), skips_flush: false }
+        Self { stream, buffered: BytesMut::new(), skips_flush: false, turn_bytes: 0 }
     }
 
     /// Sends what is buffered.
@@ -59,7 +66,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalescing<S> {
         {
             return Poll::Ready(Err(error));
         }
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let (earlier, filled) = (std::mem::take(&mut self.turn_bytes), buffer.filled().len());
+        if earlier >= TURN_BYTES_MAX {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        self.turn_bytes = earlier + buffer.filled().len() - filled;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -140,6 +154,18 @@ mod tests {
             }
             assert_eq!(there.read(&mut arrived).await.unwrap(), 16);
         }
+    }
+
+    #[tokio::test]
+    async fn a_long_upload_is_read_in_turns() {
+        let (here, mut there) = duplex(1 << 20);
+        let (mut here, mut turn) = (Coalescing::new(here), vec![0; TURN_BYTES_MAX]);
+        there.write_all(&vec![7; 1 << 20]).await.unwrap();
+        drop(there);
+        here.read_exact(&mut turn).await.unwrap();
+        assert!(here.read_u8().now_or_never().is_none());
+        here.read_to_end(&mut turn).await.unwrap();
+        assert_eq!(turn.len(), 1 << 20);
     }
 
     #[tokio::test]
