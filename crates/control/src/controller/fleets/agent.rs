@@ -19,6 +19,8 @@ pub(super) const LOAD_ERROR: &str = "the load failed";
 pub(super) const SAVE_ERROR: &str = "the save failed";
 /// How long an announced stop waits for its handoffs.
 const STOP_MS: u64 = 30_000;
+/// An owner that dies sooner after the grant of a former poison partition is indistinguishable from its next victim.
+const SURVIVED_MS: u64 = 3_000;
 
 /// A worker's program and supervisor. The default is a released worker, which reports nothing.
 #[derive(Debug, Clone, Default)]
@@ -71,6 +73,12 @@ pub(super) fn agent(zone: &str) -> Agent {
     Agent { labels: [("zone".to_owned(), zone.to_owned())].into(), ..Agent::default() }
 }
 
+impl Run {
+    fn since_renewal_ms(&self, now_ms: u64) -> u64 {
+        (now_ms - self.started_ms) % (TTL_MS / 3)
+    }
+}
+
 impl Agent {
     pub(super) fn session(&self) -> Option<SessionId> {
         self.run.as_ref().map(|it| it.session)
@@ -108,15 +116,15 @@ impl World {
     /// TTL after its last keep-alive.
     pub(super) fn kill(&mut self, worker: &Name, down_ms: Option<u64>) {
         let is_reported = self.agents[worker].reports_death;
-        let Some(Run { session, started_ms, .. }) = self.end_process(worker, down_ms) else {
+        let Some(run) = self.end_process(worker, down_ms) else {
             return;
         };
         self.deaths += 1;
         if is_reported {
-            self.policy(PolicyCommand::Crashed(session)).unwrap();
+            self.policy(PolicyCommand::Crashed(run.session)).unwrap();
         } else {
-            let since_renewal_ms = (self.now_ms - started_ms) % (TTL_MS / 3);
-            self.expiring.insert(session, self.now_ms - since_renewal_ms + TTL_MS);
+            self.expiring
+                .insert(run.session, self.now_ms - run.since_renewal_ms(self.now_ms) + TTL_MS);
         }
     }
 
@@ -302,10 +310,12 @@ impl World {
     }
 
     pub(super) fn let_die(&mut self) {
-        self.oracle.killers.extend(self.poison.iter().cloned());
         let mut dying = Vec::new();
         for (worker, agent) in &self.agents {
             let Some(run) = &agent.run else { continue };
+            let unseen_ms = if agent.reports_death { 0 } else { run.since_renewal_ms(self.now_ms) };
+            let is_survived = |it: &Holding| self.now_ms - unseen_ms > it.granted_ms + SURVIVED_MS;
+            self.oracle.killers.retain(|id| !run.held.get(id).is_some_and(is_survived));
             let is_due = |it: &Holding| self.now_ms - it.granted_ms >= self.poison_ms;
             let killer = self.poison.iter().find(|id| run.held.get(*id).is_some_and(is_due));
             let is_old = agent.lives_ms.is_some_and(|ms| self.now_ms - run.started_ms >= ms);
@@ -313,6 +323,7 @@ impl World {
                 dying.push(worker.clone());
             }
         }
+        self.oracle.killers.extend(self.poison.iter().cloned());
         for worker in dying {
             self.kill(&worker, Some(self.restart_ms));
         }

@@ -219,7 +219,7 @@ fn for_each_seed(usual: impl Iterator<Item = u64>, tell: fn(u64)) {
 
 #[test]
 fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
-    for_each_seed(0..20, |seed| {
+    for_each_seed((0..20).chain([179]), |seed| {
         let mut story = Story::new(seed);
         (0..16).for_each(|_| story.disturb());
         story.heal();

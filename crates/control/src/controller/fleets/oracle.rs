@@ -2,8 +2,8 @@
 //!
 //! No healthy partition in a live fleet is unowned for longer than with the policies off, which is the leader's slack
 //! and the network's restart grace. A fleet is live unless it has lost more than half of the most workers that were alive
-//! at one time, or all its workers have just started. A partition is healthy unless it was poison or
-//! unloadable, and has not been served since.
+//! at one time, or all its workers have just started. A partition is healthy unless it was unloadable and has not been
+//! served since, or was poison and no owner has been seen to survive it since.
 //!
 //! All this derives from the events, the options and the workers. No policy record is read for it.
 
@@ -64,7 +64,7 @@ pub(super) struct Oracle {
     /// The number of grants to another worker than the last owner.
     pub(super) changes_of_owner: usize,
     last: BTreeMap<PartitionId, (Epoch, Name)>,
-    /// The partitions that were poison, and were not served since.
+    /// The partitions that were poison, and that no owner has been seen to survive since.
     pub(super) killers: BTreeSet<PartitionId>,
     /// The partitions that were unloadable, and were not served since.
     unloadable: BTreeSet<PartitionId>,
@@ -172,7 +172,6 @@ impl Oracle {
     }
 
     pub(super) fn served(&mut self, id: &PartitionId) {
-        self.killers.remove(id);
         self.unloadable.remove(id);
         self.loads += 1;
     }
