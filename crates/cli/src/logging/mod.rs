@@ -108,7 +108,9 @@ pub(crate) fn flush() {
 /// Returns `filter` with openraft limited to errors, unless the filter names it.
 fn with_quiet_library(filter: &str) -> String {
     const LIBRARY: &str = "openraft";
-    if filter.contains(LIBRARY) { filter.to_owned() } else { format!("{LIBRARY}=error,{filter}") }
+    // `raft_inner` logs an error for each call that a shutdown interrupts. The coordinator reports a real failure itself.
+    const QUIET: &str = "openraft=error,openraft::raft::raft_inner=off";
+    if filter.contains(LIBRARY) { filter.to_owned() } else { format!("{QUIET},{filter}") }
 }
 
 #[cfg(test)]
@@ -130,7 +132,17 @@ mod tests {
 
     #[test]
     fn the_library_is_quiet_unless_named() {
-        assert_eq!(with_quiet_library("info"), "openraft=error,info");
-        assert_eq!(with_quiet_library("info,openraft=debug"), "info,openraft=debug");
+        let enabled = |filter| {
+            let log = tracing_subscriber::registry().with(parse_filter(filter).unwrap());
+            tracing::subscriber::with_default(log, || {
+                [
+                    tracing::enabled!(target: "openraft::core", tracing::Level::ERROR),
+                    tracing::enabled!(target: "openraft::core", tracing::Level::INFO),
+                    tracing::enabled!(target: "openraft::raft::raft_inner", tracing::Level::ERROR),
+                ]
+            })
+        };
+        assert_eq!(enabled("info"), [true, false, false]);
+        assert_eq!(enabled("info,openraft=debug"), [true; 3]);
     }
 }
