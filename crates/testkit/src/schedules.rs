@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_node::{
     config::Raft,
     coordinator::{Fate, Freshness},
-    core::MemberId,
+    core::{Key, MemberId},
     service::is_serving,
 };
 use tokio::time::{Instant, sleep, sleep_until};
@@ -37,6 +37,12 @@ async fn write(cluster: &SimCluster, id: MemberId, bytes: usize, within: Duratio
 async fn read(cluster: &SimCluster, id: MemberId, within: Duration) -> bool {
     let coordinator = cluster.coordinator(id).unwrap();
     coordinator.read(Freshness::Linearizable, Instant::now() + within).await.is_ok()
+}
+
+/// How many calls of [`write`] a member has applied.
+async fn version(cluster: &SimCluster, id: MemberId, freshness: Freshness) -> u64 {
+    let view = cluster.coordinator(id).unwrap().read(freshness, Instant::now() + SECOND).await;
+    view.unwrap().state.get(&Key::entry("key")).unwrap().version
 }
 
 async fn serves_within(cluster: &SimCluster, ids: &[MemberId], limit: Duration) {
@@ -130,6 +136,41 @@ async fn a_spare_follower_gets_batches_until_the_quorum_needs_it() {
         assert!(write(&cluster, leader, 1, 3 * MS).await);
     }
     cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_while_the_spare_follower_lags_loses_no_write() {
+    let mut lags_max = 0;
+    // Each failure at each point of a pause.
+    for (writes, failure) in (20..26).flat_map(|writes| (0..4).map(move |it| (writes, it))) {
+        let (mut cluster, leader, others) = start_quick().await;
+        let (quick, spare) = (others[0], others[1]);
+        cluster.slow_disk(quick, MS).unwrap();
+        cluster.slow_disk(spare, 2 * MS).unwrap();
+        let total = version(&cluster, leader, Freshness::Linearizable).await + writes;
+        for _ in 0..writes {
+            assert!(write(&cluster, leader, 1, 3 * MS).await);
+        }
+        lags_max = lags_max.max(total - version(&cluster, spare, Freshness::Local).await);
+        match failure {
+            0 => cluster.crash(leader),
+            1 => cluster.crash(quick),
+            2 => cluster.slow_disk(leader, 2 * SECOND).unwrap(),
+            _ => {
+                let old = cluster.coordinator(leader).unwrap();
+                old.transfer_leader(Some(spare), Instant::now() + 100 * MS).await.unwrap();
+            }
+        }
+        let failed = Instant::now();
+        while !read(&cluster, spare, 100 * MS).await {
+            assert!(failed.elapsed() < SECOND, "failure {failure} after {writes} writes");
+            sleep(MS).await;
+        }
+        assert_eq!(version(&cluster, spare, Freshness::Linearizable).await, total);
+        serves_within(&cluster, &[spare], 5 * SECOND).await;
+        cluster.shutdown().await;
+    }
+    assert!(lags_max >= 4, "the follower lagged by only {lags_max} writes");
 }
 
 #[tokio::test(start_paused = true)]
