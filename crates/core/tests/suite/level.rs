@@ -1,21 +1,28 @@
 //! The level in force, whatever else happens.
 
 use proptest::prelude::*;
-use quorate_core::{Command, Level, Stamp, State, apply, codec, level::LEVELS};
+use quorate_core::{Command, Kind, Level, Stamp, State, apply, codec, level::LEVELS};
 
 use crate::{
     checkpoint::Pieces,
     generate::{IDENTITY, Step, run, steps},
 };
 
-/// Applies a command that raises the level.
+/// Applies a command that raises the level. Its only changes are the links of existing connections.
 fn raise(state: &mut State, to: Level) {
     let before = state.clone();
     let applied = apply(state, Stamp::at(0), &Command::RaiseLevel { to });
-    assert!(applied.outcome.result.is_ok() && applied.event.is_none());
+    assert!(applied.outcome.result.is_ok());
+    let mut changes = applied.event.iter().flat_map(|it| &it.changes);
+    assert!(changes.all(|it| it.key.kind == Kind::Link && it.previous.is_none()));
     assert_eq!(state.level(), before.level().max(to), "it never falls");
-    assert_eq!(state.revision(), before.revision());
-    assert!(state.changed_since(&before).iter().all(|key| key.text() == "upgraded:"));
+    assert_eq!(state.revision() == before.revision(), applied.event.is_none());
+    assert!(
+        state
+            .changed_since(&before)
+            .iter()
+            .all(|key| key.kind == Kind::Link || key.text() == "upgraded:")
+    );
     assert_eq!(state.hash() == before.hash(), state.level() == before.level());
 }
 
@@ -46,7 +53,7 @@ proptest! {
         prop_assert_eq!(plain.level(), Level::RELEASED);
         let mut raised = plain.clone();
         raise(&mut raised, to);
-        prop_assert_eq!(plain.len(), raised.len());
+        prop_assert_eq!(plain.len() + raised.records_of(Kind::Link).count(), raised.len());
         prop_assert_eq!(plain.hash() == raised.hash(), to == Level::RELEASED);
     }
 

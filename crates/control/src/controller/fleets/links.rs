@@ -298,7 +298,7 @@ fn a_new_leader_waits_for_delayed_reports() {
 
 #[test]
 fn a_generated_network_flows_again_if_it_can_and_comes_to_rest() {
-    for_each_seed((0..8).chain([29]), |seed| {
+    for_each_seed((0..8).chain([29, 44]), |seed| {
         let mut random = Random(seed);
         let (workers, partitions) = (random.of(&[3, 4, 5]), random.of(&[2, 3, 4, 5]));
         let mut shape = Shape::mesh(workers, partitions);
@@ -322,12 +322,9 @@ fn a_generated_network_flows_again_if_it_can_and_comes_to_rest() {
             assert!(!is_stuck, "{:?} at {:?} with {:?}", cables.shape, cables.places(), cables.cut);
         }
         cables.run(600_000);
-        assert_eq!(
-            cables.run(600_000),
-            0,
-            "{:?} with {:?} does not rest",
-            cables.shape,
-            cables.cut
-        );
+        // Nobody dials an unused link. If no placement works, only a retry every ten minutes can find one that has healed.
+        let retries = if cables.can_flow() { 0 } else { 2 * partitions };
+        let grants = cables.run(600_000);
+        assert!(grants <= retries, "{:?} with {:?} does not rest", cables.shape, cables.cut);
     });
 }
