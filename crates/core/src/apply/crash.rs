@@ -63,8 +63,9 @@ fn rank(draft: &mut Draft<'_>, counted: Vec<(PartitionId, u32, Option<u64>)>, is
                 *evidence = Default::default();
                 return;
             }
-            let was_tried = is_alone && evidence.standing == Standing::Sole;
-            evidence.deaths_alone = evidence.deaths_alone.saturating_add(was_tried.into());
+            if is_alone && evidence.standing == Standing::Sole {
+                evidence.died_alone(lifetime_ms);
+            }
             evidence.standing = if crashes == most { top } else { Standing::Unremarkable };
             let before_ms = evidence.lifetimes_ms.last().copied();
             evidence.lifetimes_ms = before_ms.into_iter().chain(lifetime_ms).collect();

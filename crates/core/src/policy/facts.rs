@@ -19,6 +19,9 @@ const RECOVERY_MS: u64 = 60_000;
 /// The bounds of the time for which a worker that cannot load is given no partitions to try.
 const RETRY_MS_MIN: u64 = 30_000;
 const RETRY_MS_MAX: u64 = 600_000;
+/// An owner that dies this soon after a grant died quickly. Chance rarely causes that twice, and a slower poison can be
+/// moved to a restarted worker before it strikes.
+const QUICK_MS: u64 = 3_000;
 /// How long a lost worker counts as missing from its fleet.
 pub const MISSED_MS: u64 = 300_000;
 
@@ -47,6 +50,8 @@ extensible! {
         2 => deaths_alone: u32, since WITH_REPORTS;
         /// The time from the grant until the owner was last known to be alive, for the last two crashes.
         3 => lifetimes_ms: Vec<u64>, since WITH_REPORTS;
+        /// How many of the owners that had nothing else died soon after the grant.
+        4 => quick_deaths_alone: u32, since WITH_REPORTS;
     }
 }
 
@@ -95,6 +100,19 @@ extensible! {
 }
 
 impl Evidence {
+    /// Counts the death of an owner that had nothing else.
+    pub(crate) fn died_alone(&mut self, lifetime_ms: Option<u64>) {
+        let is_quick = lifetime_ms.is_some_and(|ms| ms <= QUICK_MS);
+        self.deaths_alone = self.deaths_alone.saturating_add(1);
+        self.quick_deaths_alone = self.quick_deaths_alone.saturating_add(is_quick.into());
+    }
+
+    /// Returns whether the last two owners both died quickly.
+    #[must_use]
+    pub fn kills_quickly(&self) -> bool {
+        self.kills_within(QUICK_MS)
+    }
+
     /// Returns whether the last two owners both ended within this time of their grants.
     #[must_use]
     pub fn kills_within(&self, limit_ms: u64) -> bool {

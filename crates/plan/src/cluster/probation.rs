@@ -4,8 +4,8 @@
 //! 2 crashes: kept apart -> 3, and more than its neighbors: alone on an empty worker -> dies there twice: named
 //! ```
 //!
-//! Counting deaths cannot tell poison from chance, so a count alone never delays a grant. A partition waits only if it
-//! has died alone twice, its last two owners died soon after the grant, and its fleet cannot spare another worker.
+//! Counting deaths cannot tell poison from chance, so a count alone never delays a grant. A partition waits only if two
+//! owners with nothing else died soon after the grant, so did its last two, and its fleet cannot spare another worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,9 +30,6 @@ use super::{
 /// A partition is named once this many owners died alone with it, or this many in any company.
 const NAMED_DEATHS_ALONE: u32 = 2;
 const NAMED_CRASHES: u32 = 8;
-/// A named partition waits for a restart if its owners die this soon after the grant. Chance rarely does that twice in a
-/// row, and a slower poison can be moved to the restarted worker before it strikes.
-const QUICK_MS: u64 = 3_000;
 /// A partition that kills this soon can wipe out a fleet before any worker has restarted.
 const INSTANT_MS: u64 = 2_000;
 /// How long such a partition waits before it is named, while most of its fleet is down.
@@ -144,9 +141,8 @@ impl Holds {
     fn wait_ms(&self, (id, _, record): &Remembered<'_>, bench: &Bench<'_>) -> Option<u64> {
         // A pinned partition is never tried alone.
         let is_proved =
-            record.evidence.deaths_alone >= NAMED_DEATHS_ALONE || record.pinned.is_some();
-        if self.crash_loops.contains_key(id) && is_proved && record.evidence.kills_within(QUICK_MS)
-        {
+            record.evidence.quick_deaths_alone >= NAMED_DEATHS_ALONE || record.pinned.is_some();
+        if self.crash_loops.contains_key(id) && is_proved && record.evidence.kills_quickly() {
             let is_short = bench.census.missing() + bench.named >= bench.places();
             let must_wait = bench.census.missing() > 0 || bench.named >= bench.places_if_named();
             return (is_short && must_wait).then_some(MISSED_MS);
