@@ -57,11 +57,11 @@ fn heal(world: &mut World) {
     world.unloadable.clear();
     world.agents.values_mut().for_each(|it| it.cannot_load = false);
     world.run(180_000);
-    // The balancer may have just moved a partition, which then loads for a second.
-    let mut unserved = world.unserved();
-    world.run_with(2_000, |world| unserved = unserved.min(world.unserved()));
+    // The balancer may have just moved a partition. Its load ends now.
+    world.agents.values_mut().for_each(|it| it.loads_ms = Some(0));
+    world.load();
     let holds = holds(world);
-    assert_eq!((unserved, holds.crash_loops.len(), holds.probation.len()), (0, 0, 0));
+    assert_eq!((world.unserved(), holds.crash_loops.len(), holds.probation.len()), (0, 0, 0));
     assert!(!holds.crashing.contains(&name("n")));
 }
 
