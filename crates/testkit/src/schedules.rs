@@ -110,6 +110,28 @@ async fn a_delayed_probe_confirms_no_later_read() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn calls_on_a_follower_leave_a_frozen_leader_for_its_successor() {
+    for seed in 0..5 {
+        let (cluster, first, others) = start(3, seed).await;
+        // No follower has forwarded a write to this leader.
+        let (leader, deadline) = (others[0], Instant::now() + SECOND);
+        cluster.coordinator(first).unwrap().transfer_leader(Some(leader), deadline).await.unwrap();
+        sleep(2 * SECOND).await;
+        cluster.pause(leader);
+        sleep(300 * MS).await;
+        let served = tokio::join!(
+            write(&cluster, first, 1, 600 * MS),
+            read(&cluster, first, 600 * MS),
+            write(&cluster, others[1], 1, 600 * MS),
+            read(&cluster, others[1], 600 * MS),
+        );
+        assert_eq!(served, (true, true, true, true), "seed {seed}");
+        cluster.resume(leader);
+        cluster.shutdown().await;
+    }
+}
+
 /// Three members on a network without delay, on whose followers nobody waits.
 async fn start_quick() -> (SimCluster, MemberId, Vec<MemberId>) {
     let (cluster, leader, others) = start(3, 1).await;

@@ -28,6 +28,7 @@ use super::{
     leader_of,
     peer_errors::from_wire,
     queue::{Answer, Batch, Permit, fail, retry_after},
+    while_leader,
 };
 use crate::{
     log,
@@ -145,12 +146,13 @@ impl LinkTask {
         let greeting = v1::ProposeRequest { header: Some(header), commands: Vec::new() };
         let greeted = requests.try_send(greeting).is_ok();
         let open = peer.propose(ReceiverStream::new(outgoing).boxed());
-        match tokio::time::timeout(open_max, open).await {
-            Ok(Ok(replies)) if greeted => {
+        match tokio::time::timeout(open_max, while_leader(&self.raft, self.leader, open)).await {
+            Ok(Some(Ok(replies))) if greeted => {
                 log::debug!(leader = %self.leader, "forwarding to the leader");
                 self.pump(replies, &requests, &mut waiting, &stop).await;
             }
-            Ok(Err(error)) => log::debug!(leader = %self.leader, %error, "no link"),
+            Ok(Some(Err(error))) => log::debug!(leader = %self.leader, %error, "no link"),
+            Ok(None) => log::debug!(leader = %self.leader, "replaced while connecting"),
             _ => log::debug!(leader = %self.leader, "timed out connecting"),
         }
         waiting.close();

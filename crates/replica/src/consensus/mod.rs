@@ -182,3 +182,21 @@ pub(crate) fn leader_of(raft: &Raft) -> Option<(MemberId, String)> {
     let address = metrics.membership_config.membership().get_node(&leader)?;
     Some((MemberId(leader), address.peer.clone()))
 }
+
+/// Waits for a call to `leader`. Returns `None` once that is no longer the known leader: it may be frozen, and its
+/// successor serves long before the call times out.
+pub(crate) async fn while_leader<T>(
+    raft: &Raft,
+    leader: MemberId,
+    call: impl Future<Output = T>,
+) -> Option<T> {
+    let deposed = async {
+        let mut roles = raft.roles();
+        while roles.next().await && leader_of(raft).is_some_and(|(id, _)| id == leader) {}
+    };
+    tokio::select! {
+        biased;
+        response = call => Some(response),
+        () = deposed => None,
+    }
+}

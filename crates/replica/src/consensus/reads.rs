@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Raft, acknowledgements::Acknowledgements, commit_delay::INTEREST, leader_of, leading_term,
-    peer_errors, probes::Probes, rounds::Rounds,
+    peer_errors, probes::Probes, rounds::Rounds, while_leader,
 };
 use crate::{
     outcome::{Fate, Unanswered},
@@ -126,7 +126,9 @@ impl Shared {
         };
         let cluster_id = self.probes.cluster.get();
         let header = v1::PeerHeader { cluster_id, from: me, to: leader.get() };
-        let answer = peer.read_index(v1::ReadIndexRequest { header: Some(header) }).await;
+        let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
+        let answer = while_leader(&self.raft, leader, asked).await;
+        let answer = answer.ok_or_else(|| no_quorum(None, "leadership is changing".into()))?;
         let answer = answer.map_err(|error| no_quorum(Some(leader), error.to_string()))?;
         match answer.result {
             Some(Wire::Index(index)) => Ok(LogIndex(index)),

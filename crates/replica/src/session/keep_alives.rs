@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{KeepAliveOutcome, Keeper, Parts};
 use crate::{
-    consensus::{Raft, leader_of, peer_errors},
+    consensus::{leader_of, peer_errors, while_leader},
     outcome::{Fate, Unanswered},
     transport::{Lane, Peer},
 };
@@ -162,13 +162,9 @@ impl Batches {
             v1::PeerHeader { cluster_id: self.parts.cluster.get(), from: me, to: leader.get() };
         let sessions = sessions.into_iter().map(Into::into).collect();
         let asked = peer.keep_alive(v1::ForwardedKeepAlives { header: Some(header), sessions });
-        let answer = tokio::select! {
-            biased;
-            answer = asked => answer.map_err(|error| unavailable(Some(leader), error.to_string()))?,
-            () = leads_no_more(&self.parts.raft, leader) => {
-                return Err(unavailable(None, format!("member {leader} is no longer the leader")));
-            }
-        };
+        let answer =
+            while_leader(&self.parts.raft, leader, asked).await.ok_or_else(|| deposed(leader))?;
+        let answer = answer.map_err(|error| unavailable(Some(leader), error.to_string()))?;
         match answer.result {
             Some(Wire::Kept(kept)) => Ok(kept.into()),
             Some(Wire::Error(error)) => Err(peer_errors::from_wire(error)),
@@ -191,10 +187,9 @@ fn answer(all: Vec<Waiting>, kept: &KeepAliveOutcome) -> Vec<Waiting> {
     waiting
 }
 
-/// Waits until this coordinator no longer considers `leader` the leader.
-async fn leads_no_more(raft: &Raft, leader: MemberId) {
-    let mut roles = raft.roles();
-    while roles.next().await && leader_of(raft).is_some_and(|(id, _)| id == leader) {}
+/// The error of a call that was abandoned because `leader` was replaced.
+pub(super) fn deposed(leader: MemberId) -> Unanswered {
+    unavailable(None, format!("member {leader} is no longer the leader"))
 }
 
 #[cfg(test)]

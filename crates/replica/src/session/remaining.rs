@@ -6,9 +6,12 @@ use parking_lot::Mutex;
 use quorate_core::{MemberId, SessionId};
 use quorate_proto::v1;
 
-use super::{Keeper, Parts, keep_alives::unavailable};
+use super::{
+    Keeper, Parts,
+    keep_alives::{deposed, unavailable},
+};
 use crate::{
-    consensus::{leader_of, peer::SessionKeeper as _},
+    consensus::{leader_of, peer::SessionKeeper as _, while_leader},
     outcome::Unanswered,
     transport::{Lane, Peer},
 };
@@ -42,7 +45,8 @@ impl Remaining {
         request.header =
             Some(v1::PeerHeader { cluster_id: parts.cluster.get(), from, to: leader.get() });
         request.session = Some(session.into());
-        let response = peer.remaining(request).await;
+        let response = while_leader(&parts.raft, leader, peer.remaining(request)).await;
+        let response = response.ok_or_else(|| deposed(leader))?;
         *self.asked.lock() = response.is_ok().then_some((leader, peer));
         let response = response.map_err(|error| unavailable(Some(leader), error.to_string()))?;
         Ok(response.remaining_ms.map(Duration::from_millis))
