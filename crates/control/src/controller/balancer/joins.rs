@@ -154,10 +154,12 @@ impl Joins {
                 true
             }
             Kind::Partition => {
-                let is_by_balancer = *event.origin.label == *ControllerName::Balancer.as_str();
+                // The assigner names a target too, when a standby takes over from a draining owner.
+                let is_automatic =
+                    ControllerName::ALL.iter().any(|it| *it.as_str() == *event.origin.label);
                 if let Some(records) = value(before).zip(value(after))
                     && let Some(id) =
-                        change.key.as_partition().filter(|_| !is_by_balancer && !is_drain)
+                        change.key.as_partition().filter(|_| !is_automatic && !is_drain)
                 {
                     self.read_partition(id, event.time_ms, records);
                 }

@@ -293,6 +293,39 @@ fn owners_and_standbys_are_even_after_growth_and_a_rolling_restart() {
 }
 
 #[test]
+fn a_copy_that_restarts_early_leaves_even_shares_and_gets_its_own_back() {
+    let mut failed = Vec::new();
+    for (follows_ms, stop_ms) in [0, 500, 2_000].into_iter().flat_map(|it| [(it, 0), (it, 5_000)]) {
+        for stopped in ["w0", "w1", "w2"] {
+            let mut world = set(0, 16, 1);
+            let spread = |world: &World| shares(world.owners().values().flatten());
+            for worker in ["w0", "w1", "w2"] {
+                world.add(worker, Agent { follows_ms: Some(follows_ms), ..copy(0, 16) });
+                world.run(500);
+            }
+            for _ in 0..20 {
+                world.run(if spread(&world).iter().max() == Some(&6) { 0 } else { 500 });
+            }
+            world.run(stop_ms);
+            let own = world.owned_by(stopped);
+            world.announce_stop(&name(stopped), Some(10_000));
+            world.run(9_000);
+            let without = spread(&world);
+            world.run(12_000);
+            let back = world.owned_by(stopped);
+            // A share is 5 or 6.
+            let returned = own.iter().filter(|it| back.contains(it)).count();
+            if without != [8, 8] || returned < own.len().min(back.len()).max(5) {
+                failed.push(format!(
+                    "{follows_ms} {stop_ms} {stopped}: {without:?} {own:?} {back:?}"
+                ));
+            }
+        }
+    }
+    assert_eq!(failed, [""; 0]);
+}
+
+#[test]
 fn a_failover_is_spread_evenly_although_the_copies_started_one_by_one() {
     let mut world = set(0, 40, 1);
     for number in 0..5 {
