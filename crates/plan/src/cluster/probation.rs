@@ -30,6 +30,8 @@ use super::{
 /// A partition is named once this many owners died alone with it, or this many in any company.
 const NAMED_DEATHS_ALONE: u32 = 2;
 const NAMED_CRASHES: u32 = 8;
+/// The most owners that count in a partition's favor by having lived long with it. It may have become worse since.
+const SLOW_DEATHS_MAX: u32 = 3;
 /// A partition that kills this soon can wipe out a fleet before any worker has restarted.
 const INSTANT_MS: u64 = 2_000;
 /// How long such a partition waits before it is named, while most of its fleet is down.
@@ -140,8 +142,7 @@ impl Holds {
     /// Returns how long a suspect may wait after its last crash, if its fleet cannot spare a worker for it.
     fn wait_ms(&self, (id, _, record): &Remembered<'_>, bench: &Bench<'_>) -> Option<u64> {
         // A pinned partition is never tried alone.
-        let is_proved =
-            record.evidence.quick_deaths_alone >= NAMED_DEATHS_ALONE || record.pinned.is_some();
+        let is_proved = kills_quickly_alone(record) || record.pinned.is_some();
         if self.crash_loops.contains_key(id) && is_proved && record.evidence.kills_quickly() {
             let is_short = bench.census.missing() + bench.named >= bench.places();
             let must_wait = bench.census.missing() > 0 || bench.named >= bench.places_if_named();
@@ -222,6 +223,13 @@ fn is_poison(record: &PolicyRecord) -> bool {
     let evidence = &record.evidence;
     evidence.standing == Standing::Sole
         && (evidence.deaths_alone >= NAMED_DEATHS_ALONE || record.crashes >= NAMED_CRASHES)
+}
+
+/// Chance causes some quick deaths in a long streak, so each slow death cancels one.
+fn kills_quickly_alone(record: &PolicyRecord) -> bool {
+    let quick = record.evidence.quick_deaths_alone;
+    let slow = record.evidence.deaths_alone.saturating_sub(quick);
+    quick >= NAMED_DEATHS_ALONE + slow.min(SLOW_DEATHS_MAX)
 }
 
 /// Returns the worker that a partition is on or moves to, if that owns nothing else.

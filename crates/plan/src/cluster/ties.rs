@@ -222,7 +222,10 @@ impl ClusterView {
 
     /// Returns how much a partition should stay away from a worker: 0 if not at all, and most if it has just failed there.
     pub(super) fn aversion(&self, partition: u32, worker: u32) -> usize {
-        let is_closed = self.ties.closed.contains(&worker);
+        // A move that was accepted is completed: an operator may have named the worker.
+        let target = || self.partitions[partition as usize].wish.target.as_ref();
+        let is_closed = self.ties.closed.contains(&worker)
+            && target() != Some(&self.workers[worker as usize].name);
         let Some(tie) = self.ties.of.get(&partition) else {
             return CLOSED * usize::from(is_closed);
         };

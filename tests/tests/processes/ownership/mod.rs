@@ -161,9 +161,6 @@ impl Field {
         let ids = || (0..half).map(|index| PartitionId { network: name("net"), index });
         try_until(async || {
             self.fleet.mend()?;
-            // The faults can put a partition on probation, which closes its worker to moves for over a minute.
-            let all = (0..PARTITIONS).map(|index| PartitionId { network: name("net"), index });
-            self.client.resume_partitions(&all.collect::<Vec<_>>()).await?;
             match self.client.move_partitions(ids().collect(), Some(&name(target))).await {
                 Ok(_) => {}
                 Err(error) if error.reason() == Some(Reason::PreconditionFailed) => {}

@@ -9,7 +9,7 @@ use quorate_plan::internal::{Cause, Holds};
 
 use super::{
     agent::Agent,
-    policies::{fleet, holds, names, unowned},
+    policies::{fleet, holds, move_to, names, unowned},
     world::{TTL_MS, World},
 };
 
@@ -68,6 +68,19 @@ fn a_poison_partition_is_found_although_each_worker_starts_alone() {
     }
     world.run(90_000);
     assert_eq!((named(&world), world.measure(30_000)), (vec![partition("n/1")], 0));
+}
+
+#[test]
+fn an_operator_may_move_a_partition_to_a_worker_on_probation() {
+    let (mut world, poison, moved) = (fleet(5, 40, |_| {}), partition("n/7"), partition("n/8"));
+    world.poison.insert(poison.clone());
+    search(&mut world);
+    world.poison.clear();
+    world.run(TTL_MS + 2_000);
+    let worker = holds(&world).probation[&poison].clone();
+    move_to(&mut world, &moved, worker.as_str());
+    world.run(5_000);
+    assert_eq!(world.owners()[&moved], Some(worker));
 }
 
 #[test]
