@@ -102,6 +102,18 @@ impl Field {
         .await
     }
 
+    /// Ownership does not show this: a worker can own nothing while its session is alive.
+    async fn until_session_ends(&self, worker: &str) -> Result<()> {
+        try_until(async || {
+            let workers = self.client.list_workers().await?.value;
+            let found = workers.iter().find(|found| found.name == name(worker));
+            let session = found.and_then(|found| found.worker.value.session);
+            ensure!(session.is_none(), NotYet(format!("{worker} has the session {session:?}")));
+            Ok(())
+        })
+        .await
+    }
+
     async fn owners(&self) -> Result<Vec<Option<String>>> {
         let found = self.client.list_partitions(None).await?.value;
         let owner = |partition: &quorate_core::Partition| {
@@ -124,6 +136,7 @@ impl Field {
     async fn recover(&mut self, fault: Fault, worker: &str) -> Result<()> {
         match fault {
             Fault::PausedForLong => {
+                self.until_session_ends(worker).await?;
                 let gone = |owners: &[Option<String>]| {
                     owners.iter().all(|it| it.as_deref() != Some(worker))
                 };
