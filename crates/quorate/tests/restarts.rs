@@ -4,9 +4,12 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-use std::{fs, path::Path};
+use std::{env, fs, path::Path, process::Command};
 
 use quorate::Node;
+
+/// When this is set, glibc returns large freed blocks at once, so resident memory shows only leaks.
+const MMAP_THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
 
 /// Resident memory in MiB, threads, and open files.
 fn usage() -> (u64, usize, usize) {
@@ -36,9 +39,16 @@ async fn twenty_restarts_leave_memory_threads_and_files_flat() {
         usages.push(usage());
     }
     eprintln!("MiB, threads and files after each run: {usages:?}");
-    let (first, middle, last) = (usages[0], usages[10], usages[20]);
-    // Early runs leave a MiB or two in each of the allocator's arenas.
-    assert!(last.0 <= first.0 + 35 && last.0 <= middle.0 + 15, "{usages:?}");
+    let (first, last) = (usages[0], usages[20]);
     // The threads of the last run may still be exiting.
     assert!(last.1 <= first.1 + 3 && last.2 <= first.2 + 4, "{usages:?}");
+    if env::var_os(MMAP_THRESHOLD).is_some() {
+        assert!(last.0 <= first.0 + 10, "{usages:?}");
+    } else {
+        // By default, any run can leave several MiB in one of the allocator's arenas.
+        assert!(last.0 <= first.0 + 35, "{usages:?}");
+        let mut again = Command::new(env::current_exe().unwrap());
+        let output = again.env(MMAP_THRESHOLD, "131072").output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    }
 }
