@@ -52,8 +52,9 @@ impl Watches {
         Ok(watches)
     }
 
-    fn send(&self, request: RequestUnion) -> Result<()> {
-        Ok(self.requests.send(pb::WatchRequest { request_union: Some(request) })?)
+    /// If the stream has ended, the next read fails with the server's reason.
+    fn send(&self, request: RequestUnion) {
+        let _ = self.requests.send(pb::WatchRequest { request_union: Some(request) });
     }
 
     /// The next response that has no events. Events before it are kept.
@@ -76,12 +77,12 @@ impl Watches {
         &mut self,
         request: pb::WatchCreateRequest,
     ) -> Result<pb::WatchResponse> {
-        self.send(RequestUnion::CreateRequest(request))?;
+        self.send(RequestUnion::CreateRequest(request));
         self.notice().await
     }
 
     pub(crate) async fn cancel(&mut self, watch_id: i64) -> Result<pb::WatchResponse> {
-        self.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))?;
+        self.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
         self.notice().await
     }
 
@@ -90,7 +91,7 @@ impl Watches {
         let until = Instant::now() + DEADLINE;
         while Instant::now() < until {
             // etcd ignores the request while a watch is catching up.
-            self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))?;
+            self.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
             if let Ok(notice) = timeout(POLL, self.notice()).await {
                 let notice = notice?;
                 ensure!(notice.watch_id == -1 && !notice.canceled, "not progress: {notice:?}");
