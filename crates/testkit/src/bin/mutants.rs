@@ -42,9 +42,6 @@ struct Arguments {
     /// Only these mutants, by their names.
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = mutant)]
     only: Vec<Mutant>,
-    /// Only every third mutant, starting with this one.
-    #[arg(long, conflicts_with = "only", value_parser = clap::value_parser!(u8).range(0..3))]
-    turn: Option<u8>,
     /// Write the table to this file, too, if every mutant was caught.
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
@@ -96,11 +93,10 @@ fn mutant(name: &str) -> Result<Mutant, String> {
 fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.only.is_empty() {
-        let (first, step) = arguments.turn.map_or((0, 1), |turn| (turn.into(), 3));
         // Random faults rarely reach this one. A test in `schedules.rs` plants it.
         let is_random =
             |it: &Mutant| !matches!(it.bug, Bug::Internal(InternalMutation::ProbeStampedLate));
-        arguments.only = mutants().filter(is_random).skip(first).step_by(step).collect();
+        arguments.only = mutants().filter(is_random).collect();
     }
     let mut valid = true;
     eprintln!("{} seeds with nothing planted", arguments.sound);
