@@ -71,7 +71,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: worker
-          image: localhost/quorate:0.4.0
+          image: localhost/quorate:0.5.0
           args:
             - worker
             - run

@@ -85,6 +85,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
          while they are down; standbys, shard sets that grow, and one member of an anti-affinity group in motion at a time",
     ),
+    (Level(11), "every member decides between rival clusters by durable facts"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
