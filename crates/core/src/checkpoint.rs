@@ -17,6 +17,7 @@ use crate::{
     key::{Key, Kind},
     level::Level,
     record::{Record, Versioned},
+    restore::writes,
     state::{Identity, State},
 };
 
@@ -92,6 +93,7 @@ impl Builder {
         }
         if key.kind.is_internal() {
             let restored = match key.kind {
+                Kind::LastWrite => self.state.restore_last_write(&key, &record.value),
                 Kind::Expiry => self.state.restore_deadline(&key, &record),
                 Kind::Deletions => self.state.restore_deletions(&key, &record),
                 Kind::Quota => self.state.restore_quota(&key, &record),
@@ -186,12 +188,14 @@ impl State {
     pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.history = History::starting_at(self.revision);
         let records = mem::take(&mut self.records);
+        let last_write = self.last_write_record();
+        self.last_write = None;
         let deadlines = mem::take(&mut self.deadlines).into_records();
         let internal = iter::once(self).flat_map(|rest| {
             let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
             rest.records_from(&lowest).collect::<Vec<_>>()
         });
-        records.into_iter().chain(deadlines).chain(internal)
+        records.into_iter().chain(last_write).chain(deadlines).chain(internal)
     }
 
     /// Returns the keys whose records differ between `older` and this state, in key order. If one
@@ -204,6 +208,7 @@ impl State {
             DiffItem::Remove(key, _) => Key::clone(key),
         };
         let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
+        keys.extend((self.last_write != older.last_write).then(|| writes::KEY.clone()));
         keys.append(&mut self.deadlines.changed_since(&older.deadlines));
         keys.append(&mut self.deletions.changed_since(&older.deletions));
         keys.append(&mut self.requests.changed_since(&older.requests));

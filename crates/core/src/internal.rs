@@ -111,7 +111,7 @@ pub mod gaps {
 pub mod restore {
     pub use crate::restore::{
         leases::{Lease, Waits, has_bound_keys, restored_with_keys},
-        writes::last_write,
+        writes::{LastWrite, last_write},
     };
 }
 

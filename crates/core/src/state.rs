@@ -26,6 +26,7 @@ use crate::{
     quota::Quotas,
     record::{Partition, Record, Session, Versioned, Worker},
     requests::Requests,
+    restore::writes::LastWrite,
     session_records::SessionRecords,
     setting::{Settings, table::SettingTable},
     sums::Usage,
@@ -78,6 +79,8 @@ pub struct State {
     pub(crate) deletions: InternalRecords,
     /// The deadlines of the entries that have a time to live.
     pub(crate) deadlines: Deadlines,
+    /// The last write of data, if one was recorded.
+    pub(crate) last_write: Option<LastWrite>,
     /// Each worker with the partitions that it warms up for. Derived from the records.
     pub(crate) targets: imbl::OrdSet<(Name, Key)>,
 }
@@ -107,6 +110,7 @@ impl State {
             policies: InternalRecords::default(),
             deletions: InternalRecords::default(),
             deadlines: Deadlines::default(),
+            last_write: None,
             targets: imbl::OrdSet::new(),
         }
     }
@@ -148,6 +152,7 @@ impl State {
                     self.policies.sum(),
                     self.deletions.sum(),
                     self.deadlines.sum(),
+                    self.last_write_hash(),
                 ]
                 .into_iter()
                 .fold(self.sum, u64::wrapping_add),
@@ -170,8 +175,13 @@ impl State {
 
     /// Returns the number of records, including internal kinds.
     pub(crate) fn count(&self) -> u64 {
-        let internal = self.requests.count() + self.quotas.records.count() + self.policies.count();
-        (self.records.len() + internal + self.deletions.count() + self.deadlines.count()) as u64
+        let internal = self.requests.count()
+            + self.quotas.records.count()
+            + self.policies.count()
+            + self.deletions.count()
+            + self.deadlines.count()
+            + usize::from(self.last_write.is_some());
+        (self.records.len() + internal) as u64
     }
 
     /// Whether there are no records.
@@ -309,7 +319,8 @@ impl State {
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let rest = self.quotas.records.records_from(start).chain(self.policies.records_from(start));
         let first = self.deadlines.records_from(start).chain(self.deletions.records_from(start));
-        first.chain(self.requests.records_from(start)).chain(rest)
+        let last_write = self.last_write_record().filter(|(key, _)| key >= start);
+        last_write.into_iter().chain(first).chain(self.requests.records_from(start)).chain(rest)
     }
 
     /// Returns the retained history of changes.

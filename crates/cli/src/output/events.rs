@@ -131,6 +131,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => String::new(),
         TypedRecord::Setting(_, value) => value.to_owned(),

@@ -186,6 +186,9 @@ fn run(
             false => state.commit(changes, origin.clone()),
         }
     });
+    if let Some(event) = &event {
+        state.note_write(at.term, command, event);
+    }
     deadlines.into_iter().for_each(|(key, it)| state.set_deadline(&key, it, revision));
     policies.into_iter().for_each(|(id, record)| state.set_policy(&id, record));
     Applied { outcome, event }

@@ -33,8 +33,9 @@ use crate::{
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
     lease::{AllocationStatus, PoolUnits},
     level::{
-        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LEASES,
-        WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LAST_WRITE,
+        WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS,
+        WITH_THROUGHPUT,
     },
     link::{Link, LinkId},
     name::Name,
@@ -47,6 +48,7 @@ use crate::{
         Entry, KeptReply, Load, Member, Network, Partition, PartitionState, Session, Window, Worker,
     },
     replicas::Replicas,
+    restore::writes::LastWrite,
     size,
     status::PartitionStatus,
     throughput::Throughput,
@@ -449,6 +451,20 @@ define_kinds! {
         worker: Some(|_, replicas, name| replicas.workers().any(|it| it == name)),
         session: None,
         size: size::replicas,
+        notice: None,
+    }
+
+    /// Internal: the last write of data.
+    LastWrite(Arc<LastWrite>) = 249 {
+        name: "last_write",
+        since: WITH_LAST_WRITE,
+        area: Area::Settings,
+        id: Bytes,
+        value: LastWrite,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
         notice: None,
     }
 }

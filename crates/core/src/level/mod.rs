@@ -85,7 +85,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
          while they are down; standbys, shard sets that grow, and one member of an anti-affinity group in motion at a time",
     ),
-    (Level(11), "every member decides between rival clusters by durable facts"),
+    (Level(11), "the state records the last write of data, which decides between rival clusters"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -146,6 +146,9 @@ pub(crate) const WITH_LEASES: Level = Level(10);
 pub(crate) const WITH_LINKS: Level = Level(10);
 /// From this level, partitions have standbys, shard sets grow, and the members of a group move one at a time.
 pub(crate) const WITH_REPLICAS: Level = Level(10);
+
+/// From this level, the state records the last write of data.
+pub(crate) const WITH_LAST_WRITE: Level = Level(11);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

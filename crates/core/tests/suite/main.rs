@@ -14,6 +14,7 @@ mod gaps;
 mod generate;
 mod held;
 mod large_deletes;
+mod last_write;
 mod leases;
 mod level;
 mod limits;

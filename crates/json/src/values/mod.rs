@@ -74,6 +74,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => Value::Null,
         TypedRecord::Setting(_, value) => value.into(),

@@ -140,6 +140,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),
         TypedRecord::Worker(_, worker) => Value::Worker(worker_message(worker)),

@@ -239,7 +239,7 @@ impl Rivals {
         }
         let mut report = self.report();
         report.wire.has_quorum = has_quorum;
-        report.wire.last_write_revision = last_write(&self.members.published.load().state).get();
+        report.wire.last_write_revision = last_write(&self.members.published.load().state).revision;
         report
     }
 
