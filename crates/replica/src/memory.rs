@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use crate::{
     config::{Config, Raft, Storage},
     log,
+    presence::RIVAL,
     store::{CATCHING_UP, Store},
 };
 
@@ -59,7 +60,7 @@ pub async fn report(store: Store, configured: Option<u64>) -> String {
             (memory, read_at) = (limit(configured), Instant::now());
         }
         // A view from before a restart may show an old role or old data.
-        if *store.pending().borrow() != Some(CATCHING_UP) {
+        if !matches!(*store.pending().borrow(), Some(CATCHING_UP | RIVAL)) {
             let next = next_report(&store.view(), (me, memory.bytes), store.leads().is_some());
             match next {
                 Ok(Some((member, bytes))) => propose(&store, member, bytes.and(Some(memory))).await,

@@ -30,12 +30,14 @@ use crate::{
     other_members::OtherMembers,
     outcome::{Freshness, Role},
     seeds::Context,
-    store::Store,
+    store::{CATCHING_UP, Store},
 };
 
 /// What a member waits for. Each text completes "waiting for".
 const LEVEL: &str = "the leader to raise the feature level";
 const VOTE: &str = "the leader to reassign a vote";
+pub(crate) const RIVAL: &str =
+    "an operator: another cluster runs in the place of its own; the log says what to do";
 const STOPPING: &str = "its shutdown";
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -134,6 +136,7 @@ impl Lifecycle {
     async fn start(&self) {
         let read = || self.store.read(Freshness::Linearizable, Instant::now() + CALL_MAX);
         while read().await.is_err() {
+            self.set_pending(Some(self.store.suspension().map_or(CATCHING_UP, |_| RIVAL)));
             sleep(RETRY_INTERVAL).await;
         }
         if self.seeds.is_none() {

@@ -401,7 +401,7 @@ impl Replica {
                 message = removal.noticed() => BootstrapError::Removed { me, message },
                 message = announcing => BootstrapError::Removed { me, message },
                 message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
-                error = rivals.yielded() => error,
+                error = rivals.run() => error,
                 error = entering => error,
             }
         };

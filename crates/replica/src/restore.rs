@@ -13,6 +13,7 @@
 //! the same backup, cluster id and restore epoch, and must all raise the revision or all keep it;
 //! the cluster id is checked against these. This module must not know about command lines.
 
+mod choose;
 #[doc(hidden)]
 pub mod internal;
 mod source;

@@ -32,6 +32,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub use self::restored::Sighting;
 use crate::{
     consensus::{
         Raft,
@@ -227,6 +228,7 @@ impl Store {
         deadline: Instant,
     ) -> Result<Committed, Unanswered> {
         self.await_leases(&request.command, deadline).await?;
+        self.check_not_suspended()?;
         let waiting =
             self.parts.proposer.submit(EncodedRequest::new(request), Origin::Forwarded)?;
         self.outcome(waiting, deadline).await
@@ -335,6 +337,7 @@ impl Store {
     }
 
     async fn wait_for_leader(&self, wait_until: Instant) -> Result<(), Unanswered> {
+        self.check_not_suspended()?;
         if self.parts.contact.leader().is_some() {
             return Ok(());
         }
@@ -413,6 +416,7 @@ impl Store {
     /// Fails with [`Unanswered`] if no leader with a quorum is reached within about the maximum
     /// election timeout. The state of the sessions is then unknown.
     pub async fn keep_alive(&self, sessions: Vec<SessionId>) -> Result<Vec<SessionId>, Unanswered> {
+        self.check_not_suspended()?;
         self.report_failure(self.parts.sessions.keep_alive(sessions).await)
     }
 

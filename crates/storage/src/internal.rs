@@ -13,8 +13,8 @@ use quorate_core::{Stamp, State, Term, apply_request};
 pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, LINEAGE, holds_member, is_vacant};
 pub use crate::view_cache::ViewCache;
 use crate::{
-    Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options, SledDisk, SledOptions,
-    Started, Storage,
+    Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options, Proposal, SledDisk,
+    SledOptions, Started, Storage, View,
 };
 
 /// The data of a stopped member.
@@ -79,16 +79,46 @@ async fn replay(storage: &Storage) -> Result<Option<Contents>, OpenError> {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(newer) => membership = newer,
-            EntryPayload::Normal(proposal) => {
-                let unreadable = |error| io::Error::other(format!("log entry {next}: {error}"));
-                let batch = proposal.decode().map_err(unreadable)?;
-                let term = Term(id.committed_leader_id().term);
-                let at = Stamp { time_ms: batch.time_ms, term };
-                for request in &batch.requests {
-                    apply_request(&mut state, at, request);
-                }
-            }
+            EntryPayload::Normal(proposal) => apply_entry(&mut state, id, &proposal)?,
         }
     }
     Ok(last.map(|last| Contents { identity, state, last, membership, removal: storage.removal() }))
+}
+
+/// Returns the state of a running member after its last log entry, committed or not. `view` is what it has applied.
+///
+/// # Errors
+/// Fails if the log cannot be read, or no longer continues `view`.
+pub async fn state_after_log(storage: &Storage, view: &View) -> io::Result<State> {
+    let mut reader = storage.log_reader().ok_or_else(|| io::Error::other("the log is closed"))?;
+    let mut state = view.state.clone();
+    let mut next = view.index.get() + 1;
+
+    let mut entries = std::pin::pin!(reader.entries_stream(next..).await);
+    while let Some(entry) = entries.try_next().await? {
+        if entry.log_id.committed_leader_id().term < view.term.get() {
+            // Superseded by a checkpoint from the leader.
+            break;
+        }
+        if entry.log_id.index() != next {
+            return Err(io::Error::other(format!("log entry {next} was purged")));
+        }
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            apply_entry(&mut state, entry.log_id, proposal)?;
+        }
+        next += 1;
+        // A long log must not block consensus, which shares the thread.
+        tokio::task::yield_now().await;
+    }
+    Ok(state)
+}
+
+fn apply_entry(state: &mut State, id: LogId, proposal: &Proposal) -> io::Result<()> {
+    let unreadable = |error| io::Error::other(format!("log entry {}: {error}", id.index()));
+    let batch = proposal.decode().map_err(unreadable)?;
+    let at = Stamp { time_ms: batch.time_ms, term: Term(id.committed_leader_id().term) };
+    for request in &batch.requests {
+        apply_request(state, at, request);
+    }
+    Ok(())
 }

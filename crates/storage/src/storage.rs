@@ -246,6 +246,13 @@ impl Storage {
         }
     }
 
+    /// Returns a reader of the log, if the storage is running.
+    pub(crate) fn log_reader(&self) -> Option<LogReader> {
+        let Inner { phase, executor, options, .. } = &*self.inner;
+        let Phase::Started { shared, .. } = &*phase.lock() else { return None };
+        Some(LogReader::new(shared.clone(), *executor, options.payload_bytes_max))
+    }
+
     /// Returns the positions saved by [`Storage::save_confirmations`], or an empty map if they
     /// cannot be read.
     #[must_use]

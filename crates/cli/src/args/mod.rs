@@ -54,7 +54,7 @@ pub(crate) use self::{
     node::{ConfigCommand, Dev, LogFormat, Serve},
     pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolRun},
     quota::QuotaCommand,
-    recover::{Overrides, Recover},
+    recover::{Choose, Overrides, Recover},
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
@@ -284,6 +284,8 @@ pub(crate) enum Command {
     Snapshot(SnapshotCommand),
     /// Make a stopped survivor a new cluster after quorum loss
     Recover(Recover),
+    /// Choose which of two clusters continues after a restore or recovery
+    Choose(Choose),
     /// Copy the data of another store into a backup
     #[command(subcommand)]
     Import(ImportCommand),
@@ -320,6 +322,7 @@ impl Command {
                 | Self::Config(_)
                 | Self::Certificate(_)
                 | Self::Recover(_)
+                | Self::Choose(_)
                 | Self::Import(_)
                 | Self::Completions { .. }
         )

@@ -1,8 +1,9 @@
-//! Arguments of `recover`.
+//! Arguments of `recover` and `choose`.
 
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use quorate_core::ClusterId;
 
 use super::values;
 
@@ -44,6 +45,36 @@ pub(crate) struct Overrides {
     pub(crate) lease_wait: Option<Duration>,
 }
 
+/// Chooses between rival clusters.
+#[derive(Debug, Args)]
+#[command(after_help = CHOOSE_EXAMPLES)]
+pub(crate) struct Choose {
+    /// Id of the cluster that continues, as `quorate status` or the alert rival_cluster names it
+    #[arg(value_name = "CLUSTER", value_parser = values::cluster_id)]
+    pub(crate) cluster: ClusterId,
+    /// Configuration file of any member, for the peer addresses and the certificate
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "QUORATE_CONFIG",
+        hide_env_values = true,
+        required_unless_present = "peer"
+    )]
+    pub(crate) config: Option<PathBuf>,
+    /// Peer address of a member, such as an embedded node; repeatable
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
+    pub(crate) peer: Vec<String>,
+}
+
+const CHOOSE_EXAMPLES: &str = "\
+When a restored or recovered cluster meets the former one, one serves and the other waits. If both
+have data of their own, the new one serves. This command overrides that while the members run.
+It needs a quorum of the chosen cluster. It deletes nothing, and you can choose again.
+
+Examples:
+  quorate choose 000d83d1a126edaa --config /etc/quorate/node.toml
+  quorate choose 000d83d1a126edaa --peer 10.0.0.1:7201";
+
 const EXAMPLES: &str = "\
 Use it when a majority of the voters is permanently lost, like etcd's --force-new-cluster. Stop
 the survivor with the newest log, which `quorate status` names, and run this as its user, on that
@@ -58,8 +89,8 @@ the data directory has either the old data or the new.
 
 Then start the member as usual. With seeds, the others join when they start with empty data
 directories. With node.id, run `quorate member rejoin --config FILE` for each of them. A former
-member that starts with its old data stops with an error. If the former cluster turns out to
-have kept its quorum, the recovered member stops instead.
+member that starts with its old data waits, and says why. If the former cluster turns out to have
+a quorum, their data decides which one serves: see `quorate choose --help`.
 
 Examples:
   quorate recover --config /etc/quorate/node.toml

@@ -9,6 +9,7 @@ mod bench;
 mod bulk;
 mod certificate;
 mod changes;
+mod choose;
 mod completions;
 mod config;
 mod connection;
@@ -108,6 +109,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::Maintenance { switch } => settings::maintenance(context, switch).await,
         Command::Snapshot(command) => snapshot::run(context, command).await,
         Command::Recover(args) => recover::run(context, args).await,
+        Command::Choose(args) => choose::run(context, args).await,
         Command::Import(command) => import::run(context, command).await,
         Command::Session(command) => session::run(context, command).await,
         Command::Role(command) => access::run_role(context, command).await,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use quorate_core::{ClusterId, LogIndex, MemberId, Name, Settings, Severity, State};
+use quorate_core::{LogIndex, MemberId, Name, Settings, Severity, State};
 use quorate_replica::{members::MemberInfo, security::Security};
 use quorate_storage::Mark;
 
@@ -126,7 +126,7 @@ pub struct HealthContext {
     pub(super) progress: Option<(LogIndex, BTreeMap<MemberId, LogIndex>)>,
     pub(super) marks: MemberMarks,
     /// The clusters that were seen in this one's place, each with a peer address.
-    pub(super) rivals: Vec<(ClusterId, String)>,
+    pub(super) rivals: Vec<quorate_replica::store::Sighting>,
 }
 
 impl HealthContext {

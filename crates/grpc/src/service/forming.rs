@@ -1,5 +1,5 @@
-//! The client address before this coordinator has joined a cluster. Only `Status` is served; every
-//! other call is rejected with an error that says what the coordinator is waiting for.
+//! The client address before this coordinator has joined a cluster, or while it is suspended. Only `Status` is served;
+//! every other call is rejected with an error that says what the coordinator is waiting for.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use quorate_proto::{
         cluster_service_server::{ClusterService, ClusterServiceServer},
     },
 };
-use quorate_replica::{config::Config, transport::content_type};
+use quorate_replica::{config::Config, store::Store, transport::content_type};
 use tonic::{Request, Response, Status, async_trait, body::Body, service::Routes};
 
 use super::connection_limit::ConnectionContext;
@@ -23,7 +23,18 @@ pub type WaitsFor = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Returns the routes of a coordinator that has not joined a cluster yet.
 pub fn forming_routes(config: Arc<Config>, waits_for: WaitsFor) -> Routes {
-    let forming = Forming { config, waits_for };
+    let member_id = config.node.id.get();
+    routes(Forming { config, member_id, situation: "the cluster is being formed", waits_for })
+}
+
+/// Returns the routes of a member that waits beside a rival cluster. It reports no member id, which
+/// may be in use there.
+pub(super) fn suspended_routes(config: Arc<Config>, store: Store) -> Routes {
+    let waits_for = Arc::new(move || store.suspension().unwrap_or_default());
+    routes(Forming { config, member_id: 0, situation: "there is a rival cluster", waits_for })
+}
+
+fn routes(forming: Forming) -> Routes {
     let other = forming.clone();
     let refuse = move |request: axum::extract::Request| {
         let refused = other.refusal(request.extensions());
@@ -37,6 +48,8 @@ pub fn forming_routes(config: Arc<Config>, waits_for: WaitsFor) -> Routes {
 #[derive(Clone)]
 struct Forming {
     config: Arc<Config>,
+    member_id: u64,
+    situation: &'static str,
     waits_for: WaitsFor,
 }
 
@@ -48,7 +61,7 @@ impl Forming {
         if let Some(Err(refused)) = other.map(ConnectionContext::check) {
             return refused;
         }
-        let mut message = "the cluster is being formed".to_owned();
+        let mut message = self.situation.to_owned();
         let waits_for = (self.waits_for)();
         if !waits_for.is_empty()
             && other.is_none_or(|other| !other.peer_identity.is_unauthenticated())
@@ -73,7 +86,7 @@ impl ClusterService for Forming {
         if other.is_some_and(|other| other.is_refused || other.peer_identity.is_unauthenticated()) {
             return self.refuse(&request);
         }
-        let member_id = self.config.node.id.get();
+        let member_id = self.member_id;
         // Never empty: that is how callers distinguish this from a member of a formed cluster.
         let waits_for = Some((self.waits_for)()).filter(|waits_for| !waits_for.is_empty());
         Ok(Response::new(v1::StatusResponse {

@@ -5,6 +5,7 @@
 //! | loading or joining | refused, except `Status`; clients retry elsewhere | wait |
 //! | catching up | served | wait, except `Status` |
 //! | ready | served | served |
+//! | suspended beside a rival cluster | refused, except `Status` | refused |
 //!
 //! etcd's clients do not retry a refused write. Most of them stay away until the last stage: see
 //! `etcd_connection`. One server spans all stages, so connections survive them.
@@ -17,9 +18,9 @@ use std::{
 
 use futures::{FutureExt as _, TryFutureExt as _};
 use http::{Request, Response, Version};
-use quorate_control::coordinator::Coordinator;
+use quorate_control::coordinator::{Coordinator, HasStore as _};
 use quorate_platform::task::inherit;
-use quorate_replica::{config::Limits, outcome::Freshness, transport::content_type};
+use quorate_replica::{config::Limits, outcome::Freshness, store::Store, transport::content_type};
 use tokio::{
     io::AsyncWrite,
     sync::Semaphore,
@@ -29,7 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{body::Body, service::Routes};
 use tower::{Service, service_fn};
 
-use super::{Context, OwnServices, coalescing::Coalescing, etcd_connection::EtcdConnection};
+use super::{
+    Context, OwnServices, coalescing::Coalescing, etcd_connection::EtcdConnection,
+    forming::suspended_routes,
+};
 use crate::rpc::deadline;
 
 /// Maximum number of waiting calls. Their callers are not authenticated yet.
@@ -54,6 +58,9 @@ struct Services {
     own: OwnServices,
     grpc: Routes,
     with_gateway: Routes,
+    store: Store,
+    /// Hides this member's cluster id and data from the clients of its rival.
+    suspended: Routes,
 }
 
 impl Services {
@@ -81,7 +88,9 @@ impl Startup {
     /// etcd's HTTP paths, if those are served.
     pub fn install(&self, own: OwnServices, grpc: Routes, with_gateway: Routes, context: &Context) {
         let (grpc, with_gateway) = (grpc.prepare(), with_gateway.prepare());
-        self.services.get_or_init(|| Services { own, grpc, with_gateway });
+        let store = context.coordinator.store().clone();
+        let suspended = suspended_routes(context.config.clone(), store.clone()).prepare();
+        self.services.get_or_init(|| Services { own, grpc, with_gateway, store, suspended });
         self.joined.cancel();
         if self.serves_etcd {
             let ready = self.ready.clone();
@@ -115,6 +124,13 @@ impl Startup {
         let shared = Arc::new((self, forming.prepare(), stop));
         service_fn(move |request: Request<Body>| {
             let (startup, forming, _) = &*shared;
+            if let Some(services) = startup.services.get()
+                && request.version() == Version::HTTP_2
+                && services.store.suspension().is_some()
+                && !request.uri().path().starts_with("/grpc.health.")
+            {
+                return services.suspended.clone().call(request).right_future().left_future();
+            }
             let is_own = request.version() == Version::HTTP_2
                 && request.uri().path().starts_with("/quorate.");
             if let Some(services) = startup.services.get().filter(|_| is_own) {

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use quorate_control::coordinator::HasStore;
+use quorate_control::coordinator::{Coordinator, HasStore};
 pub use quorate_control::health::why_unusable;
 pub use quorate_grpc::service::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::{
     config::{Listeners, ServerConfig},
     security::Security,
+    store::Store,
     transport::Transport,
 };
 pub use quorate_storage::OpenError;
@@ -119,6 +120,12 @@ pub fn direct(node: &Node) -> DirectStore {
 #[must_use]
 pub fn pending(node: &Node) -> watch::Receiver<Option<&'static str>> {
     node.coordinator.store().pending().subscribe()
+}
+
+/// Returns a coordinator's store, for simulations.
+#[must_use]
+pub fn store(coordinator: &Coordinator) -> &Store {
+    coordinator.store()
 }
 
 /// Reports that the node is about to stop, and returns whether that ends the quorum. Idempotent.

@@ -18,6 +18,7 @@ mod admission;
 pub(crate) mod former_clusters;
 pub(crate) mod lineage;
 mod local_identity;
+pub(crate) mod rivalry;
 
 use std::{sync::Arc, time::Duration};
 

@@ -58,6 +58,9 @@ pub(crate) struct LeaderLiveness {
     doubted: Notify,
     reach: Mutex<Reach>,
     call_failed: Notify,
+    /// Whether this member waits beside a rival cluster.
+    is_suspended: AtomicBool,
+    suspension_changed: Notify,
 }
 
 impl LeaderLiveness {
@@ -74,6 +77,8 @@ impl LeaderLiveness {
             doubted: Notify::new(),
             reach: Mutex::new(Reach::Reachable),
             call_failed: Notify::new(),
+            is_suspended: AtomicBool::new(false),
+            suspension_changed: Notify::new(),
         }
     }
 
@@ -138,8 +143,15 @@ impl LeaderLiveness {
         *self.reach.lock() = reach;
     }
 
-    /// Fails if the sender is a leader that this member rejects.
+    fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Acquire)
+    }
+
+    /// Fails if this member is suspended, or the sender is a leader that it rejects.
     pub(super) fn admit(&self, sender: MemberId) -> Result<(), PeerError> {
+        if self.is_suspended() {
+            return Err(PeerError::new(PeerErrorKind::NotReady, "it waits beside a rival cluster"));
+        }
         if *self.reach.lock() != Reach::Rejected(sender) {
             return Ok(());
         }
@@ -182,6 +194,9 @@ fn leader_in_contact(
     acknowledgements: &Acknowledgements,
     limit: Duration,
 ) -> Option<(MemberId, Instant)> {
+    if heard.is_suspended() {
+        return None;
+    }
     let me = *raft.node_id();
     let (leader, silence) = match leading_term(raft) {
         Some(term) => (me, acknowledgements.quorum(raft, term).ok()??.at.elapsed()),
@@ -241,6 +256,16 @@ impl Contact {
         self.heard.call_failed.notify_one();
     }
 
+    /// While suspended, this member has no contact, follows no leader and grants no vote.
+    pub(crate) fn suspend(&self, is_suspended: bool) {
+        self.heard.is_suspended.store(is_suspended, Ordering::Release);
+        self.heard.suspension_changed.notify_one();
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.heard.is_suspended()
+    }
+
     /// Returns the leader that is currently in contact.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         *self.leader.borrow()
@@ -297,7 +322,7 @@ async fn monitor(
                 None => log::info!("lost contact with the leader"),
             }
         }
-        if had_contact && !there {
+        if had_contact && !there && !heard.is_suspended() {
             log::warn!(
                 "no leader with a quorum: this coordinator serves no writes or linearizable reads \
                  until enough coordinators are back; `quorate status` shows which are reachable"
@@ -309,6 +334,7 @@ async fn monitor(
             () = stop.cancelled() => break,
             () = sleep_until(lapses_at.unwrap_or(now + timing.every)) => {}
             is_running = roles.next() => if !is_running { break },
+            () = heard.suspension_changed.notified() => {}
             () = heard.next(), if leader.is_none() => {}
             changed = answers.changed(), if leader.is_none() && raft.is_leader() => {
                 if changed.is_err() { break }

@@ -159,6 +159,10 @@ impl PeerService {
 
     fn serving(&self) -> Result<&Serving, PeerError> {
         match self.serving.get() {
+            Some(serving) if serving.members.contact.is_suspended() => {
+                let message = format!("member {} waits beside a rival cluster", self.me);
+                Err(PeerError::new(PeerErrorKind::NotReady, message))
+            }
             Some(serving) if !self.stop.is_cancelled() => Ok(serving),
             _ => {
                 let message = format!("member {} is starting or stopping", self.me);
@@ -343,6 +347,8 @@ impl Peer for PeerService {
         self.serving()?;
         let header = requests.next().await.and_then(|greeting| greeting.header);
         let (serving, interested) = (self.checked(header)?, self.learned.interested.clone());
+        let contact = serving.members.contact.clone();
+        let requests = requests.take_while(move |_| std::future::ready(!contact.is_suspended()));
         let requests = requests.inspect(move |_| interested.note(sender(header))).boxed();
         Ok(forwarded::serve(requests, serving.proposer.clone(), &self.tasks, self.stop.clone()))
     }

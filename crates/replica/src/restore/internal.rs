@@ -12,6 +12,7 @@ use super::{
     voters,
 };
 pub use super::{
+    choose::{Chosen, choose},
     source::{Prober, Refusal, Source},
     survivor::{Survivor, SurvivorError},
 };

@@ -7,16 +7,16 @@ use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use quorate_core::{ClusterId, MemberId, State, internal::restore::Waits};
-use quorate_proto::v1::Lineage;
+use quorate_proto::v1::{CompareRequest, Lineage};
 use quorate_storage::{Disk, internal::Contents};
 use quorate_tls_core::TlsError;
 
 use super::{internal::Options, stated_address};
 use crate::{
-    bootstrap::lineage,
+    bootstrap::{lineage, rivalry},
     clock::{Clock as _, SystemClock},
     config::{self, ServerConfig},
-    consensus::membership::rivals::{Report, Side, by_cluster},
+    consensus::membership::rivals::{Report, Side, by_cluster, inherited_write},
     security::Security,
     transport::{
         Lane, Transport,
@@ -76,24 +76,38 @@ impl Prober {
         })
     }
 
+    /// Adds addresses to ask.
+    #[must_use]
+    pub fn with_addresses(mut self, addresses: Vec<String>) -> Self {
+        self.addresses.extend(addresses);
+        self
+    }
+
+    pub(super) async fn ask(
+        &self,
+        address: &str,
+        cluster: ClusterId,
+        request: CompareRequest,
+    ) -> Result<Option<Report>, String> {
+        let Some(transport) = &self.transport else { return Ok(None) };
+        let peer = transport.peer(MemberId(0), address, Lane::Control);
+        Report::ask(peer.as_ref(), address, cluster, request, self.timeout).await
+    }
+
     /// Asks the configured addresses and `more`, then the members that these know. Adds a warning
     /// for each that may run, but cannot be asked.
-    async fn probe(
+    pub(super) async fn probe(
         &self,
         cluster: ClusterId,
         more: &[String],
         warnings: &mut Vec<String>,
     ) -> Vec<Report> {
-        let Some(transport) = &self.transport else { return Vec::new() };
         let (mut reports, mut asked) = (Vec::<Report>::new(), BTreeSet::from([String::new()]));
-        for _ in 0..2 {
-            let known = reports.iter().flat_map(Report::addresses);
+        for _ in 0..3 {
+            let known = reports.iter().flat_map(Report::contacts);
             let all = self.addresses.iter().chain(&self.own).chain(more).chain(known);
             let new: Vec<_> = all.filter(|it| asked.insert((*it).clone())).cloned().collect();
-            let asking = new.iter().map(|address| async move {
-                let peer = transport.peer(MemberId(0), address, Lane::Control);
-                Report::ask((peer.as_ref(), address), (cluster, None), self.timeout).await
-            });
+            let asking = new.iter().map(|it| self.ask(it, cluster, CompareRequest::default()));
             for (address, result) in new.iter().zip(join_all(asking).await) {
                 match result {
                     Ok(report) => reports.extend(report),
@@ -195,6 +209,10 @@ impl Source {
         if let Some(earlier) = lineage::read(disk, identity) {
             source.inherit(earlier);
         }
+        if options.is_forced {
+            let yielded_to = rivalry::read(disk, own).yields_to;
+            source.lineage.former_cluster_ids.extend(yielded_to.iter().map(|it| it.cluster_id));
+        }
         let others = membership.nodes().filter(|(id, _)| **id != me.get());
         source.lineage.former_addresses.extend(others.map(|(_, node)| node.peer.clone()));
         let reports =
@@ -225,6 +243,7 @@ impl Source {
         let mut lineage = Lineage::default();
         lineage.former_cluster_ids = vec![state.identity().cluster_id.get()];
         (lineage.is_forced, lineage.source_revision) = (options.is_forced, state.revision().get());
+        lineage.source_writes = vec![inherited_write(&state, None)];
         lineage.lock_wait_ms = chosen.unwrap_or(waits.locks_ms);
         lineage.partition_wait_ms = chosen.unwrap_or(waits.partitions_ms);
         Self { state, name, options, lineage, warnings: Vec::new() }
@@ -240,6 +259,9 @@ impl Source {
             lineage.lock_wait_ms = lineage.lock_wait_ms.max(lock_wait_ms);
             lineage.partition_wait_ms = lineage.partition_wait_ms.max(partition_wait_ms);
         }
+        lineage.source_writes = vec![inherited_write(&self.state, Some(&earlier))];
+        lineage.source_writes.extend(earlier.source_writes);
+        lineage.source_writes.dedup();
         lineage.former_cluster_ids.extend(earlier.former_cluster_ids);
         // A cluster that has served has had its own members since.
         if started_ms == 0 {
@@ -254,7 +276,12 @@ impl Source {
         reports.retain(|it| seen.insert((it.cluster(), it.wire.member_id)));
         let planned = Side::planned(&self.name, &self.lineage.former_cluster_ids);
         let clusters = by_cluster(reports).into_iter().map(|(id, it)| (id, Side::of(&it), it));
-        clusters.filter(|(_, side, _)| planned.is_rival(side)).collect()
+        // Members that wait for the source's cluster must not prevent its recovery.
+        let source = self.state.identity().cluster_id;
+        let waits = |id, side: &Side| {
+            id != source && !self.options.is_forced && side.yields_to.contains(&source)
+        };
+        clusters.filter(|(id, side, _)| planned.is_rival(side) && !waits(*id, side)).collect()
     }
 
     fn compare_survivors(&mut self, own: &Contents, others: Vec<Report>) -> Result<(), Refusal> {
@@ -287,7 +314,7 @@ impl Source {
     }
 
     fn warn_of(&mut self, members: &[Report]) {
-        let warning = |it: &Report| format!("{} still runs: it will stop", described(it));
+        let warning = |it: &Report| format!("{} still runs: it will stop serving", described(it));
         self.warnings.extend(members.iter().map(warning));
     }
 

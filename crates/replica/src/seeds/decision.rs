@@ -102,9 +102,12 @@ impl Round<'_> {
         Ok(seeds.into_iter().map(|(_, seed)| seed).collect())
     }
 
-    /// Running clusters, each with the address of a member. Those of the seeds take precedence.
+    /// Running clusters, each with the address of a member. Those of the seeds take precedence, and
+    /// suspended members count only if there are no others.
     fn clusters(&self) -> BTreeMap<ClusterId, &String> {
-        let members = || self.reached().filter(|(_, state)| state.cluster_id != 0);
+        let all = || self.reached().filter(|(_, state)| state.cluster_id != 0);
+        let are_suspended = all().all(|(_, state)| state.is_suspended);
+        let members = || all().filter(|(_, state)| are_suspended || !state.is_suspended);
         let has_seed = members().any(|(address, _)| self.seeds.contains(address));
         let counted = members().filter(|(address, _)| !has_seed || self.seeds.contains(address));
         counted.map(|(address, state)| (ClusterId(state.cluster_id), address)).collect()

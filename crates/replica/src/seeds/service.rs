@@ -90,6 +90,7 @@ impl Seed for SeedState {
                 members::standing(&members.published.load(), MemberId(request.member_id));
             response.removed_sender =
                 request.cluster_id == response.cluster_id && standing == Some(Standing::Removed);
+            response.is_suspended = members.contact.is_suspended();
             response.leader_address = members.leader_address().unwrap_or_default();
         } else if response.cluster_id == 0 {
             let mut known = self.known_members.lock();

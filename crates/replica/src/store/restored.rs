@@ -1,14 +1,25 @@
 //! The methods of [`Store`] that concern restores and recoveries.
 
-use quorate_core::{ClusterId, Command, Term, internal::restore::Lease};
+use quorate_core::{Command, Term, internal::restore::Lease};
 use tokio::time::Instant;
 
 use super::{Store, Unanswered};
+pub use crate::consensus::membership::rivals::Sighting;
 
 impl Store {
-    /// Returns the clusters that were lately seen in this one's place, each with a peer address.
-    pub fn rivals(&self) -> Vec<(ClusterId, String)> {
+    /// Returns the clusters that were lately seen in this one's place.
+    pub fn rivals(&self) -> Vec<Sighting> {
         self.parts.rivals.sightings()
+    }
+
+    /// Returns why this member serves nothing beside a rival cluster, as text that completes "waits for".
+    pub fn suspension(&self) -> Option<String> {
+        self.parts.rivals.suspension()
+    }
+
+    pub(super) fn check_not_suspended(&self) -> Result<(), Unanswered> {
+        let Some(reason) = self.suspension() else { return Ok(()) };
+        Err(self.no_leader(&format!("this coordinator waits for {reason}")))
     }
 
     /// Returns the term of the last log entry, committed or not.

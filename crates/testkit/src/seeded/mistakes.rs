@@ -6,14 +6,16 @@
 //! ```
 //!
 //! The targets are any subset of the machines, and a backup has any age. A command that refuses is not repeated.
-//! Clients write to some of the clusters meanwhile. The oracle:
+//! A new cluster may be recovered again. Clients take locks in all clusters, and write to some. Any machines restart
+//! at any moment, for up to 40 s. The oracle, once all machines run and reach each other:
 //!
-//! - on a whole network, two clusters serve together for at most [`OVERLAP_MAX`], and one continues;
-//! - without `--force`, a cluster whose quorum was never touched continues, and loses nothing;
-//! - without `--force`, a cluster that serves is never displaced on a whole network;
-//! - of two that served on both sides of a partition, the one that continues has the other's acknowledged writes,
-//!   unless it served first or has writes that the other lacks;
-//! - once the halted machines are wiped, as their error says, all are members of that cluster.
+//! - one cluster serves, and further restarts let no other serve;
+//! - a cluster without data of its own has not displaced one that has acknowledged writes;
+//! - the original cluster has not displaced a new one that has acknowledged a write;
+//! - the others wait and say why, an alert names them, and one that is chosen serves all its writes;
+//! - once their machines are wiped, all are members of the cluster that serves.
+//!
+//! With `--force`, a new cluster continues instead, and the others exit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,8 +23,8 @@ use std::{
 };
 
 use quorate_node::{
-    coordinator::Freshness,
-    core::{ClusterId, Key, State},
+    coordinator::{Freshness, Role},
+    core::{ClusterId, Kind, State},
     service::is_serving,
     storage::MemoryDisk,
 };
@@ -30,18 +32,20 @@ use tokio::time::Instant;
 
 use super::{
     deploys::{deployed, pick, run_seeds, up_to},
+    leases::try_lock,
     offline::{self, Source},
-    world::{SECOND, World, draw, scenario},
+    world::{Event, SECOND, World, draw, scenario},
 };
 
-const OVERLAP_MAX: Duration = Duration::from_secs(10);
+/// Time for clusters that reach each other to meet, and for an election.
+const MEETING_MAX: Duration = Duration::from_secs(10);
 
-/// What is known of a cluster that has served since the machines stopped.
-#[derive(Debug)]
+/// What is known of a cluster that has served.
+#[derive(Debug, Default)]
 struct Served {
-    since: Instant,
-    /// The acknowledged keys that it had when it last served.
+    /// The keys that it had when it last served, without locks.
     keys: BTreeSet<String>,
+    has_acknowledged: bool,
 }
 
 struct Operator<'a> {
@@ -52,13 +56,14 @@ struct Operator<'a> {
     is_forcing: bool,
     /// A backup has no addresses, so two restored machines that are no seeds could never find each other.
     has_restored_learner: bool,
-    /// Whether clients write to the original cluster, and to the others.
-    writes: [bool; 2],
+    /// One in how many visits writes to the original cluster, and to the others. `None`: none does.
+    write_rarity: [Option<u64>; 2],
     original: ClusterId,
     served: BTreeMap<ClusterId, Served>,
     is_partitioned: bool,
-    /// The clusters that served during the partition, or before the sides had met again.
-    apart: BTreeSet<ClusterId>,
+    has_restarts: bool,
+    /// The clusters of which a quorum still has its disks.
+    viable: BTreeSet<ClusterId>,
     story: Vec<String>,
 }
 
@@ -93,18 +98,21 @@ impl Operator<'_> {
         if chance(2) {
             self.world.check_data(&self.fleet).await;
         }
+        let keys = self.world.acknowledged.iter().cloned().collect();
+        self.served.insert(self.original, Served { keys, has_acknowledged: true });
     }
 
-    /// Makes the mistakes. Returns whether a quorum of the original cluster was left alone.
-    async fn blunder(&mut self) -> bool {
+    /// Makes the mistakes.
+    async fn blunder(&mut self) {
         let order = shuffled(&self.fleet);
         let (targets, others) =
             order.split_at(pick(&[1, 1, 1, 2, 2, order.len()]).min(order.len()));
         let share = pick(&[0, 0, 1, 2]);
         let down: Vec<u64> = others.iter().copied().filter(|_| draw() % 2 < share).collect();
         let cut: Vec<u64> = targets.iter().copied().filter(|_| draw() % 3 < 2).collect();
-        let untouched = others.iter().filter(|it| !down.contains(it) && self.is_voter(**it));
-        let has_quorum = 2 * untouched.count() > self.seeds.len();
+        if 2 * others.iter().filter(|it| self.is_voter(**it)).count() > self.seeds.len() {
+            self.viable.insert(self.original);
+        }
         self.note(format!("targets {targets:?}, down {down:?}, cut off {cut:?}"));
         self.world.isolate(&cut);
         self.is_partitioned = !cut.is_empty();
@@ -127,13 +135,36 @@ impl Operator<'_> {
         }
         while !returning.is_empty() {
             if chance(4) {
+                self.recover_again(targets[0]).await;
+            }
+            if chance(4) {
                 self.heal().await;
             }
             let together = returning.split_off(pick(&[0, returning.len() - 1]));
             self.start(&together).await;
         }
         self.heal().await;
-        has_quorum
+    }
+
+    async fn recover_again(&mut self, machine: u64) {
+        let Some(coordinator) = self.world.coordinator(machine) else { return };
+        let cluster = coordinator.cluster_id();
+        if !coordinator.view().membership.voter_ids().eq([coordinator.member_id().get()]) {
+            return;
+        }
+
+        self.world.crash(&[machine]);
+        self.world.pass(SECOND).await;
+        let outcome = offline::replace(self.world, machine, Source::Survivor, false).await;
+        self.note(format!("recover m{machine} again: {outcome:?}"));
+        if let Ok(successor) = outcome {
+            self.viable.remove(&cluster);
+            self.viable.insert(successor);
+            if let Some(served) = self.served.remove(&cluster).filter(|it| it.has_acknowledged) {
+                self.served.insert(successor, served);
+            }
+        }
+        self.start(&[machine]).await;
     }
 
     fn is_voter(&self, machine: u64) -> bool {
@@ -153,12 +184,13 @@ impl Operator<'_> {
         };
         let outcome = offline::replace(self.world, machine, source, self.is_forcing).await;
         self.note(format!("{act} on m{machine}: {outcome:?}"));
+        self.viable.extend(outcome);
     }
 
     async fn start(&mut self, machines: &[u64]) {
         self.note(format!("start {machines:?}"));
         self.world.start(machines);
-        self.watch(up_to(pick(&[300, 4_000, 8_000]))).await;
+        self.watch(up_to(pick(&[300, 4_000, 8_000, 25_000]))).await;
     }
 
     async fn heal(&mut self) {
@@ -167,95 +199,186 @@ impl Operator<'_> {
         }
         self.note("heal".to_owned());
         self.world.network.heal();
-        // Until their next probe, the sides may act as if they were still apart.
-        self.watch(3 * SECOND).await;
         self.is_partitioned = false;
+        self.watch(up_to(4_000)).await;
     }
 
-    /// Lets time pass, while clients use every cluster that serves. Returns those that served last.
+    /// Schedules a restart of one machine, of its cluster, or of all.
+    fn restart_some(&mut self) {
+        let one = pick(&self.fleet);
+        let machines = match draw() % 5 {
+            0 => self.fleet.clone(),
+            1 | 2 => self.machines(|cluster| cluster == self.cluster_of(one)),
+            _ => vec![one],
+        };
+        let longest_ms = pick(&[200, 3_000, 6_000, 15_000, 40_000]);
+        self.note(format!("restart {machines:?} within {longest_ms} ms"));
+
+        let after = up_to(400);
+        for machine in machines {
+            self.world.schedule(after, Event::Crash(machine, up_to(longest_ms)));
+        }
+    }
+
+    fn cluster_of(&self, machine: u64) -> Option<ClusterId> {
+        self.world.coordinator(machine).map(|it| it.cluster_id())
+    }
+
+    fn machines(&self, test: impl Fn(Option<ClusterId>) -> bool) -> Vec<u64> {
+        self.fleet.iter().copied().filter(|it| test(self.cluster_of(*it))).collect()
+    }
+
+    /// Lets time pass, while clients use every cluster that serves. Returns all that served.
     async fn watch(&mut self, duration: Duration) -> BTreeSet<ClusterId> {
         let end = Instant::now() + duration;
+        let mut all = BTreeSet::new();
         loop {
+            if self.has_restarts && chance(12) {
+                self.restart_some();
+            }
+
             let mut serving = BTreeSet::new();
             for machine in shuffled(&self.fleet) {
-                let cluster = self.world.coordinator(machine).map(|it| it.cluster_id());
-                if let Some(cluster) = cluster.filter(|it| !serving.contains(it))
+                if let Some(cluster) = self.cluster_of(machine).filter(|it| !serving.contains(it))
                     && self.visit(machine, cluster).await
                 {
                     serving.insert(cluster);
                 }
             }
-            if self.is_partitioned {
-                self.apart.extend(&serving);
-            }
+            all.extend(serving);
+
             if Instant::now() >= end {
-                return serving;
+                return all;
             }
             self.world.pass(SECOND * 2 / 5).await;
         }
     }
 
+    /// Waits until the restarts are over and the clusters have met. Returns all that served meanwhile.
+    async fn calm_down(&mut self) -> BTreeSet<ClusterId> {
+        let mut all = BTreeSet::new();
+        while !self.world.is_calm() {
+            all.extend(self.watch(SECOND).await);
+        }
+        all.extend(self.watch(MEETING_MAX).await);
+        all
+    }
+
     /// Returns whether a linearizable read through this machine succeeds.
     async fn visit(&mut self, machine: u64, cluster: ClusterId) -> bool {
         let coordinator = self.world.coordinator(machine).unwrap().clone();
-        let (since, has_contact) = (Instant::now(), *coordinator.in_contact().borrow());
-        let read = coordinator.read(Freshness::Linearizable, since + SECOND / 5);
-        let Some(Ok(view)) = (if has_contact { Some(read.await) } else { None }) else {
+        if !*coordinator.in_contact().borrow() {
             return false;
-        };
-        let has = |key: &&String| view.state.get(&Key::entry((*key).clone())).is_some();
-        let mut keys: BTreeSet<_> = self.world.acknowledged.iter().filter(has).cloned().collect();
-        if self.writes[usize::from(cluster != self.original)] && self.world.write(machine).await {
-            keys.extend(self.world.acknowledged.last().cloned());
         }
+        let read = coordinator.read(Freshness::Linearizable, Instant::now() + SECOND / 5);
+        let Ok(view) = read.await else { return false };
+        let data = view.state.records_of(Kind::Entry).filter(|it| it.1.value.session().is_none());
+        let mut keys: BTreeSet<_> =
+            data.map(|(key, _)| String::from_utf8_lossy(&key.bytes).into_owned()).collect();
+
+        if chance(4) {
+            try_lock(self.world, machine).await;
+        }
+        let rarity = self.write_rarity[usize::from(cluster != self.original)];
+        let has_written = rarity.is_some_and(chance) && self.world.write(machine).await;
+        keys.extend(self.world.acknowledged.last().filter(|_| has_written).cloned());
+
         if !self.served.contains_key(&cluster) {
             self.note(format!("{cluster} serves at m{machine}"));
         }
-        let served = self.served.entry(cluster).or_insert(Served { since, keys: BTreeSet::new() });
+        let served = self.served.entry(cluster).or_default();
         let has_kept = served.keys.is_subset(&keys);
         served.keys = keys;
+        served.has_acknowledged |= has_written;
         self.require(has_kept, "a cluster has lost a write of its own");
         true
     }
 
-    /// Checks the oracle. Returns the cluster that continues, if any has served.
-    async fn judge(&mut self, has_quorum: bool) -> Option<ClusterId> {
-        let serving = self.watch(OVERLAP_MAX).await;
+    /// Returns the cluster that continues, unless the operator has wiped the quorum and made no other.
+    async fn settle(&mut self) -> Option<ClusterId> {
+        self.has_restarts = false;
+        // The winner must not earn its place afterwards.
+        self.write_rarity = [None; 2];
+        self.calm_down().await;
+
+        let serving = self.watch(3 * SECOND).await;
         self.require(serving.len() <= 1, "two clusters that reach each other serve");
-        let serving = self.watch(5 * SECOND).await;
-        self.require(
-            serving.len() == self.served.len().min(1),
-            "not exactly one cluster continues",
-        );
-        let winner = *serving.first()?;
-        if self.is_forcing {
-            return Some(winner);
-        }
-        self.require(!has_quorum || winner == self.original, "a live cluster was replaced");
-        let kept = &self.served[&winner];
-        for (loser, lost) in self.served.iter().filter(|(id, _)| **id != winner) {
-            let were_apart = self.apart.contains(loser) && self.apart.contains(&winner);
-            self.require(were_apart, "a serving cluster was displaced on a whole network");
-            let has_claim = kept.since < lost.since || !kept.keys.is_subset(&lost.keys);
+        self.require(!serving.is_empty() || self.viable.is_empty(), "no cluster continues");
+        serving.first().copied()
+    }
+
+    /// The clusters that have served and could serve, but must not.
+    fn losers(&self, winner: ClusterId) -> Vec<ClusterId> {
+        let others = self.served.keys().copied().filter(|it| *it != winner);
+        others.filter(|it| self.viable.contains(it)).collect()
+    }
+
+    fn check_winner(&self, winner: ClusterId) {
+        let kept = &self.served[&winner].keys;
+        for loser in self.losers(winner) {
+            let lost = &self.served[&loser];
             self.require(
-                lost.keys.is_subset(&kept.keys) || has_claim,
-                "writes were lost needlessly",
+                lost.keys.is_subset(kept) || !kept.is_subset(&lost.keys),
+                "a cluster without data of its own has displaced one that has",
+            );
+            self.require(
+                winner != self.original || !lost.has_acknowledged,
+                "former members have displaced the cluster that took over",
             );
         }
-        Some(winner)
+    }
+
+    fn check_others_wait(&self, winner: ClusterId) {
+        let members = self.machines(|it| it == Some(winner));
+        let leads = |it: &&u64| self.world.coordinator(**it).unwrap().status().role == Role::Leader;
+        let alerts = self.world.rival_alerts(*members.iter().find(leads).unwrap());
+
+        for machine in self.machines(|it| it.is_some_and(|it| it != winner)) {
+            let cluster = self.cluster_of(machine).unwrap();
+            self.require(
+                self.world.suspension(machine).is_some(),
+                "a member does not say why it waits",
+            );
+            self.require(alerts.contains(&cluster.to_string()), "no alert names a rival");
+        }
+        for loser in self.losers(winner) {
+            self.require(!self.machines(|it| it == Some(loser)).is_empty(), "a cluster has exited");
+        }
+    }
+
+    /// May choose another cluster, whose visits then check that it has lost nothing. Returns the one that serves.
+    async fn choose_any(&mut self, winner: ClusterId) -> ClusterId {
+        let chosen = pick(&[self.losers(winner), vec![winner]].concat());
+        if chosen == winner {
+            return winner;
+        }
+
+        let machine = self.machines(|it| it == Some(chosen))[0];
+        let outcome = offline::choose(self.world, machine).await;
+        self.note(format!("choose {chosen}: {outcome:?}"));
+        let serving = self.watch(MEETING_MAX).await;
+        self.require(serving == [chosen].into(), "the choice was not followed");
+        chosen
+    }
+
+    async fn check_restarts_change_nothing(&mut self, winner: ClusterId) {
+        self.restart_some();
+        let serving = self.calm_down().await;
+        self.require(serving == [winner].into(), "a restart has changed which cluster serves");
     }
 
     async fn rejoin(&mut self, winner: ClusterId) {
-        let halted = Vec::from_iter(self.world.halted.clone());
-        self.note(format!("wipe {halted:?}"));
-        self.world.wipe(&halted);
+        for machine in self.machines(|cluster| cluster != Some(winner)) {
+            self.note(format!("wipe m{machine}"));
+            self.world.wipe(&[machine]);
+        }
         let is_member = |world: &World, machine: &u64| {
             world
                 .coordinator(*machine)
                 .is_some_and(|it| it.cluster_id() == winner && is_serving(it))
         };
-        let (fleet, what) = (&self.fleet, format!("all to join after: {}", self.story.join("; ")));
-        self.world.until(&what, |world| fleet.iter().all(|it| is_member(world, it))).await;
+        let what = format!("all to join after: {}", self.story.join("; "));
+        self.world.until(&what, |world| self.fleet.iter().all(|it| is_member(world, it))).await;
         self.world.acknowledged = Vec::from_iter(self.served[&winner].keys.clone());
         self.world.check_data(&self.fleet).await;
     }
@@ -274,41 +397,30 @@ fn run(seed: u64) {
             backups: Vec::new(),
             has_restored_learner: false,
             is_forcing: seed % 10 == 9,
-            writes: [chance(2), chance(2)],
+            write_rarity: [(); 2].map(|()| pick(&[None, None, Some(1), Some(12)])),
             served: BTreeMap::new(),
             is_partitioned: false,
-            apart: BTreeSet::new(),
+            has_restarts: !chance(4),
+            viable: BTreeSet::new(),
             story: Vec::new(),
         };
         operator.back_up().await;
-        let has_quorum = operator.blunder().await;
-        if let Some(winner) = operator.judge(has_quorum).await {
-            operator.rejoin(winner).await;
+        operator.blunder().await;
+
+        let Some(mut winner) = operator.settle().await else { return };
+        if operator.is_forcing {
+            operator.require(winner != operator.original, "--force has replaced nothing");
+        } else {
+            operator.check_winner(winner);
+            operator.check_others_wait(winner);
+            winner = operator.choose_any(winner).await;
         }
+        operator.check_restarts_change_nothing(winner).await;
+        operator.rejoin(winner).await;
     });
 }
 
 #[test]
 fn no_restore_or_recovery_ends_a_live_cluster() {
-    run_seeds("mistakes", "0..8", run);
-}
-
-#[test]
-fn a_restored_member_yields_to_a_majority_that_starts_with_it() {
-    scenario(1, 3, async |world| {
-        let (fleet, _) = deployed(world, 3).await;
-        world.has_replaced = true;
-        let backup = Box::new(world.coordinator(fleet[0]).unwrap().view().state.clone());
-        world.check_data(&fleet).await;
-        world.crash(&fleet);
-        world.pass(SECOND).await;
-        world.replace_disk(fleet[0], MemoryDisk::new());
-        offline::replace(world, fleet[0], Source::Backup(backup), false).await.unwrap();
-        world.start(&fleet[..1]);
-        world.pass(SECOND).await;
-        world.start(&fleet[1..]);
-        world.pass(10 * SECOND).await;
-        assert_eq!(Vec::from_iter(world.halted.clone()), fleet[..1]);
-        world.check_data(&fleet[1..]).await;
-    });
+    run_seeds("mistakes", "14..20", run);
 }

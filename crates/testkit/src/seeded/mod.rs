@@ -8,5 +8,6 @@ mod leases;
 mod membership;
 mod mistakes;
 mod offline;
+mod rivals;
 mod transport;
 mod world;

@@ -1,4 +1,4 @@
-//! `snapshot restore` and `recover` on a simulated machine, with the checks of the real commands.
+//! `snapshot restore`, `recover` and `choose` on a simulated machine, with the checks of the real commands.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use quorate_node::{
 
 use super::{
     transport::address,
-    world::{World, draw},
+    world::{MACHINES, World, draw},
 };
 use crate::disk::LifeDisk;
 
@@ -52,6 +52,15 @@ pub(super) async fn replace(
     write_simulated(source, identity, (id, address), mounted(&disk)).await.unwrap();
     world.replace_disk(machine, disk);
     Ok(identity.cluster_id)
+}
+
+/// Chooses the cluster of a running machine, from a machine that runs no coordinator.
+pub(super) async fn choose(world: &mut World, machine: u64) -> Result<(), String> {
+    let cluster = world.coordinator(machine).unwrap().cluster_id();
+    let (_, transport) = world.offline(MACHINES);
+    let seeds = world.config(machine).seeds.clone().unwrap().addresses;
+    let prober = Prober::new(Arc::new(transport), seeds).with_addresses(vec![address(machine)]);
+    restore::choose(&prober, cluster).await.map(drop).map_err(|refusal| refusal.reason)
 }
 
 /// The disk as a simulated coordinator uses it, which determines its layout.

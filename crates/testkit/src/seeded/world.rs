@@ -32,7 +32,7 @@ use super::transport::{MachineTransport, Services, address};
 use crate::{Conditions, SimClock, SimNetwork, disk::LifeDisk, put, simulate};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
-const MACHINES: u64 = 40;
+pub(super) const MACHINES: u64 = 40;
 const TICK: Duration = Duration::from_millis(2);
 
 thread_local! {
@@ -280,6 +280,17 @@ impl World {
         waiting.map(|life| life.waits_for.borrow().clone()).unwrap_or_default()
     }
 
+    /// Why a running machine waits beside a rival cluster, if it does.
+    pub(super) fn suspension(&self, machine: u64) -> Option<String> {
+        internal::store(self.coordinator(machine)?).suspension()
+    }
+
+    /// The alerts that a machine would raise about rivals.
+    pub(super) fn rival_alerts(&self, machine: u64) -> String {
+        let rivals = internal::store(self.coordinator(machine).unwrap()).rivals();
+        rivals.into_iter().map(|it| it.message).collect()
+    }
+
     /// What a running machine reports to probes.
     pub(super) fn state(&self, machine: u64) -> v1::ProbeResponse {
         let service = self.services.lock()[&machine].clone();
@@ -399,7 +410,8 @@ impl World {
             Some(it) => {
                 let (id, members) = (it.member_id(), members::list(&it.view()));
                 let (cluster, status) = (it.cluster_id(), it.status());
-                format!("\nm{number} is member {id} of {cluster}, {status:?}, of {members:?}")
+                let waits = self.suspension(*number).unwrap_or_default();
+                format!("\nm{number} is {id} of {cluster}, {status:?}, of {members:?} {waits}")
             }
             None => format!("\nm{number} waits for {}", self.waits_for(*number)),
         });

@@ -49,7 +49,7 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
 
     let _running = [site.serve(1), site.serve(2)];
     assert_eq!(site.get(1, "orders"), "7");
-    site.serve(3).fails(1, "its cluster was replaced");
+    site.serve(3).waits();
     site.wipe(3);
     let _third = site.serve(3);
     site.await_voters(3, 3);

@@ -1,8 +1,10 @@
 //! A restored or recovered member beside members that still run. The simulation has the partitions.
 
-use quorate_testkit::internal::until_blocking;
+use quorate::Node;
+use quorate_testkit::internal::{DEADLINE, until_blocking};
+use tokio::runtime::Runtime;
 
-use crate::recovery::site::Site;
+use crate::recovery::site::{Process, Site};
 
 const CONTESTED: &str = "another cluster serves";
 const REPLACED: &str = "its cluster was replaced";
@@ -68,4 +70,57 @@ fn a_former_majority_that_already_serves_is_replaced_only_by_force() {
     let _seeds = [1, 2, 3].map(|machine| site.serve(machine));
     site.await_voters(4, 3);
     assert_eq!(site.get(1, "orders"), "7");
+}
+
+/// Restores machine 3, and starts it. It has `orders` = 9, and the stopped former cluster 8. Returns that one's id.
+fn diverge(site: &Site) -> (Process, String) {
+    let running = site.form();
+    site.succeed("quorate snapshot save backup && quorate kv put orders 8");
+    let former = site.json("quorate status")[0]["cluster_id"].as_str().unwrap().to_owned();
+    site.start(&format!("quorate choose {former} --config 1.toml")).fails(1, "no rival");
+    drop(running);
+
+    site.wipe(3);
+    site.succeed("quorate snapshot restore backup --config 3.toml");
+    let restored = site.serve(3);
+    site.succeed("quorate kv put orders 9");
+    (restored, former)
+}
+
+#[test]
+fn clients_pass_over_waiting_members_until_they_are_chosen() {
+    let site = Site::with_seeds(3);
+    let (restored, former) = diverge(&site);
+    let _former = [site.serve(1), site.serve(2)].map(Process::waits);
+    assert_eq!(site.succeed("quorate kv get orders --consistency local"), "9\n");
+    assert!(site.succeed("quorate status 2>&1").contains(&format!("quorate choose {former}")));
+    until_blocking("the alert", || {
+        site.succeed("quorate health --output json || true").contains("both have data of their own")
+    });
+
+    site.start("quorate choose 0000000000000001 --config 1.toml").fails(1, "no member of cluster");
+    site.succeed(&format!("quorate choose {former} --config 3.toml"));
+    let _restored = restored.waits();
+    assert_eq!(site.succeed("quorate kv get orders"), "8\n");
+}
+
+#[test]
+fn an_embedded_node_becomes_ready_when_its_cluster_is_chosen() {
+    let site = Site::with_seeds(3);
+    let (_restored, former) = diverge(&site);
+    let name =
+        quorate_node::restore::read_backup(&site.path("backup")).unwrap().origin.cluster_name;
+    let _second = site.serve(2).waits();
+
+    let runtime = Runtime::new().unwrap();
+    let node = Node::builder(&name, site.data(1)).listen(site.peer(1)).start_timeout(DEADLINE);
+    let starting = runtime.spawn(node.seeds([1, 2, 3].map(|seed| site.peer(seed))).start());
+    let choose = format!("quorate choose {former} --peer {}", site.peer(1));
+    until_blocking("the choice", || site.start(&choose).code() == Some(0));
+
+    runtime.block_on(async {
+        let node = starting.await.unwrap().unwrap();
+        assert_eq!(node.client().value("orders").await.unwrap().unwrap(), "8");
+        node.shutdown().await;
+    });
 }

@@ -164,6 +164,15 @@ impl Process {
         assert!(self.stderr().contains(says), "it does not say {says:?}");
     }
 
+    /// Waits until this coordinator says that it waits beside a rival cluster.
+    #[track_caller]
+    pub(crate) fn waits(mut self) -> Self {
+        let reason = "waits for an operator: its cluster was replaced";
+        until_blocking("it says why it waits", || self.stderr().contains(reason));
+        assert_eq!(self.child.try_wait().unwrap(), None);
+        self
+    }
+
     #[track_caller]
     pub(crate) fn code(&mut self) -> Option<i32> {
         until_blocking("the command ends", || self.child.try_wait().unwrap()).code()

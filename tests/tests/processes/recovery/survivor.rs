@@ -8,9 +8,7 @@ use quorate_node::restore::read_backup;
 use quorate_testkit::internal::{DEADLINE, until_blocking};
 use tokio::runtime::Runtime;
 
-use crate::recovery::site::Site;
-
-const REPLACED: &str = "its cluster was replaced";
+use crate::recovery::site::{Process, Site};
 
 #[test]
 fn entries_that_are_not_known_to_be_committed_survive() {
@@ -39,7 +37,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
     assert_eq!(["acknowledged", "in-doubt"].map(|key| site.get(1, key)), ["1", "2"]);
 
     // One comes back with its old data, and one without.
-    site.serve(3).fails(1, REPLACED);
+    site.serve(3).waits();
     site.wipe(2);
     site.serve(2).fails(1, "quorate member rejoin");
     let _others = [3, 2].map(|machine| {
@@ -64,7 +62,7 @@ fn a_member_that_joins_later_keeps_former_members_out_too() {
     site.succeed(&format!("quorate kv put new 1 --endpoints {}", site.client(1)));
     assert_eq!(site.get(2, "new"), "1");
     drop(recovered);
-    site.serve(3).fails(1, REPLACED);
+    site.serve(3).waits();
 }
 
 #[test]
@@ -78,11 +76,11 @@ fn former_members_stay_out_until_they_are_wiped() {
     site.await_voters(3, 1);
 
     let (former, _wiped) = ([site.serve(1), site.serve(2)], site.serve(4));
-    former.into_iter().for_each(|it| it.fails(1, REPLACED));
+    drop(former.map(Process::waits));
     site.succeed(&format!("quorate kv put new 1 --endpoints {}", site.client(3)));
     assert_eq!(site.get(4, "new"), "1");
     drop(recovered);
-    site.serve(1).fails(1, REPLACED);
+    site.serve(1).waits();
 
     site.wipe(1);
     site.wipe(2);

@@ -18,6 +18,8 @@ use crate::{
 
 /// The polling interval of `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The start of what a member waits for beside a rival cluster.
+const SUSPENDED: &str = "an operator";
 
 /// Prints a row for each coordinator. Fails unless a leader has a quorum.
 pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
@@ -42,6 +44,11 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
         let ids = Vec::from_iter(clusters).join(", ");
         note(&format!("warning: these coordinators belong to different clusters: {ids}"));
     }
+    for row in &survey.rows {
+        if let Some(reason) = row.waits_for.as_ref().filter(|it| it.starts_with(SUSPENDED)) {
+            note(&format!("warning: {} waits for {reason}", row.endpoint));
+        }
+    }
     survey.note_tolerance(context);
     match survey.leader() {
         Some(_) => Ok(()),
@@ -55,6 +62,9 @@ fn no_leader(survey: &Survey, endpoints: &[String]) -> Failure {
     let forming = survey.rows.iter().find_map(|row| Some((row, row.waits_for.as_ref()?)));
     if let Some((row, waits_for)) = forming {
         let who = row.member_id.map_or_else(|| row.endpoint.clone(), |id| format!("member {id}"));
+        if waits_for.starts_with(SUSPENDED) {
+            return failure(format!("no leader has a quorum: {who} waits beside a rival cluster"));
+        }
         let failure = failure(format!("the cluster is being formed: {who} waits for {waits_for}"));
         // If a leader rejects the member, the message already names the remedy.
         if waits_for.starts_with("the leader at") {

@@ -2,13 +2,14 @@
 
 use async_trait::async_trait;
 use quorate_core::{
-    ClusterId, Name, Settings, Severity,
+    Name, Settings, Severity,
     internal::{Presence, presence},
 };
 use quorate_replica::{
     members::{MemberInfo, Standing},
     other_members::takes_part,
     redundancy::Redundancy,
+    store::Sighting,
 };
 
 use super::age::Ages;
@@ -60,14 +61,9 @@ impl HealthCheck for RivalCluster {
             let mut there = context.members().iter().filter(|it| it.peer == *address);
             there.any(|it| takes_part(it) && !context.unheard().contains(&it.id))
         };
-        let finding = |(cluster, address): &(ClusterId, String)| {
-            let message = format!(
-                "cluster {cluster} was found at {address}, in the place of this one, after a \
-                 restore or recovery: stop it, save any writes that it has accepted, and let its \
-                 machines rejoin with empty data directories"
-            );
-            (cluster.to_string(), Finding::new(Severity::Critical, message))
+        let finding = |it: &Sighting| {
+            (it.cluster.to_string(), Finding::new(Severity::Critical, it.message.clone()))
         };
-        Ok(context.rivals.iter().filter(|(_, address)| !is_ours(address)).map(finding).collect())
+        Ok(context.rivals.iter().filter(|it| !is_ours(&it.address)).map(finding).collect())
     }
 }

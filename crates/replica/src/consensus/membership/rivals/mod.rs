@@ -5,44 +5,44 @@
 //! a new cluster: also asks its configured addresses, and those of the former members
 //! ```
 //!
-//! A member stops itself; none is told to. It asks before it votes, so former members that return
-//! never form a quorum within reach of their successor. A new cluster starts to serve once a quorum
-//! of its own runs, and none of a rival. From then on it delays its grants, until the leases of the
-//! former cluster have expired.
+//! A member suspends itself; none is told to. It then neither votes nor serves, but keeps comparing, so a verdict
+//! on outdated reports is corrected in the next round. It asks before it first votes, so former members that return
+//! form no quorum within reach of a successor that serves. A new cluster delays its grants from its start, until the
+//! leases of the former cluster have expired.
 //!
-//! Invariants: a cluster stops for an unforced successor only at an address in its own membership
-//! or configuration, so a restore drill elsewhere stops no member. A request is recorded before it is
-//! answered, under the lock that a new cluster starts under: either the new cluster counts a former
-//! member as running, or that member learns of the start.
+//! Invariants: a member that reports that it has yielded is suspended. A request is recorded before it is
+//! answered, under the lock that a new cluster starts under: either the new cluster asks that member again, or that
+//! member learns of the start.
 
-mod periods;
+mod compat;
 mod report;
+mod round;
+mod side;
 mod survey;
 mod verdict;
+mod writes;
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, slice, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use quorate_core::{
-    ClusterId, MemberId,
-    internal::restore::{Lease, last_write},
-};
-use quorate_proto::v1::{self, Lineage};
-use quorate_storage::{Disk, LogId, Storage};
+use quorate_core::{ClusterId, MemberId, internal::restore::Lease};
+use quorate_proto::v1::{self, ClusterChoice, Lineage, Rivalry, WritePosition};
+use quorate_storage::{Disk, LogId, Storage, internal::state_after_log};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
 
-use self::periods::{Periods, age_ms, ago};
+use self::{report::rank_of, round::Rival};
 pub(crate) use self::{
-    report::{Report, by_cluster},
-    verdict::Side,
+    report::{Report, by_cluster, latest_choice},
+    side::{Side, is_quorum},
+    writes::inherited_write,
 };
 use super::Members;
 use crate::{
-    bootstrap::lineage,
+    bootstrap::{lineage, rivalry},
     clock::Clock,
     log,
     transport::{PeerError, PeerErrorKind, Transport},
@@ -51,10 +51,22 @@ use crate::{
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a rival's request counts as a sign that its sender runs.
 const REQUEST_AGE_MAX: Duration = Duration::from_secs(3);
-/// How long a rival is reported after it was last seen. One that yields is seen only for a moment.
+/// How long a rival is reported after it was last seen. One that exits is seen only for a moment.
 const SIGHTING_AGE_MAX: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of remembered requests, and of sightings.
 const REMEMBERED_MAX: usize = 64;
+
+/// Another cluster that was lately seen in this one's place.
+#[derive(Debug, Clone)]
+pub struct Sighting {
+    /// That cluster.
+    pub cluster: ClusterId,
+    /// The peer address of one of its members.
+    pub address: String,
+    /// Which side has data of its own, and what to do.
+    pub message: String,
+    at: Instant,
+}
 
 /// The dependencies other than `Members`.
 pub(crate) struct RivalsParts {
@@ -74,8 +86,10 @@ pub(crate) struct Rivals {
     members: Members,
     parts: RivalsParts,
     known: Mutex<Knowledge>,
-    /// Notified when a rival's member first sends a request.
-    contacted: Notify,
+    /// The last write in the log that ends with this entry.
+    last_write: tokio::sync::Mutex<Option<(Option<LogId>, WritePosition)>>,
+    /// Starts the next round early.
+    news: Notify,
     /// Whether this member may participate.
     cleared: watch::Sender<bool>,
 }
@@ -88,28 +102,49 @@ struct Knowledge {
     started: Option<Instant>,
     /// False while a peer may know more of the lineage.
     is_informed: bool,
-    served: Periods,
-    /// Whether `served` includes a peer's periods from before this process. Each transfer shifts them
-    /// by its latency, so there is only one.
-    has_inherited: bool,
-    /// The recent requests of rivals' members.
+    rivalry: Rivalry,
+    /// `rivalry`, as it is on disk.
+    stored: Rivalry,
+    /// Why this member waits, if it does.
+    suspension: Option<String>,
+    /// The recent requests of rivals' members, and of peers that have yielded.
     requests: BTreeMap<(ClusterId, MemberId), Report>,
-    /// The rivals to report, each with an address and the time at which it was last seen.
-    sightings: BTreeMap<ClusterId, (String, Instant)>,
-    has_yielded: bool,
+    /// Whether such a member has appeared or yielded since this round began.
+    has_news: bool,
+    /// The rivals' addresses, as of the last round.
+    rival_addresses: Vec<String>,
+    /// Whether the last round found a rival, and a quorum of this cluster.
+    has_running_quorum: bool,
+    sightings: BTreeMap<ClusterId, Sighting>,
+    is_exiting: bool,
 }
 
 impl Knowledge {
-    fn sight(&mut self, rival: &Report) {
-        self.sightings.retain(|_, (_, at)| at.elapsed() < SIGHTING_AGE_MAX);
-        let (cluster, address) = (rival.cluster(), rival.address.clone());
+    fn sight(&mut self, own: &Side, rival: &Rival) {
+        let Some(address) = rival.running_at.clone() else { return };
+        self.sightings.retain(|_, it| it.at.elapsed() < SIGHTING_AGE_MAX);
+
+        let cluster = rival.side.cluster();
         let is_new = !self.sightings.contains_key(&cluster);
         if is_new {
             log::error!(%cluster, address, "another cluster runs in this one's place, after a restore or recovery");
         }
         if !is_new || self.sightings.len() < REMEMBERED_MAX {
-            self.sightings.insert(cluster, (address, rival.at));
+            let message = rival.alert(own, &address);
+            let sighting = Sighting { cluster, address, message, at: Instant::now() };
+            self.sightings.insert(cluster, sighting);
         }
+    }
+
+    /// Why this member waits, if an operator has rejected its cluster.
+    fn rejection(&self) -> Option<String> {
+        let own = self.rivalry.cluster_id;
+        let choice = self.rivalry.choice.as_ref()?;
+        choice.rejected_cluster_ids.contains(&own).then(|| {
+            let chosen = ClusterId(choice.chosen_cluster_id);
+            let cause = format!("its cluster was replaced by cluster {chosen}, which was chosen");
+            round::wait_reason(ClusterId(own), &cause)
+        })
     }
 
     fn recent_requests(&mut self) -> Vec<Report> {
@@ -124,7 +159,10 @@ impl Rivals {
         let lineage = identity.as_ref().and_then(|it| lineage::read(&*parts.disk, it));
         let restore_epoch = identity.map_or(0, |it| it.restore_epoch.get());
         let started_ms = lineage.as_ref().map(|it| it.started_ms).filter(|ms| *ms > 0);
+        let stored = rivalry::read(&*parts.disk, members.cluster);
         let known = Knowledge {
+            rivalry: stored.clone(),
+            stored,
             restore_epoch,
             is_informed: restore_epoch == 0
                 || lineage.as_ref().is_some_and(|it| it.cluster_id != 0),
@@ -133,8 +171,26 @@ impl Rivals {
             lineage,
             ..Knowledge::default()
         };
-        let (contacted, cleared) = (Notify::new(), watch::Sender::new(false));
-        Self { members, parts, known: Mutex::new(known), contacted, cleared }
+        let rivals = Self {
+            members,
+            parts,
+            known: Mutex::new(known),
+            last_write: tokio::sync::Mutex::default(),
+            news: Notify::new(),
+            cleared: watch::Sender::new(false),
+        };
+
+        let reason = rivals.report().remembered().next().map(|rival| {
+            let cause = format!("its cluster was replaced by cluster {}", rival.cluster());
+            round::wait_reason(rivals.members.cluster, &cause)
+        });
+        rivals.suspend(&mut rivals.known.lock(), reason);
+        rivals
+    }
+
+    /// Returns why this member serves nothing, as text that completes "waits for". `None`: it may serve.
+    pub(crate) fn suspension(&self) -> Option<String> {
+        self.members.contact.is_suspended().then(|| self.known.lock().suspension.clone())?
     }
 
     /// Waits until this member has asked for rivals, and may participate.
@@ -160,11 +216,10 @@ impl Rivals {
         wait.checked_sub(passed).filter(|left| !left.is_zero())
     }
 
-    /// Returns the rivals that were seen lately, each with the address of a member.
-    pub(crate) fn sightings(&self) -> Vec<(ClusterId, String)> {
+    /// Returns the rivals that were seen lately.
+    pub(crate) fn sightings(&self) -> Vec<Sighting> {
         let known = self.known.lock();
-        let recent = known.sightings.iter().filter(|(_, (_, at))| at.elapsed() < SIGHTING_AGE_MAX);
-        recent.map(|(id, (address, _))| (*id, address.clone())).collect()
+        known.sightings.values().filter(|it| it.at.elapsed() < SIGHTING_AGE_MAX).cloned().collect()
     }
 
     /// Returns this member's last log entry, committed or not.
@@ -177,15 +232,32 @@ impl Rivals {
         &self,
         request: v1::CompareRequest,
     ) -> Result<v1::CompareResponse, PeerError> {
+        let failed = |error: io::Error| {
+            log::warn!(%error, "cannot respond to a comparison of clusters");
+            PeerError::new(PeerErrorKind::NotReady, error.to_string())
+        };
+        if request.choice.is_some() {
+            let mut known = self.known.lock();
+            self.adopt(&mut known, request.choice.as_ref());
+            self.store(&mut known).map_err(failed)?;
+        }
+
         let sender = request.sender.map(Report::new);
+        sender.iter().for_each(|it| self.note_request(it));
         let report = match sender {
-            Some(sender) if sender.cluster() == self.members.cluster => self.report(),
+            Some(peer) if peer.cluster() == self.members.cluster && !peer.is_full() => {
+                self.report()
+            }
             _ => {
-                sender.into_iter().for_each(|sender| self.note_request(sender));
-                self.confirmed_report().await
+                let mut report = self.full_report().await.map_err(failed)?;
+                if let Some(rival) = sender.filter(Report::is_of_older_release) {
+                    compat::adapt(&mut report, &rival.wire);
+                }
+                report
             }
         };
-        if self.known.lock().has_yielded {
+
+        if self.known.lock().is_exiting {
             return Err(PeerError::new(PeerErrorKind::NotReady, "it is stopping"));
         }
         let mut response = v1::CompareResponse::default();
@@ -193,22 +265,54 @@ impl Rivals {
         Ok(response)
     }
 
-    fn note_request(&self, sender: Report) {
-        let (own, other) = (Side::of(&[self.report()]), Side::of(std::slice::from_ref(&sender)));
-        if !own.is_rival(&other) {
+    fn note_request(&self, sender: &Report) {
+        let is_relevant = match sender.cluster() == self.members.cluster {
+            true => sender.has_yielded() && sender.wire.member_id != self.members.me.get(),
+            false => Side::of(&[self.report()]).is_rival(&Side::of(slice::from_ref(sender))),
+        };
+        let mut known = self.known.lock();
+        let before = known.requests.remove(&sender.member());
+        if !is_relevant || known.recent_requests().len() >= REMEMBERED_MAX {
             return;
         }
-        let mut known = self.known.lock();
-        // A former member that stops may have writes that this cluster lacks.
-        if other.is_newer(&own) || known.started.is_some() {
-            known.sight(&sender);
+
+        known.requests.insert(sender.member(), sender.clone());
+        if before.is_none_or(|it| it.has_yielded() != sender.has_yielded()) {
+            known.has_news = true;
+            self.news.notify_one();
         }
-        let key = (sender.cluster(), MemberId(sender.wire.member_id));
-        if known.recent_requests().len() < REMEMBERED_MAX
-            && known.requests.insert(key, sender).is_none()
-        {
-            self.contacted.notify_one();
+    }
+
+    /// Suspends this member for `reason`, or resumes it unless an operator has rejected its cluster.
+    fn suspend(&self, known: &mut Knowledge, reason: Option<String>) {
+        let reason = known.rejection().or(reason);
+        if reason == known.suspension {
+            return;
         }
+        match &reason {
+            Some(reason) => log::error!("this member serves nothing, and waits for {reason}"),
+            None => log::info!("no other cluster serves in its place: this member resumes"),
+        }
+        self.members.contact.suspend(reason.is_some());
+        known.suspension = reason;
+    }
+
+    /// Takes over an operator's choice, unless a later one is known.
+    fn adopt(&self, known: &mut Knowledge, choice: Option<&ClusterChoice>) {
+        if choice.map(rank_of) > known.rivalry.choice.as_ref().map(rank_of) {
+            known.rivalry.choice = choice.cloned();
+            let reason = known.suspension.clone();
+            self.suspend(known, reason);
+            self.news.notify_one();
+        }
+    }
+
+    fn store(&self, known: &mut Knowledge) -> io::Result<()> {
+        if known.stored != known.rivalry {
+            rivalry::write(&*self.parts.disk, &known.rivalry)?;
+            known.stored = known.rivalry.clone();
+        }
+        Ok(())
     }
 
     /// This member's report, without the parts that take time.
@@ -225,36 +329,47 @@ impl Rivals {
         wire.restore_epoch = known.restore_epoch;
         wire.lineage.clone_from(&known.lineage);
         wire.age_ms = known.started.map(|at| age_ms(at, report.at));
-        wire.served = known.served.to_wire(report.at);
+        wire.rivalry = Some(known.rivalry.clone());
+        wire.configured_addresses.clone_from(&self.parts.configured);
+        wire.has_running_quorum = known.has_running_quorum;
         report
     }
 
     /// This member's whole report. A follower believes in a dead leader for a while, so it asks a quorum.
-    async fn confirmed_report(&self) -> Report {
+    async fn full_report(&self) -> io::Result<Report> {
         let index = tokio::time::timeout(self.members.contact_max / 3, self.members.reads.index());
         let has_quorum =
             self.members.contact.leader().is_some() && matches!(index.await, Ok(Ok(_)));
-        if has_quorum {
-            self.note_leader();
-        }
+
+        // In this order, a report that says "yielded" includes the writes before that.
         let mut report = self.report();
-        report.wire.has_quorum = has_quorum;
-        report.wire.last_write_revision = last_write(&self.members.published.load().state).revision;
-        report
+        let write = self.last_write().await?;
+
+        let identity = report.identity();
+        let wire = &mut report.wire;
+        wire.has_quorum = has_quorum;
+        wire.last_write_revision = write.revision;
+        wire.last_write = Some(writes::attributed(write, identity, wire.lineage.as_ref()));
+        Ok(report)
     }
 
-    fn note_leader(&self) {
-        let gap_max = ASK_INTERVAL + 2 * self.members.contact_max;
-        self.known.lock().served.note(Instant::now(), gap_max);
+    /// Returns the last write in the log. After a restart, acknowledged entries stay unapplied until there is a leader.
+    async fn last_write(&self) -> io::Result<WritePosition> {
+        let mut cached = self.last_write.lock().await;
+        let last_log = self.last_log();
+        if let Some((_, write)) = cached.filter(|(at, _)| *at == last_log) {
+            return Ok(write);
+        }
+
+        let view = self.members.published.load();
+        let write = writes::of_state(&state_after_log(&self.parts.storage, &view).await?);
+        *cached = Some((last_log, write));
+        Ok(write)
     }
 
     /// Takes over what a member of this cluster knows of its past.
     fn learn(&self, peer: &Report) -> io::Result<()> {
         let (mut known, wire) = (self.known.lock(), &peer.wire);
-        if !known.has_inherited && !wire.served.is_empty() {
-            known.served.merge(&wire.served, peer.at);
-            known.has_inherited = true;
-        }
         let lineage = wire.lineage.as_ref().filter(|it| it.cluster_id == wire.cluster_id);
         if let (Some(lineage), Some(age_ms)) = (lineage, wire.age_ms)
             && (!known.is_informed || known.started.is_none())
@@ -273,4 +388,13 @@ impl Rivals {
         (known.lineage, known.started, known.is_informed) = (Some(lineage), Some(at), true);
         Ok(())
     }
+}
+
+/// The instant `ms` milliseconds before `at`.
+fn ago(at: Instant, ms: u64) -> Instant {
+    at.checked_sub(Duration::from_millis(ms)).unwrap_or(at)
+}
+
+fn age_ms(then: Instant, now: Instant) -> u64 {
+    u64::try_from(now.saturating_duration_since(then).as_millis()).unwrap_or(u64::MAX)
 }

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_core::{ClusterId, MemberId};
+use quorate_core::{ClusterId, Identity, MemberId, RestoreEpoch};
 use quorate_proto::v1;
 use quorate_storage::{LogId, Membership};
 use tokio::time::Instant;
 
+use super::writes;
 use crate::{
     consensus::wire,
     transport::{Peer, PeerErrorKind},
@@ -20,13 +21,21 @@ pub(crate) struct Report {
     pub(crate) address: String,
     /// The instant that its ages refer to.
     pub(super) at: Instant,
-    /// The member runs a release before 0.4.0, which reports no log, periods or lineage.
+    /// The member runs a release before 0.4.0, which reports no log or lineage.
     pub(crate) is_legacy: bool,
+    /// It was stored when a member yielded, so its sender may not run.
+    pub(super) is_remembered: bool,
 }
 
 impl Report {
     pub(super) fn new(wire: v1::ClusterReport) -> Self {
-        Self { address: wire.peer_address.clone(), wire, at: Instant::now(), is_legacy: false }
+        Self {
+            address: wire.peer_address.clone(),
+            wire,
+            at: Instant::now(),
+            is_legacy: false,
+            is_remembered: false,
+        }
     }
 
     /// The report of a member with this log, and nothing else.
@@ -46,6 +55,73 @@ impl Report {
         ClusterId(self.wire.cluster_id)
     }
 
+    pub(super) fn member(&self) -> (ClusterId, MemberId) {
+        (self.cluster(), MemberId(self.wire.member_id))
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            cluster_id: self.cluster(),
+            restore_epoch: RestoreEpoch(self.wire.restore_epoch),
+        }
+    }
+
+    /// Whether the member runs a release before 0.5.0.
+    pub(crate) fn is_of_older_release(&self) -> bool {
+        self.wire.rivalry.is_none()
+    }
+
+    /// Whether it has the parts that take time.
+    pub(super) fn is_full(&self) -> bool {
+        self.wire.last_write.is_some()
+    }
+
+    /// The member's last write. An older release reports only a revision, and counts locks too.
+    pub(super) fn last_write(&self) -> v1::WritePosition {
+        self.wire.last_write.unwrap_or_else(|| {
+            let write = writes::at_revision(self.identity(), self.wire.last_write_revision);
+            writes::attributed(write, self.identity(), self.wire.lineage.as_ref())
+        })
+    }
+
+    pub(crate) fn choice(&self) -> Option<&v1::ClusterChoice> {
+        self.wire.rivalry.as_ref()?.choice.as_ref()
+    }
+
+    pub(super) fn is_rejected(&self) -> bool {
+        self.choice().is_some_and(|it| it.rejected_cluster_ids.contains(&self.wire.cluster_id))
+    }
+
+    pub(super) fn has_yielded(&self) -> bool {
+        self.is_rejected() || self.remembered().next().is_some()
+    }
+
+    /// The stored reports of the clusters that the member has yielded to.
+    pub(super) fn remembered(&self) -> impl Iterator<Item = Self> {
+        let stored = self.wire.rivalry.iter().flat_map(|it| &it.yields_to);
+        stored.map(|wire| Self { is_remembered: true, ..Self::new(wire.clone()) })
+    }
+
+    /// Returns the parts that stay true while the member is down.
+    pub(super) fn to_stored(&self) -> v1::ClusterReport {
+        let mut wire = self.wire.clone();
+        wire.peer_address.clone_from(&self.address);
+        wire.age_ms = wire.age_ms.map(|_| 0);
+        wire.rivalry = wire.rivalry.map(|_| v1::Rivalry::default());
+        wire.served.clear();
+        wire.has_quorum = false;
+        wire.has_running_quorum = false;
+        wire.last_log = None;
+        wire.applied_index = 0;
+        wire
+    }
+
+    /// The addresses of its members, and of the rivals that it knows.
+    pub(crate) fn contacts(&self) -> impl Iterator<Item = &String> {
+        let rivals = self.wire.rivalry.iter().flat_map(|it| &it.yields_to);
+        self.addresses().chain(rivals.map(|it| &it.peer_address))
+    }
+
     /// Term and index of its last log entry, which order logs as Raft's elections do.
     pub(crate) fn last_log(&self) -> Option<(u64, u64)> {
         self.wire.last_log.map(|it| (it.term, it.index))
@@ -56,18 +132,18 @@ impl Report {
         self.wire.membership.iter().flat_map(|it| &it.members).map(|it| &it.peer_address)
     }
 
-    /// Asks the coordinator at `address`, on behalf of `cluster`. A command has no `sender`. `None`:
+    /// Asks the coordinator at `address`, on behalf of `cluster`. `None`:
     /// no member of a cluster runs there.
     ///
     /// # Errors
     /// Returns the cause if it is unknown whether one does.
     pub(crate) async fn ask(
-        (peer, address): (&dyn Peer, &str),
-        (cluster, sender): (ClusterId, Option<&v1::ClusterReport>),
+        peer: &dyn Peer,
+        address: &str,
+        cluster: ClusterId,
+        request: v1::CompareRequest,
         timeout: Duration,
     ) -> Result<Option<Self>, String> {
-        let mut request = v1::CompareRequest::default();
-        request.sender = sender.cloned();
         let asking = async {
             // A call alone would not wait for a slow lookup.
             peer.connect().await?;
@@ -98,6 +174,16 @@ pub(crate) fn by_cluster(reports: Vec<Report>) -> BTreeMap<ClusterId, Vec<Report
     clusters
 }
 
+/// Returns the latest of the operator's choices that these members know.
+pub(crate) fn latest_choice(reports: &[Report]) -> Option<&v1::ClusterChoice> {
+    reports.iter().filter_map(Report::choice).max_by_key(|it| rank_of(it))
+}
+
+/// Orders choices. Two that were made on both sides of a partition can have the same number.
+pub(super) fn rank_of(choice: &v1::ClusterChoice) -> (u64, u64, &[u64]) {
+    (choice.sequence, choice.chosen_cluster_id, &choice.rejected_cluster_ids)
+}
+
 /// Builds the report of an older release from its identity.
 async fn identify(peer: &dyn Peer, cluster: ClusterId) -> Option<Report> {
     let ask = |cluster_id| {
@@ -109,6 +195,8 @@ async fn identify(peer: &dyn Peer, cluster: ClusterId) -> Option<Report> {
         if found.removed_sender {
             wire.lineage.get_or_insert_default().former_cluster_ids = vec![cluster.get()];
             wire.age_ms = Some(0);
+            // It reports no restore epoch, but is later than the cluster that it replaces.
+            wire.restore_epoch = u64::MAX;
         }
         // Only its own cluster gets the vitals.
         found = ask(found.cluster_id).await.ok()?;

@@ -1,243 +1,241 @@
-//! Decides which of two clusters stops. Pure, and symmetric: both sides reach the same verdict.
+//! Decides which of two clusters serves. Pure, without time, and symmetric: both sides reach the same verdict.
 //!
-//! The *new* cluster is the one that replaces the other, or else the one that was restored later.
+//! The *new* cluster is the one that replaces the other, or else the one that was restored later. The first
+//! difference decides:
 //!
-//! | situation | who stops |
-//! | --- | --- |
-//! | the new cluster was forced | the old |
-//! | the new cluster has not served yet | the new, if a quorum of the old one runs |
-//! | the old one has no quorum | the old |
-//! | only the old one has a quorum | the new |
-//! | both have a quorum | the one that is not preferred |
+//! 1. The operator has forced the new cluster, or rejected one.
+//! 2. One has the later write (see `writes`), which is the new one if both have accepted writes.
+//! 3. Their data is equal: the old one continues if it serves already.
 //!
-//! The old cluster is preferred if it had a leader when the new one started to serve: it has *kept*
-//! its quorum, so the restore was a mistake. One that has *regained* its quorum is preferred only if
-//! it has writes that the new one lacks, and the new one has none. A preferred cluster that had a
-//! leader within [`ELECTION_GRACE`] does not stop: it may be electing, or restarting a member.
+//! Members that are too few to serve interrupt no cluster. A cluster that has yielded keeps waiting while the
+//! other is down.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::cmp::Ordering;
 
-use quorate_core::ClusterId;
-use quorate_proto::v1::Lineage;
-use tokio::time::Instant;
+use super::{side::Side, writes};
 
-use super::{
-    periods::{Periods, ago},
-    report::Report,
-};
-
-/// How long a preferred cluster may be without a leader.
-pub(super) const ELECTION_GRACE: Duration = Duration::from_secs(10);
-
-/// What the reports of its members say about a cluster.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Side {
-    id: u64,
-    name: String,
-    restore_epoch: u64,
-    lineage: Option<Lineage>,
-    started: Option<Instant>,
-    /// A quorum has just confirmed its leader.
-    pub(crate) has_quorum: bool,
-    /// A majority of its voters responds, with or without a leader.
-    pub(crate) has_running_quorum: bool,
-    served: Periods,
-    last_write: u64,
-    is_legacy: bool,
-}
-
-impl Side {
-    /// Sums up reports of one cluster.
-    pub(crate) fn of(reports: &[Report]) -> Self {
-        let mut side = Self { is_legacy: reports.iter().all(|it| it.is_legacy), ..Self::default() };
-        for Report { wire, at, .. } in reports {
-            side.id = wire.cluster_id;
-            side.name.clone_from(&wire.cluster_name);
-            side.restore_epoch = side.restore_epoch.max(wire.restore_epoch);
-            side.has_quorum |= wire.has_quorum;
-            side.served.merge(&wire.served, *at);
-            side.last_write = side.last_write.max(wire.last_write_revision);
-        }
-        // A complete lineage has the cluster's id.
-        let rank =
-            |it: &&Report| (it.wire.lineage.as_ref().map(|it| it.cluster_id), it.wire.age_ms);
-        if let Some(Report { wire, at, .. }) = reports.iter().max_by_key(rank) {
-            side.lineage.clone_from(&wire.lineage);
-            side.started = wire.age_ms.map(|age_ms| ago(*at, age_ms));
-        }
-        let running: BTreeSet<u64> = reports.iter().map(|it| it.wire.member_id).collect();
-        let is_majority =
-            |ids: &[u64]| 2 * ids.iter().filter(|id| running.contains(id)).count() > ids.len();
-        let newest = reports.iter().max_by_key(|it| it.last_log());
-        let configs = newest.and_then(|it| it.wire.membership.as_ref()).map(|it| &it.configs);
-        side.has_running_quorum = side.has_quorum
-            || configs
-                .is_some_and(|all| !all.is_empty() && all.iter().all(|it| is_majority(&it.ids)));
-        side
-    }
-
-    /// The side of a cluster that is about to be made from the `former` ones.
-    pub(crate) fn planned(name: &str, former: &[u64]) -> Self {
-        let mut lineage = Lineage::default();
-        lineage.former_cluster_ids = former.to_vec();
-        Self { name: name.to_owned(), lineage: Some(lineage), ..Self::default() }
-    }
-
-    fn former(&self) -> &[u64] {
-        self.lineage.as_ref().map_or(&[], |it| &it.former_cluster_ids)
-    }
-
-    pub(crate) fn replaces(&self, other: ClusterId) -> bool {
-        self.former().contains(&other.get())
-    }
-
-    /// Whether one was made from the other, or both from a third.
-    fn is_kin(&self, other: &Self) -> bool {
-        self.replaces(ClusterId(other.id))
-            || other.replaces(ClusterId(self.id))
-            || self.former().iter().any(|id| other.former().contains(id))
-    }
-
-    /// Whether these are two clusters in the place of one. With only the name in common, one may have
-    /// been restored from the backup of an unrelated cluster.
-    pub(crate) fn is_rival(&self, other: &Self) -> bool {
-        let is_restored = self.lineage.is_some() || other.lineage.is_some();
-        self.id != other.id && (self.is_kin(other) || is_restored && self.name == other.name)
-    }
-
-    pub(super) fn is_newer(&self, other: &Self) -> bool {
-        let rank = |one: &Self, other: &Self| {
-            (one.replaces(ClusterId(other.id)), one.restore_epoch, one.id)
-        };
-        rank(self, other) > rank(other, self)
-    }
-
-    pub(super) fn is_forced(&self) -> bool {
-        self.lineage.as_ref().is_some_and(|it| it.is_forced)
-    }
-
-    /// Whether it was restored or recovered, and has not served yet.
-    pub(super) fn is_newcomer(&self) -> bool {
-        self.lineage.is_some() && self.started.is_none()
-    }
-
-    /// Whether it had a leader so recently that it may have one again soon.
-    pub(super) fn may_elect(&self, now: Instant) -> bool {
-        self.served.end().is_some_and(|end| now < end + ELECTION_GRACE)
-    }
-
-    /// Whether no client has written to it since its restore, and `other` has later writes.
-    fn is_behind(&self, other: &Self) -> bool {
-        self.lineage.as_ref().is_some_and(|it| {
-            self.last_write <= it.first_revision && other.last_write > it.source_revision
-        })
-    }
-
-    /// Whether this cluster stops because of `other`.
-    pub(super) fn yields_to(&self, other: &Self, now: Instant) -> bool {
-        match self.is_newer(other) {
-            true => verdict(other, self, now) == Some(Stops::New),
-            false => verdict(self, other, now) == Some(Stops::Old),
-        }
-    }
+/// What a member does about a rival.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Serve,
+    /// It waits as long as the rival may accept writes.
+    Hold,
+    /// It waits, also after restarts of either side.
+    Yield,
+    /// It stops for good: it was replaced by force, or has never served.
+    Exit,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stops {
+enum Loser {
     Old,
     New,
 }
 
-fn verdict(old: &Side, new: &Side, now: Instant) -> Option<Stops> {
-    let (lineage, is_kin) = (new.lineage.as_ref().filter(|_| old.is_rival(new))?, old.is_kin(new));
-    if lineage.is_forced && is_kin {
-        return Some(Stops::Old);
+/// Returns what the members of `own` do about `other`.
+pub(super) fn verdict(own: &Side, other: &Side) -> Verdict {
+    debug_assert!(own.is_rival(other));
+    if own.is_newer(other) { of_new(other, own) } else { of_old(own, other) }
+}
+
+fn of_old(old: &Side, new: &Side) -> Verdict {
+    if is_forced_out(old, new) {
+        return Verdict::Exit;
     }
-    let Some(started) = new.started else { return old.has_running_quorum.then_some(Stops::New) };
-    // An older release does not say when it served, so it may have.
-    let has_kept = old.is_legacy || new.is_legacy || old.served.contains(started);
-    if !is_kin {
-        return (has_kept && old.has_quorum).then_some(Stops::New);
+    // The new cluster may be about to accept its first write, which would reverse the verdict.
+    let may_be_overtaken =
+        new.has_started && new.is_active && !new.has_older_release && can_replace(old, new);
+    match loser(old, new) {
+        Some(Loser::Old) if !keeps_serving(old, new) => Verdict::Yield,
+        _ if may_be_overtaken && !old.has_quorum => Verdict::Hold,
+        _ => Verdict::Serve,
     }
-    // Of two that were made from a third, neither has the better claim.
-    let is_spare = !new.replaces(ClusterId(old.id)) && old.is_behind(new);
-    let prefers_old = new.is_behind(old) || has_kept && !is_spare;
-    match (old.has_quorum, new.has_quorum) {
-        (true, true) => Some(if prefers_old { Stops::New } else { Stops::Old }),
-        (true, false) => (prefers_old || !new.may_elect(now)).then_some(Stops::New),
-        (false, _) => (!prefers_old || !old.may_elect(now)).then_some(Stops::Old),
+}
+
+fn of_new(old: &Side, new: &Side) -> Verdict {
+    if is_forced_out(old, new) {
+        // The former leases are renewed until the old cluster stops, which a legacy one may never do.
+        let is_early = new.is_newcomer() && old.has_quorum && !old.is_legacy;
+        return if is_early { Verdict::Hold } else { Verdict::Serve };
     }
+    match loser(old, new) {
+        Some(Loser::New) if new.is_newcomer() && !new.is_rejected => Verdict::Exit,
+        Some(Loser::New) => Verdict::Yield,
+        _ if keeps_serving(old, new) || old.has_quorum && !new.has_quorum => Verdict::Hold,
+        _ => Verdict::Serve,
+    }
+}
+
+fn loser(old: &Side, new: &Side) -> Option<Loser> {
+    if old.is_rejected != new.is_rejected {
+        return Some(if old.is_rejected { Loser::Old } else { Loser::New });
+    }
+
+    let has_old_yielded = old.yields_to.contains(&new.cluster());
+    let has_new_yielded = new.yields_to.contains(&old.cluster());
+    let is_old_first = has_new_yielded
+        || old.has_quorum
+        || new.is_newcomer() && old.has_running_quorum && old.yields_to.is_empty();
+    if !can_replace(old, new) {
+        return is_old_first.then_some(Loser::New);
+    }
+
+    match compare_data(old, new) {
+        Ordering::Less => {
+            (has_old_yielded || new.has_running_quorum || !old.has_quorum).then_some(Loser::Old)
+        }
+        Ordering::Greater => (has_new_yielded || old.has_running_quorum).then_some(Loser::New),
+        Ordering::Equal if is_old_first => Some(Loser::New),
+        // Three clusters could otherwise wait for each other.
+        Ordering::Equal => (new.has_started && new.yields_to.is_empty()).then_some(Loser::Old),
+    }
+}
+
+fn compare_data(old: &Side, new: &Side) -> Ordering {
+    match writes::compare(&old.last_write, &new.last_write) {
+        // A survivor's entry that the old cluster lacks is uncommitted, or will reach these members.
+        Ordering::Less if !new.has_data_beyond(old) => Ordering::Equal,
+        order => order,
+    }
+}
+
+fn is_forced_out(old: &Side, new: &Side) -> bool {
+    new.is_forced() && new.is_kin(old)
+}
+
+/// False for a restore drill on other machines, and for an unrelated backup that has not served.
+fn can_replace(old: &Side, new: &Side) -> bool {
+    let is_in_place =
+        new.addresses.iter().any(|it| old.addresses.contains(it) || old.configured.contains(it));
+    if new.is_kin(old) {
+        return is_in_place || !new.replaces(old.cluster());
+    }
+    is_in_place && new.has_started
+}
+
+/// Older releases neither wait nor report their data exactly. With them, an old cluster that has a quorum continues.
+fn keeps_serving(old: &Side, new: &Side) -> bool {
+    old.has_quorum && (old.has_older_release || new.has_older_release)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Verdict::*, *};
 
-    /// Cluster 1, and cluster 2, which was restored from its revision 5 and started 100 s ago. Both have served
-    /// since then, and have no writes.
-    fn sides(now: Instant) -> (Side, Side) {
-        let served = |since_s: u64| {
-            let mut periods = Periods::default();
-            periods.note(ago(now, since_s * 1_000), Duration::ZERO);
-            periods.note(now, Duration::from_secs(since_s));
-            periods
-        };
-        let live = Side {
+    /// Cluster 1, and cluster 2, which was recovered from it. Both serve, with equal data.
+    fn sides() -> (Side, Side) {
+        let mut live = Side {
             has_quorum: true,
             has_running_quorum: true,
-            last_write: 5,
+            is_active: true,
+            addresses: ["m1".to_owned()].into(),
             ..Side::planned("a", &[1])
         };
-        let old = Side { id: 1, lineage: None, served: served(200), ..live.clone() };
-        let mut new = Side {
-            id: 2,
-            restore_epoch: 9,
-            started: Some(ago(now, 100_000)),
-            served: served(100),
-            ..live
-        };
-        let lineage = new.lineage.as_mut().unwrap();
-        (lineage.source_revision, lineage.first_revision) = (5, 5);
-        (old, new)
+        live.last_write.cluster_id = 1;
+        live.last_write.term = 2;
+        live.last_write.revision = 5;
+        let old = Side { id: 1, lineage: None, ..live.clone() };
+        (old, Side { id: 2, restore_epoch: 9, has_started: true, ..live })
     }
 
     type Change = fn(&mut Side, &mut Side);
 
-    #[track_caller]
-    fn assert_stops(changes: &[Change], expected: Option<Stops>) {
-        let now = Instant::now();
-        let (mut old, mut new) = sides(now);
+    const OLD_WROTE: Change = |old, _| old.last_write.term = 3;
+    const NEW_WROTE: Change = |_, new| {
+        new.last_write.restore_epoch = 9;
+        new.last_write.cluster_id = 2;
+    };
+    const UNCOMMITTED: Change = |_, new| new.last_write.revision = 50;
+    const OLD_STARTS: Change = |old, _| old.has_quorum = false;
+    const OLD_LOST: Change = |old, _| lose_quorum(old);
+    const NEW_LOST: Change = |_, new| lose_quorum(new);
+    const OLD_YIELDED: Change = |old, new| yield_to(old, new);
+    const NEW_YIELDED: Change = |old, new| yield_to(new, old);
+    const NEWCOMER: Change = |_, new| {
+        new.has_started = false;
+        new.has_quorum = false;
+    };
+    const FORCED: Change = |_, new| new.lineage.as_mut().unwrap().is_forced = true;
+    const DRILL: Change = |_, new| new.addresses = ["m9".to_owned()].into();
+    const UNRELATED: Change = |_, new| new.lineage.as_mut().unwrap().former_cluster_ids = vec![7];
+    const MIXED: Change = |old, _| old.has_older_release = true;
+    const NEW_REJECTED: Change = |_, new| new.is_rejected = true;
+
+    fn lose_quorum(side: &mut Side) {
+        side.has_quorum = false;
+        side.has_running_quorum = false;
+    }
+
+    fn yield_to(side: &mut Side, other: &Side) {
+        side.yields_to.insert(other.cluster());
+        side.has_quorum = false;
+        side.is_active = false;
+    }
+
+    /// Returns the verdicts of the old cluster and of the new one.
+    fn verdicts(changes: &[Change]) -> [Verdict; 2] {
+        let (mut old, mut new) = sides();
         changes.iter().for_each(|change| change(&mut old, &mut new));
-        let stops = (old.yields_to(&new, now), new.yields_to(&old, now));
-        assert_eq!(stops, (expected == Some(Stops::Old), expected == Some(Stops::New)));
+        [verdict(&old, &new), verdict(&new, &old)]
     }
 
     #[test]
-    fn each_situation_stops_at_most_one_cluster() {
-        let regained: Change = |old, _| {
-            old.served = Periods::default();
-            old.served.note(Instant::now(), Duration::ZERO);
-        };
-        let old_lost: Change = |old, _| (old.has_quorum, old.served) = (false, Periods::default());
-        let new_lost: Change = |_, new| (new.has_quorum, new.served) = (false, Periods::default());
-        let old_wrote: Change = |old, _| old.last_write = 7;
-        let new_wrote: Change = |_, new| new.last_write = 6;
-        let newcomer: Change = |_, new| new.started = None;
-        let (old, new) = (Some(Stops::Old), Some(Stops::New));
+    fn a_side_without_data_displaces_none_that_has() {
+        assert_eq!(verdicts(&[OLD_WROTE]), [Serve, Yield]);
+        assert_eq!(verdicts(&[OLD_WROTE, UNCOMMITTED, OLD_STARTS]), [Hold, Yield]);
+        assert_eq!(verdicts(&[OLD_WROTE, OLD_STARTS, NEW_YIELDED]), [Serve, Yield]);
+        assert_eq!(verdicts(&[OLD_WROTE, OLD_LOST, NEW_YIELDED]), [Serve, Yield]);
+        assert_eq!(verdicts(&[OLD_WROTE, OLD_STARTS, NEWCOMER]), [Serve, Exit]);
+        assert_eq!(verdicts(&[OLD_WROTE, FORCED]), [Exit, Serve]);
+        assert_eq!(verdicts(&[NEW_WROTE]), [Yield, Serve]);
+        assert_eq!(verdicts(&[UNCOMMITTED]), [Serve, Yield]);
+    }
 
-        assert_stops(&[new_wrote], new);
-        assert_stops(&[|old, _| old.has_quorum = false], None);
-        assert_stops(&[|_, new| new.lineage.as_mut().unwrap().is_forced = true], old);
-        assert_stops(&[regained], old);
-        assert_stops(&[regained, old_wrote], new);
-        assert_stops(&[regained, old_wrote, new_wrote], old);
-        assert_stops(&[regained, |_, new| new.has_quorum = false], None);
-        assert_stops(&[regained, new_lost], new);
-        assert_stops(&[regained, |old, _| old.is_legacy = true], new);
-        assert_stops(&[old_lost, old_wrote], old);
-        assert_stops(&[old_lost, newcomer], new);
-        assert_stops(&[old_lost, newcomer, |old, _| old.has_running_quorum = false], None);
-        // Only the name is the same.
-        assert_stops(&[old_lost, |old, _| old.id = 7], None);
+    #[test]
+    fn former_members_wait() {
+        assert_eq!(verdicts(&[OLD_STARTS]), [Yield, Serve]);
+        assert_eq!(verdicts(&[OLD_WROTE, OLD_LOST]), [Hold, Serve]);
+        assert_eq!(verdicts(&[OLD_WROTE, NEW_WROTE]), [Yield, Serve]);
+        assert_eq!(verdicts(&[OLD_WROTE, NEW_WROTE, OLD_YIELDED, NEW_LOST]), [Yield, Serve]);
+        assert_eq!(verdicts(&[OLD_WROTE, NEW_WROTE, OLD_STARTS, UNRELATED]), [Yield, Serve]);
+    }
+
+    #[test]
+    fn a_write_does_not_help_every_new_cluster() {
+        assert_eq!(verdicts(&[NEW_WROTE, NEW_LOST]), [Serve, Hold]);
+        assert_eq!(verdicts(&[NEW_WROTE, DRILL]), [Serve, Yield]);
+        assert_eq!(verdicts(&[NEW_WROTE, UNRELATED, NEWCOMER]), [Serve, Exit]);
+        assert_eq!(verdicts(&[NEW_WROTE, MIXED]), [Serve, Hold]);
+        assert_eq!(verdicts(&[NEW_WROTE, NEW_REJECTED]), [Serve, Yield]);
+    }
+
+    #[test]
+    fn never_do_both_serve_or_both_give_up() {
+        let all = [
+            OLD_WROTE,
+            NEW_WROTE,
+            UNCOMMITTED,
+            OLD_STARTS,
+            OLD_LOST,
+            NEW_LOST,
+            OLD_YIELDED,
+            NEW_YIELDED,
+            NEWCOMER,
+            FORCED,
+            DRILL,
+            UNRELATED,
+            MIXED,
+            NEW_REJECTED,
+        ];
+        for subset in 0..1_u32 << all.len() {
+            let (mut old, mut new) = sides();
+            let changes = all.iter().enumerate().filter(|(bit, _)| subset & (1 << bit) != 0);
+            changes.for_each(|(_, change)| change(&mut old, &mut new));
+
+            let both = [verdict(&old, &new), verdict(&new, &old)];
+            assert!(both != [Serve; 2] || !old.has_quorum || !new.has_quorum, "{old:?} {new:?}");
+            assert!(both != [Hold; 2], "{old:?} {new:?}");
+            assert!(!both.iter().all(|it| matches!(it, Yield | Exit)), "{old:?} {new:?}");
+        }
     }
 }

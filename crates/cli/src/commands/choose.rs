@@ -1,0 +1,35 @@
+//! `choose`: lets one of several rival clusters serve, and the others wait.
+
+use anyhow::Result;
+use quorate_node::restore::internal::{Prober, choose};
+use serde::Serialize;
+
+use super::{Context, config::load};
+use crate::{args::Choose, failure::Failure, output};
+
+#[derive(Serialize)]
+struct ChosenRow {
+    cluster_id: String,
+    rejected_cluster_ids: Vec<String>,
+}
+
+pub(super) async fn run(context: &Context, args: Choose) -> Result<()> {
+    let server = args.config.as_deref().map(load).transpose()?;
+    let prober = Prober::of(server.as_slice());
+    let prober = prober.map_err(|error| Failure::usage(format!("security: {error}")))?;
+
+    let chosen = choose(&prober.with_addresses(args.peer), args.cluster).await;
+    let chosen = chosen.map_err(|it| Failure::rejected(it.reason).hint(it.remedy))?;
+    chosen.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
+
+    let row = ChosenRow {
+        cluster_id: args.cluster.to_string(),
+        rejected_cluster_ids: chosen.rejected.iter().map(ToString::to_string).collect(),
+    };
+    let line = format!(
+        "cluster {} continues; the members of {} wait, and keep their data",
+        row.cluster_id,
+        row.rejected_cluster_ids.join(" and ")
+    );
+    context.output.one(&line, &row)
+}

@@ -1,0 +1,127 @@
+//! The rule between two clusters, in the situations that `mistakes` draws rarely or cannot time.
+
+use quorate_node::service::is_serving;
+
+use super::{
+    offline::{self, Source},
+    world::{SECOND, World, scenario},
+};
+
+/// All lose power, and machine 3 is restored from a backup that lacks the last write. It serves.
+async fn restore_third(world: &mut World) {
+    world.start(&[1, 2, 3]);
+    world.settle(&[1, 2, 3], &[]).await;
+    let backup = Box::new(world.coordinator(1).unwrap().view().state.clone());
+    // Machine 2 lacks that write too.
+    world.crash(&[2]);
+    world.check_data(&[1, 3]).await;
+    world.crash(&[1, 3]);
+    world.pass(SECOND).await;
+
+    world.has_replaced = true;
+    offline::replace(world, 3, Source::Backup(backup), false).await.unwrap();
+    world.start(&[3]);
+    world.until("the restored member", |world| serves(world, 3)).await;
+}
+
+fn serves(world: &World, machine: u64) -> bool {
+    world.coordinator(machine).is_some_and(is_serving)
+}
+
+fn says(world: &World, machine: u64, text: &str) -> bool {
+    world.suspension(machine).is_some_and(|reason| reason.contains(text))
+}
+
+#[test]
+fn a_majority_that_returns_one_by_one_gets_its_data_back() {
+    for (seed, [first, second]) in [(1, [1, 2]), (2, [2, 1])] {
+        scenario(seed, 3, async |world| {
+            restore_third(world).await;
+            world.start(&[first]);
+            world.pass(30 * SECOND).await;
+            assert!(serves(world, 3) && says(world, first, "quorate choose"));
+
+            world.start(&[second]);
+            world.until("the majority", |world| serves(world, 1) && serves(world, 2)).await;
+            world.check_data(&[1, 2]).await;
+
+            // The restored member must not take its chance while they are down.
+            world.crash(&[1, 2, 3]);
+            world.start(&[3]);
+            world.pass(30 * SECOND).await;
+            assert!(!world.write(3).await && says(world, 3, "only cluster"));
+        });
+    }
+}
+
+#[test]
+fn former_members_interrupt_neither_writes_nor_joins_nor_a_recovery() {
+    scenario(3, 3, async |world| {
+        restore_third(world).await;
+        world.acknowledged.clear();
+        world.check_data(&[3]).await;
+
+        world.start(&[1, 2]);
+        for _ in 0..50 {
+            assert!(world.write(3).await && !serves(world, 1) && !serves(world, 2));
+            world.pass(SECOND / 10).await;
+        }
+        assert!(says(world, 1, "both have data") && says(world, 2, "both have data"));
+        assert!(world.rival_alerts(3).contains("both have data"));
+
+        world.crash(&[3]);
+        world.pass(5 * SECOND).await;
+        offline::replace(world, 3, Source::Survivor, false).await.unwrap();
+        world.start(&[3]);
+        world.wipe(&[2]);
+        world.until("the wiped machine", |world| serves(world, 2)).await;
+        world.check_data(&[2, 3]).await;
+        assert!(offline::choose(world, 1).await.unwrap_err().contains("no running quorum"));
+    });
+}
+
+#[test]
+fn a_first_write_that_races_with_the_verdict_is_refused_or_kept() {
+    let outcomes = [0, 5, 10, 15, 20, 30, 50, 100, 2_000].map(|delay_ms: u32| {
+        scenario(delay_ms.into(), 3, async |world| {
+            restore_third(world).await;
+            world.start(&[1, 2]);
+            tokio::time::sleep(SECOND * delay_ms / 1_000).await;
+            let is_written = world.write(3).await;
+
+            world.pass(5 * SECOND).await;
+            assert_ne!(serves(world, 1), serves(world, 3), "{}", world.describe());
+            assert!(!is_written || serves(world, 3), "{}", world.describe());
+            is_written
+        })
+    });
+    assert!(outcomes.contains(&true) && outcomes.contains(&false));
+}
+
+#[test]
+fn a_choice_reaches_a_cluster_that_was_down_and_can_be_undone() {
+    scenario(4, 3, async |world| {
+        restore_third(world).await;
+        let former_keys = std::mem::take(&mut world.acknowledged);
+        world.check_data(&[3]).await;
+        let new_keys = std::mem::replace(&mut world.acknowledged, former_keys);
+        world.start(&[1, 2]);
+        world.pass(3 * SECOND).await;
+
+        world.crash(&[1, 2, 3]);
+        world.start(&[1, 2]);
+        world.pass(30 * SECOND).await;
+        assert!(!world.write(1).await);
+        offline::choose(world, 1).await.unwrap();
+        world.check_data(&[1, 2]).await;
+
+        world.start(&[3]);
+        world.until("the choice", |world| says(world, 3, "which was chosen")).await;
+        assert!(world.write(1).await);
+
+        offline::choose(world, 3).await.unwrap();
+        assert!(!world.write(1).await);
+        world.acknowledged = new_keys;
+        world.check_data(&[3]).await;
+    });
+}
