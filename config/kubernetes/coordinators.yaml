@@ -9,9 +9,10 @@ data:
   # One file for all members. The seeds contain the namespace, so they are set in the StatefulSet.
   node.toml: |
     [listen]
-    client = "0.0.0.0:7101"
-    peer = "0.0.0.0:7201"
-    metrics = "0.0.0.0:7301"
+    # All addresses of the pod, IPv4 and IPv6.
+    client = "[::]:7101"
+    peer = "[::]:7201"
+    metrics = "[::]:7301"
 
     [cluster]
     name = "quorate"
@@ -30,6 +31,7 @@ kind: Service
 metadata:
   name: quorate
 spec:
+  ipFamilyPolicy: PreferDualStack
   clusterIP: None
   # A coordinator becomes ready only after it has found the others.
   publishNotReadyAddresses: true
@@ -46,6 +48,7 @@ kind: Service
 metadata:
   name: quorate-client
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/name: quorate
   ports:

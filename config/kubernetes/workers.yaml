@@ -21,6 +21,7 @@ kind: Service
 metadata:
   name: quorate-worker
 spec:
+  ipFamilyPolicy: PreferDualStack
   clusterIP: None
   # Messages flow as soon as a worker registers, and while it stops.
   publishNotReadyAddresses: true
@@ -77,9 +78,9 @@ spec:
             - run
             - --name=$(POD_NAME)
             - --components=/etc/quorate/config/components.toml
-            - --listen=0.0.0.0:7400
+            - --listen=[::]:7400
             - --address=$(POD_NAME).quorate-worker.$(POD_NAMESPACE).svc:7400
-            - --metrics=0.0.0.0:7401
+            - --metrics=[::]:7401
             - --capacity=cpu=1,memory=1GiB
           env:
             - name: POD_NAME

@@ -19,18 +19,18 @@ from typing import Any
 
 import yaml
 from guide import NAMESPACE, ROOT, run
+from stacks import Stack
 
 IMAGE = (ROOT / "config/container/Containerfile").read_text()
 ENTRYPOINT = json.loads(re.findall(r"^ENTRYPOINT (.*)", IMAGE, re.MULTILINE)[0])
 IMAGE_VARIABLES = dict(re.findall(r"(QUORATE_\w+)=(\S+)", IMAGE))
-# Reserved for documentation.
-SUBNET = "192.0.2"
 
 
 class Node:
     """`has_users`: whether user ids other than root's exist here."""
 
-    def __init__(self, directory: Path, has_users: bool) -> None:
+    def __init__(self, directory: Path, has_users: bool, stack: Stack) -> None:
+        self.stack = stack
         self.directory, self.has_users = directory, has_users
         self.serial = itertools.count(2)
         self.objects: dict[tuple[str, str], Any] = {}
@@ -38,7 +38,7 @@ class Node:
         self.hosts = directory / "hosts"
         self.hosts.touch()
         run("mount", "-t", "tmpfs", "tmpfs", "/run")
-        run("ip", "-batch", "-", stdin=f"link add pods type bridge\naddr add {SUBNET}.1/24 dev pods\nlink set pods up\n")
+        run("ip", "-batch", "-", stdin=f"link add pods type bridge\n{stack.assign(1, 'pods')}link set pods up\n")
 
     def apply(self, file: str) -> None:
         for it in yaml.safe_load_all(Path(file).read_text()):
@@ -83,7 +83,8 @@ class Node:
                 continue
             if pod.is_ready or service["spec"].get("publishNotReadyAddresses"):
                 has_own_name = service["spec"].get("clusterIP") == "None" and pod.service == name
-                lines.append(f"{pod.ip} {pod.name + '.' if has_own_name else ''}{name}.{NAMESPACE}.svc\n")
+                host = f"{pod.name + '.' if has_own_name else ''}{name}.{NAMESPACE}.svc"
+                lines.extend(f"{address} {host}\n" for address in pod.addresses)
         # In place, because the pods have mounted it, and padded, so that it is never empty.
         with self.hosts.open("r+") as hosts:
             hosts.write("".join(lines).ljust(2048))
@@ -95,7 +96,9 @@ class Pod:
         self.labels, self.spec = stateful_set["template"]["metadata"]["labels"], stateful_set["template"]["spec"]
         [self.container] = self.spec["containers"]
         number = next(node.serial)
-        self.id, self.ip = f"pod{number}", f"{SUBNET}.{number}"
+        self.id = f"pod{number}"
+        self.addresses = node.stack.addresses(number)
+        self.ip = self.addresses[0]
         self.root, self.log = node.directory / self.id, node.directory / f"{name}.log"
         self.variables = IMAGE_VARIABLES | {"PATH": "/image:/usr/bin:/bin"}
         fields = {"metadata.name": name, "metadata.namespace": NAMESPACE}
@@ -107,7 +110,7 @@ class Pod:
             else:
                 value = fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
             self.variables[it["name"]] = value
-        self.connect()
+        self.connect(number)
         self.mount_image()
         self.mount_volumes()
         command = self.inside(*self.container.get("command", ENTRYPOINT), *map(self.expand, self.container["args"]))
@@ -117,10 +120,13 @@ class Pod:
     def expand(self, text: str) -> str:
         return re.sub(r"\$\((\w+)\)", lambda it: self.variables[it[1]], text)
 
-    def connect(self) -> None:
+    def connect(self, number: int) -> None:
         outside = f"netns add {self.id}\nlink add {self.id} type veth peer name eth0 netns {self.id}\n"
         run("ip", "-batch", "-", stdin=f"{outside}link set {self.id} master pods up\n")
-        run(*self.on_network("ip", "-batch", "-"), stdin=f"addr add {self.ip}/24 dev eth0\nlink set eth0 up\nlink set lo up\n")
+        stack = self.node.stack
+        run(*self.on_network("ip", "-batch", "-"), stdin=f"{stack.assign(number, 'eth0')}link set eth0 up\nlink set lo up\n")
+        if stack.switch:
+            run(*self.on_network("tee", f"/proc/sys/net/ipv6/{stack.switch}"), stdin="1")
 
     def bind(self, source: Path, path: str) -> None:
         target = self.root / path.lstrip("/")
@@ -172,14 +178,14 @@ class Pod:
     def passes(self, name: str) -> bool:
         probe = self.container[name]
         request, timeout = probe["httpGet"], probe["timeoutSeconds"]
-        address = f"{self.ip}:{self.port(request['port'])}"
+        address = (self.ip, self.port(request["port"]))
         if request.get("scheme") == "HTTPS":
             # The kubelet neither verifies nor presents a certificate.
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-            connection = http.client.HTTPSConnection(address, timeout=timeout, context=context)
+            connection = http.client.HTTPSConnection(*address, timeout=timeout, context=context)
         else:
-            connection = http.client.HTTPConnection(address, timeout=timeout)
+            connection = http.client.HTTPConnection(*address, timeout=timeout)
         try:
             connection.request("GET", request["path"])
             return 200 <= connection.getresponse().status < 400

@@ -5,6 +5,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from typing import Any
 
 from guide import NAMESPACE, PATIENCE_S, enter, print_logs, run, skip, steps, succeeds, wait
 from node import Node
+from stacks import SOCKET_CALL, STACKS, refuse_ipv6_sockets
 
 COORDINATORS = ("quorate-0", "quorate-1", "quorate-2")
 WORKERS = ("quorate-worker-0", "quorate-worker-1")
@@ -158,16 +160,30 @@ def restore_a_backup(node: Node) -> None:
     follow_recovery(node, "Restore from a backup")
 
 
-def test(binary: str, directory: Path, has_users: bool) -> None:
+def connect_to_every_address(node: Node) -> None:
+    for pod in node.pods.values():
+        for address in pod.addresses:
+            for port in pod.container["ports"]:
+                socket.create_connection((address, port["containerPort"]), PATIENCE_S).close()
+
+
+def test(binary: str, directory: Path, has_users: bool, stack: str) -> None:
     os.umask(0o022)
     # Hides the pods' mounts from whoever removes the directory.
     run("mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", directory)
     enter(directory, binary)
-    node = Node(directory, has_users)
+    if not STACKS[stack].has_ipv6_sockets:
+        refuse_ipv6_sockets()
+    node = Node(directory, has_users, STACKS[stack])
     try:
         follow_guide(node)
         admin(node, "kv put kept yes")
         run_job(node, "first")
+        connect_to_every_address(node)
+        print(f"ok: the job runs on {stack}", flush=True)
+        if stack != "IPv4":
+            return
+
         routine = (restart_all_in_turn, crash_all_coordinators, lose_a_volume, add_a_replica, renew_certificates)
         for event in (*routine, recover_a_survivor, restore_a_backup):
             event(node)
@@ -181,7 +197,7 @@ def test(binary: str, directory: Path, has_users: bool) -> None:
 
 def main() -> int:
     if len(sys.argv) > 2:
-        test(sys.argv[1], Path(sys.argv[2]), has_users=sys.argv[3] == "True")
+        test(sys.argv[1], Path(sys.argv[2]), has_users=sys.argv[3] == "True", stack=sys.argv[4])
         return 0
     if missing := [it for it in ("unshare", "nsenter", "ip", "mount", "chroot") if not shutil.which(it)]:
         return skip("dependency", TEST, f"{', '.join(missing)} not found in PATH (see .ci/install-tools)")
@@ -199,8 +215,16 @@ def main() -> int:
         return skip("platform", TEST, "needs network, mount and PID namespaces")
     if not is_root:
         skip("platform", TEST, "runAsUser and file modes are checked only by root")
-    with tempfile.TemporaryDirectory() as directory:
-        return subprocess.run([*unshare, sys.executable, __file__, sys.argv[1], directory, str(is_root)]).returncode
+    stacks = list(STACKS)
+    if not (Path("/proc/sys/net/ipv6").exists() and SOCKET_CALL):
+        skip("platform", TEST, "other stacks than IPv4 need a kernel with IPv6, on x86-64 or AArch64")
+        stacks = ["IPv4"]
+    for stack in stacks:
+        with tempfile.TemporaryDirectory() as directory:
+            command = [*unshare, sys.executable, __file__, sys.argv[1], directory, str(is_root), stack]
+            if code := subprocess.run(command).returncode:
+                return code
+    return 0
 
 
 if __name__ == "__main__":

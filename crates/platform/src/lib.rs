@@ -23,6 +23,7 @@ pub mod lifeline;
 #[cfg(target_os = "linux")]
 mod linux;
 pub mod memory;
+pub mod net;
 mod portable;
 pub mod private;
 pub mod process;

@@ -137,7 +137,7 @@ where
             oldest.abort();
         }
         let (acceptor, pacer) = (self.acceptor.clone(), self.pacer.clone());
-        let from = stream.peer_addr().ok();
+        let from = stream.peer_addr().ok().map(quorate_platform::net::canonical);
         let asked = async move { (pacer.run(acceptor.accept(stream)).await, with, from) };
         let (handle, registration) = AbortHandle::new_pair();
         self.arrived += 1;

@@ -85,7 +85,7 @@ impl WorkerMetrics {
         &self,
         address: SocketAddr,
     ) -> io::Result<(SocketAddr, AbortOnDropHandle<()>)> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = TcpListener::from_std(quorate_platform::net::listen(address)?)?;
         let address = listener.local_addr()?;
         let metrics = self.clone();
         let show = async move || ([(header::CONTENT_TYPE, TEXT)], metrics.render());

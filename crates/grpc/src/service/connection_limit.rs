@@ -58,7 +58,7 @@ pub fn limit(
         limits.connections_max.min(descriptors.clients_max()) / UNAUTHENTICATED_SHARE;
     let incoming = incoming.map_ok(|stream| {
         limit_unsent(&stream);
-        let from = stream.peer_addr().ok();
+        let from = stream.peer_addr().ok().map(quorate_platform::net::canonical);
         (stream, from)
     });
     acceptor.accept_all(incoming, descriptors.pending_max).filter_map(move |accepted| {

@@ -238,7 +238,10 @@ fn invalid(cause: impl std::error::Error + Send + Sync + 'static) -> StartError 
 }
 
 async fn bind(address: &str) -> Result<TcpListener, StartError> {
-    let bound = TcpListener::bind(address).await;
+    let bound = match address.parse() {
+        Ok(address) => quorate_platform::net::listen(address).and_then(TcpListener::from_std),
+        Err(_) => TcpListener::bind(address).await,
+    };
     bound.map_err(|error| {
         StartError::of_socket(error).context(format!("cannot listen on {address:?}"))
     })

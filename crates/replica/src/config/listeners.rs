@@ -4,13 +4,10 @@
 use std::{io, net::SocketAddr};
 
 use quorate_core::MemberId;
-use tokio::net::{TcpListener, TcpSocket};
+use quorate_platform::net;
+use tokio::net::TcpListener;
 
 use super::section::{Listen, Member};
-
-/// Length of the accept backlog. The default of 128 overflows in a burst, and each client whose SYN
-/// is dropped waits a second or more.
-const BACKLOG: u32 = 4_096;
 
 /// Bound sockets of one coordinator.
 #[derive(Debug)]
@@ -30,9 +27,9 @@ impl Listeners {
     /// Fails if an address cannot be bound. The message names the address.
     pub async fn bind(listen: &Listen) -> io::Result<Self> {
         Ok(Self {
-            client: bind("listen.client", listen.client).await?,
-            peer: bind("listen.peer", listen.peer).await?,
-            metrics: bind("listen.metrics", listen.metrics).await?,
+            client: bind("listen.client", listen.client)?,
+            peer: bind("listen.peer", listen.peer)?,
+            metrics: bind("listen.metrics", listen.metrics)?,
         })
     }
 
@@ -54,14 +51,8 @@ impl Listeners {
     }
 }
 
-async fn bind(field: &str, address: SocketAddr) -> io::Result<TcpListener> {
-    let listen = async {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    listen.await.map_err(|error| {
+fn bind(field: &str, address: SocketAddr) -> io::Result<TcpListener> {
+    net::listen(address).and_then(TcpListener::from_std).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot listen on {field} = {address}: {error}"))
     })
 }

@@ -236,7 +236,7 @@ impl Worker {
         let (groups, metrics) = (control_groups(&options, &name)?, WorkerMetrics::default());
         let _server = serve_metrics(&metrics, options.metrics, &mut emit).await?;
         let listen = |source| WorkerError::Listen { address: options.listen, source };
-        let (bound, listener) = bind(options.listen).await.map_err(listen)?;
+        let (bound, listener) = bind(options.listen).map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let profile = profile(&options, &components, bound, &acceptor);
         let own = ownership_loops(&client, &name, &profile, &options.session);
@@ -310,9 +310,9 @@ fn ownership_loops<'a>(
     move |it| with_run_lock(it.own_partitions(name, profile.clone(), session.clone()), lock.clone())
 }
 
-async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {
-    let listener = TcpListener::bind(address).await?;
-    Ok((listener.local_addr()?, listener.into_std()?))
+fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {
+    let listener = quorate_platform::net::listen(address)?;
+    Ok((listener.local_addr()?, listener))
 }
 
 /// Returns a client for the restored cluster that responded to `client`, or `None` if the other

@@ -4,7 +4,7 @@
 //! Bodies are bounded in size and in the time that they may take to arrive; large ones also share a memory budget.
 
 use std::{
-    net::{SocketAddr, TcpListener as StdListener},
+    net::SocketAddr,
     pin::pin,
     sync::Arc,
     time::Duration,
@@ -79,9 +79,8 @@ struct Intake {
 }
 
 pub(super) fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    let listener = StdListener::bind(address)
+    let listener = quorate_platform::net::listen(address)
         .map_err(|error| Failure::retry(format!("cannot listen on {address}: {error}")))?;
-    listener.set_nonblocking(true)?;
     Ok(TcpListener::from_std(listener)?)
 }
 
