@@ -126,11 +126,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) min_ops: Option<u64>,
     /// Minimum number of faults for a conclusive run [default: one in 12 s, or in 30 s for classes
-    /// that take long (cpu: 150 s), and one of each class].
+    /// that take long (cpu, slow_follower: 150 s), and one of each class].
     #[arg(long)]
     pub(crate) min_faults: Option<u64>,
     /// Minimum number of leader changes for a conclusive run [default: one in 30 s, at least one;
-    /// membership, compact, links and dns: one; none for classes that leave the leader in
+    /// membership, compact, links, dns and mtu: one; none for classes that leave the leader in
     /// place]. Unless it is 0, each class that should cause elections must cause one.
     #[arg(long)]
     pub(crate) min_leader_changes: Option<u64>,
@@ -287,6 +287,8 @@ impl RunArgs {
             if is_service || classes.iter().any(|class| class.takes_long()) { 30 } else { 12 };
         // `cpu` suspends the workload for most of a run, and one of its faults can outlast the run.
         let thinned = if classes.contains(&FaultClass::Cpu) { 5 } else { 1 };
+        // So can one of `slow_follower`.
+        let seconds = if classes.contains(&FaultClass::SlowFollower) { 150 } else { seconds };
         // A run too short for a turn of every class must still meet a fault.
         let faults = match self.time {
             _ if classes.is_empty() => 0,

@@ -442,7 +442,7 @@ mod tests {
     #[test]
     fn all_is_run_against_all() {
         let all = cells(&args(&[]).workloads(), &args(&[]).nemeses());
-        assert_eq!(all.len(), (Workload::ALL.len() - 1) * (FaultClass::ALL.len() - 1) + 8);
+        assert_eq!(all.len(), (Workload::ALL.len() - 1) * (FaultClass::ALL.len() - 2) + 9);
         let some = args(&["--nemeses", "kill,none", "--workloads", "register"]);
         assert_eq!(cells(&some.workloads(), &some.nemeses()).len(), 2);
         let text = table(&some, &[]);

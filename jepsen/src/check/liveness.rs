@@ -16,11 +16,15 @@ use quorate_core::MemberId;
 use super::{Check, Finding, Found, Work, order::FINDINGS_MAX};
 use crate::{
     history::{Call, FaultEvent, Line, LineIndex, Nanos, Step, What, impairment::Impairment},
-    nemesis::topology::names,
+    nemesis::{fault::FaultClass, topology::names},
 };
 
 /// The longest that a connected majority may go without serving.
 pub(crate) const BOUND: Duration = Duration::from_secs(10);
+
+/// Added to the bound at the start of an `mtu` fault: heartbeats still pass, and a leader needs time
+/// to distinguish lost entries from slow ones.
+pub(crate) const STALL_DETECTION: Duration = Duration::from_secs(5);
 
 const BOUND_NANOS: u64 = BOUND.as_secs() * 1_000_000_000;
 
@@ -33,6 +37,13 @@ struct Active<'a> {
     fault: &'a FaultEvent,
     from: u64,
     until: u64,
+}
+
+impl Active<'_> {
+    fn may_be_undetected(&self, at: u64) -> bool {
+        self.fault.fault.class() == FaultClass::Mtu
+            && Duration::from_nanos(at.saturating_sub(self.from)) < STALL_DETECTION
+    }
 }
 
 /// What the probes of a history achieved.
@@ -62,6 +73,9 @@ pub(crate) fn check(lines: &[Line]) -> Found {
     for from in starts.take_while(|from| from + BOUND_NANOS <= last) {
         let active: Vec<&Active<'_>> =
             faults.iter().filter(|it| it.from < from + BOUND_NANOS && from < it.until).collect();
+        if active.iter().any(|it| it.may_be_undetected(from)) {
+            continue;
+        }
         let impaired = impairment(&active);
         let Some(majority) = impaired.connected_majority(start.nodes) else {
             is_reported = false;

@@ -13,8 +13,8 @@ use crate::net::{Port, dns, endpoint, secured};
 /// What differs from the defaults in one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tuning {
-    /// When checkpoints are made.
-    pub(crate) raft: Raft,
+    /// When checkpoints are made. `None`: as by default.
+    pub(crate) raft: Option<Raft>,
     /// Whether etcd's API is on. Released binaries do not know that setting.
     pub(crate) serves_etcd: bool,
 }
@@ -69,13 +69,14 @@ pub(crate) fn joiner(
 }
 
 fn render(member: MemberId, host: MemberId, data: &Path, tuning: Tuning, cluster: &str) -> String {
-    let Raft { checkpoint, kept, purge } = tuning.raft;
+    let raft = tuning.raft.map_or_else(String::new, |Raft { checkpoint, kept, purge }| {
+        format!("[raft]\ncheckpoint_entries = {checkpoint}\nkept_entries = {kept}\npurge_entries = {purge}\n")
+    });
     let etcd = if tuning.serves_etcd { "etcd = true\n" } else { "" };
     format!(
         "[node]\nid = {member}\ndata_dir = {data:?}\n\n\
          [listen]\nclient = \"{}\"\npeer = \"{}\"\nmetrics = \"{}\"\n{etcd}\n\
-         [cluster]\nname = \"jepsen\"\n{cluster}\n\n\
-         [raft]\ncheckpoint_entries = {checkpoint}\nkept_entries = {kept}\npurge_entries = {purge}\n",
+         [cluster]\nname = \"jepsen\"\n{cluster}\n\n{raft}",
         endpoint(host, Port::Client),
         endpoint(host, Port::Peer),
         endpoint(host, Port::Metrics),
@@ -94,9 +95,9 @@ mod tests {
             MemberId(2),
             &nodes,
             Path::new("/data/2"),
-            Tuning { raft: Raft::OFTEN, serves_etcd: false },
+            Tuning { raft: None, serves_etcd: false },
         );
-        assert!(!text.contains("etcd"), "{text}");
+        assert!(!text.contains("etcd") && !text.contains("[raft]"), "{text}");
         assert!(text.contains("[node]\nid = 2\ndata_dir = \"/data/2\"\n"), "{text}");
         assert!(text.contains("client = \"10.99.0.2:7102\"\npeer = \"10.99.0.2:7202\""), "{text}");
         assert!(
@@ -114,7 +115,7 @@ mod tests {
             host,
             &[MemberId(1), MemberId(2)],
             data,
-            Tuning { raft: Raft::ALWAYS, serves_etcd: true },
+            Tuning { raft: Some(Raft::ALWAYS), serves_etcd: true },
         );
         assert!(text.contains("etcd = true\n\n[cluster]"), "{text}");
         assert!(text.contains("id = 17\n") && text.contains("peer = \"10.99.0.3:7203\""), "{text}");

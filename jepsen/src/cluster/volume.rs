@@ -2,11 +2,12 @@
 //!
 //! Owns the file system below a data directory, when faults need one of their own: a small tmpfs
 //! that can be full, or an ext4 on a loop device whose power can be cut. It is mounted in the
-//! harness's own mount namespace and gone with it. Must not know what the files mean.
+//! harness's own mount namespace and gone with it.
 
 use std::{
     fs::{self, File},
     io::{self, Write},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -15,7 +16,7 @@ use anyhow::Context;
 use crate::net::tool;
 
 /// Bytes of a file system. Room for what a coordinator writes in a long run, and quickly filled.
-const VOLUME_BYTES: u64 = 192 << 20;
+pub(crate) const VOLUME_BYTES: u64 = 192 << 20;
 
 /// Bytes written at once to fill a disk, the last of them in small pieces.
 const PIECES: [usize; 2] = [1 << 20, 512];
@@ -95,6 +96,15 @@ impl Volume {
             // Beside the ballast, and beside lost+found.
             VolumeKind::Memory | VolumeKind::Disk => self.root.join("node"),
         }
+    }
+
+    /// Returns the space that the log's databases take.
+    pub(crate) fn log_bytes(&self) -> io::Result<u64> {
+        let entries = fs::read_dir(self.data())?.flatten();
+        let logs = entries.filter(|it| it.file_name().to_string_lossy().starts_with("log"));
+        // A database can be removed meanwhile.
+        let files = logs.filter_map(|it| fs::metadata(it.path().join("db")).ok());
+        Ok(files.map(|it| it.blocks() * 512).sum())
     }
 
     /// Makes the data directory empty.

@@ -39,7 +39,7 @@ const fn tools(class: FaultClass) -> &'static [(&'static str, &'static str)] {
     match class {
         FaultClass::Delay | FaultClass::Hold => &[("python3", "python3")],
         FaultClass::SlowDisk | FaultClass::HungDisk => &[("strace", "strace")],
-        FaultClass::Bandwidth => &[("tc", "iproute2")],
+        FaultClass::Bandwidth | FaultClass::SlowFollower => &[("tc", "iproute2")],
         FaultClass::Power => &[("mkfs.ext4", "e2fsprogs"), ("python3", "python3")],
         _ => &[],
     }
@@ -54,7 +54,9 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
     }
     match class {
         FaultClass::Loss => attempt(LOSS, "nftables cannot draw lots here (numgen)").await,
-        FaultClass::Bandwidth => attempt(LIMIT, "the kernel lacks the tbf qdisc").await,
+        FaultClass::Bandwidth | FaultClass::SlowFollower => {
+            attempt(LIMIT, "the kernel lacks the tbf qdisc").await
+        }
         FaultClass::Delay | FaultClass::Hold => {
             attempt(DELAY, "needs access to /dev/net/tun").await
         }
@@ -79,13 +81,7 @@ pub(crate) async fn find(class: FaultClass) -> Result<(), String> {
 pub(crate) async fn all_here() -> Vec<FaultClass> {
     let mut can = Vec::new();
     for class in FaultClass::ALL {
-        // `dns` and `cpu` restart members themselves, and what they require of the cluster would
-        // not be fair under other faults.
-        let mixes = !matches!(
-            class,
-            FaultClass::None | FaultClass::Mixed | FaultClass::Dns | FaultClass::Cpu
-        );
-        if mixes && find(class).await.is_ok() {
+        if class.mixes() && find(class).await.is_ok() {
             can.push(class);
         }
     }
@@ -99,8 +95,8 @@ pub(crate) struct Needs {
     pub(crate) volume: VolumeKind,
     /// The library that moves wall clocks.
     pub(crate) faketime: Option<PathBuf>,
-    /// When checkpoints are made.
-    pub(crate) raft: Raft,
+    /// When checkpoints are made. `None`: as by default.
+    pub(crate) raft: Option<Raft>,
 }
 
 impl Needs {
@@ -110,13 +106,17 @@ impl Needs {
         Self {
             volume: if has(FaultClass::Power) {
                 VolumeKind::Disk
-            } else if has(FaultClass::Disk) {
+            } else if has(FaultClass::Disk) || has(FaultClass::SlowFollower) {
                 VolumeKind::Memory
             } else {
                 VolumeKind::Shared
             },
             faketime: if has(FaultClass::Clock) { wall::library() } else { None },
-            raft: if has(FaultClass::Compact) { Raft::ALWAYS } else { Raft::OFTEN },
+            raft: if has(FaultClass::Compact) {
+                Some(Raft::ALWAYS)
+            } else {
+                (!has(FaultClass::SlowFollower)).then_some(Raft::OFTEN)
+            },
         }
     }
 }

@@ -12,7 +12,7 @@ use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    cpu, hold,
+    cpu, hold, replication,
     schedule::{Effect, Injection},
     world::{LOOK_EVERY, Span, World},
 };
@@ -110,6 +110,13 @@ impl Fault {
                 hold::run(&self.world, &self.span, self.hosts(), *stall, *seed).await
             }
             Effect::Limit(kbit) => self.limit(*kbit).await,
+            Effect::LoseLarge => {
+                replication::lose_large_packets(&self.world, self.id, &self.span, self.node()?)
+                    .await
+            }
+            Effect::FallBehind => {
+                replication::slow_follower(&self.world, &self.span, self.node()?).await
+            }
             Effect::Links { filter, down } => self.filter(filter, down).await,
             Effect::Lookups { lookups, down_for } => self.lookups(*lookups, *down_for).await,
             Effect::Starve { restarted } => {
@@ -124,6 +131,10 @@ impl Fault {
 
     fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.world.cluster.on(self.hosts())
+    }
+
+    fn node(&self) -> anyhow::Result<&Node> {
+        self.nodes().next().context("the fault hits no member")
     }
 
     async fn disturb(&self, what: Disturbance) -> anyhow::Result<()> {

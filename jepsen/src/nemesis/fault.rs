@@ -8,24 +8,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An enumeration of names: a list of all, and each as it is written.
-macro_rules! names {
-    ($(#[$about:meta])* $type:ident { $($(#[$doc:meta])+ $variant:ident = $name:literal,)+ }) => {
-        $(#[$about])*
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        pub(crate) enum $type { $($(#[$doc])+ #[serde(rename = $name)] $variant,)+ }
-
-        impl $type {
-            /// All of them; those that hit the leader first.
-            pub(crate) const ALL: &[Self] = &[$(Self::$variant),+];
-
-            /// As it is written.
-            pub(crate) const fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name),+ }
-            }
-        }
-    };
-}
+pub(crate) use super::kinds::{
+    Barrier, Change, Lag, Motion, Order, Outage, Rate, Reach, Shape, Stall, Starvation, Storm,
+    Stress, Target,
+};
 
 /// A class of faults, as the command line names them.
 #[derive(
@@ -76,7 +62,11 @@ pub(crate) enum FaultClass {
     Dns,
     /// Coordinators get 3% of a core each, also across restarts.
     Cpu,
-    /// All that this machine can do except dns and cpu, several at once.
+    /// One coordinator's large packets are lost, while small ones pass.
+    Mtu,
+    /// One follower's link is too slow for the writes, under default settings.
+    SlowFollower,
+    /// All that this machine can do except dns, cpu, mtu and slow_follower, several at once.
     Mixed,
 }
 
@@ -126,196 +116,10 @@ pub(crate) enum FaultKind {
     Dns(Outage),
     /// CPU is scarce.
     Cpu(Starvation),
-}
-
-names! {
-    /// What happens to name lookups.
-    Outage {
-        /// They fail with SERVFAIL, and the leader is killed.
-        Fail = "fail",
-        /// They take 1 to 2 s, and any one member is restarted.
-        Slow = "slow",
-        /// They get no response, and the leader is killed.
-        Hang = "hang",
-        /// They fail with NXDOMAIN, and the leader is killed.
-        Missing = "missing",
-    }
-}
-
-names! {
-    /// What happens while all coordinators are short of CPU.
-    Starvation {
-        /// All are killed and restarted.
-        RestartAll = "restart_all",
-        /// The leader is killed and restarted.
-        RestartLeader = "restart_leader",
-        /// The workload continues.
-        Loaded = "loaded",
-    }
-}
-
-names! {
-    /// Which connections are held, and under which load.
-    Stall {
-        /// The leader's, while the workload is suspended.
-        LeaderLight = "leader_light",
-        /// The leader's, under the workload.
-        LeaderHeavy = "leader_heavy",
-        /// A random half of all, under either load.
-        Random = "random",
-    }
-}
-
-names! {
-    /// Who can reach whom.
-    Reach {
-        /// Arbitrary, but the leader runs and reaches no quorum.
-        LeaderPartial = "leader_partial",
-        /// No connection to the leader's peer port works; its own connections do.
-        LeaderInbound = "leader_inbound",
-        /// One member's peer port accepts no new connections.
-        NewInbound = "new_inbound",
-        /// Arbitrary outside of one majority; members may be down.
-        Random = "random",
-    }
-}
-
-names! {
-    /// How the network is cut.
-    Shape {
-        /// The leader with too few others against the rest.
-        LeaderMinority = "leader_minority",
-        /// Two groups as equal as they can be.
-        Half = "half",
-        /// Every coordinator sees a majority, each another one.
-        MajorityRing = "majority_ring",
-        /// One coordinator's messages get lost in one direction.
-        OneWay = "one_way",
-        /// One coordinator sees no other, but its clients still see it.
-        Isolated = "isolated",
-        /// Two groups that only one coordinator joins.
-        Bridge = "bridge",
-        /// One coordinator sees nobody, clients included.
-        Unplugged = "unplugged",
-    }
-}
-
-names! {
-    /// Who is hit.
-    Target {
-        /// The leader.
-        Leader = "leader",
-        /// Any one.
-        One = "one",
-        /// A majority.
-        Majority = "majority",
-        /// All at once.
-        All = "all",
-    }
-}
-
-names! {
-    /// How many packets get lost.
-    Rate {
-        /// Many: 30 % on the links of the leader.
-        Leader30 = "leader_30",
-        /// Few: 5 % on all links.
-        All5 = "all_5",
-        /// Many: 20 % on all links.
-        All20 = "all_20",
-        /// Most: 60 % on half of all ways, drawn one by one.
-        Some60 = "some_60",
-    }
-}
-
-names! {
-    /// How late packets are.
-    Lag {
-        /// The leader's, by 100 ms.
-        Leader = "leader_100ms",
-        /// Everybody's, by 30 ms.
-        All = "all_30ms",
-        /// Everybody's, by 50 ms give or take 50, so that they overtake each other.
-        Jitter = "jitter",
-    }
-}
-
-names! {
-    /// How a wall clock moves.
-    Motion {
-        /// The leader's jumps by up to an hour.
-        LeaderStep = "leader_step",
-        /// Some jump forward by up to a day.
-        Forward = "forward",
-        /// Some jump back by up to a day.
-        Back = "back",
-        /// Some jump to and fro, several times a second.
-        Strobe = "strobe",
-    }
-}
-
-names! {
-    /// What happens to barriers (fsync, fdatasync).
-    Barrier {
-        /// The leader's take some 300 ms.
-        SlowLeader = "slow_leader",
-        /// The leader's fail.
-        FailLeader = "fail_leader",
-        /// A majority's take some 100 ms.
-        SlowMajority = "slow_majority",
-        /// One coordinator's fail.
-        FailOne = "fail_one",
-        /// A majority's fail.
-        FailMajority = "fail_majority",
-    }
-}
-
-names! {
-    /// Who is restarted after whom.
-    Order {
-        /// Whoever leads, again and again, as often as there are coordinators.
-        Leaders = "leaders",
-        /// Everybody once, in an order drawn by lot.
-        Rolling = "rolling",
-    }
-}
-
-names! {
-    /// How the membership changes; it changes back when the fault is over.
-    Change {
-        /// The leader's place is taken by a coordinator on a spare host.
-        ReplaceLeader = "replace_leader",
-        /// A coordinator on a spare host joins, learns and is promoted.
-        Grow = "grow",
-        /// One coordinator is removed, and comes back empty under a new id.
-        Shrink = "shrink",
-        /// One coordinator's place is taken by one on a spare host.
-        Replace = "replace",
-    }
-}
-
-names! {
-    /// How leadership moves.
-    Storm {
-        /// To whomever the lot falls on, some five times a second.
-        Random = "random",
-        /// To and fro between two.
-        PingPong = "ping_pong",
-    }
-}
-
-names! {
-    /// What meets the checkpoints and purges that come all the time.
-    Stress {
-        /// The leader is paused and must be brought up from a checkpoint.
-        LagLeader = "lag_leader",
-        /// One coordinator is paused and must be brought up from a checkpoint.
-        LagOne = "lag_one",
-        /// One coordinator is killed and started at once, several times.
-        KillOne = "kill_one",
-        /// All are killed and started at once, several times.
-        KillAll = "kill_all",
-    }
+    /// Large packets are lost.
+    Mtu(Target),
+    /// A follower falls behind.
+    SlowFollower(Target),
 }
 
 /// How many of the classes a mixed run must have met to be one.
@@ -323,7 +127,7 @@ const MIXED_MIN: usize = 3;
 
 impl FaultClass {
     /// All classes.
-    pub(crate) const ALL: [Self; 22] = [
+    pub(crate) const ALL: [Self; 24] = [
         Self::None,
         Self::Partition,
         Self::Kill,
@@ -345,6 +149,8 @@ impl FaultClass {
         Self::HungDisk,
         Self::Dns,
         Self::Cpu,
+        Self::Mtu,
+        Self::SlowFollower,
         Self::Mixed,
     ];
 
@@ -375,6 +181,8 @@ impl FaultClass {
             Self::HungDisk => "hung_disk",
             Self::Dns => "dns",
             Self::Cpu => "cpu",
+            Self::Mtu => "mtu",
+            Self::SlowFollower => "slow_follower",
             Self::Mixed => "mixed",
         }
     }
@@ -403,7 +211,9 @@ impl FaultClass {
             Self::HungDisk => "fsync hangs on one coordinator (strace)",
             Self::Dns => "name lookups fail, hang or are slow, while a coordinator restarts",
             Self::Cpu => "coordinators get 3% of a core each, with TLS and restarts",
-            Self::Mixed => "all that this machine can do except dns and cpu, several at once",
+            Self::Mtu => "one coordinator's large packets are lost, under large writes (nftables)",
+            Self::SlowFollower => "a follower's link is too slow for the writes (tc)",
+            Self::Mixed => "several at once, except dns, cpu, mtu and slow_follower",
         }
     }
 
@@ -440,6 +250,8 @@ impl FaultClass {
             Self::HungDisk => all(&[Target::Leader, Target::One], FaultKind::HungDisk),
             Self::Dns => all(Outage::ALL, FaultKind::Dns),
             Self::Cpu => all(Starvation::ALL, FaultKind::Cpu),
+            Self::Mtu => all(&[Target::Leader, Target::One], FaultKind::Mtu),
+            Self::SlowFollower => vec![FaultKind::SlowFollower(Target::One)],
         }
     }
 
@@ -458,12 +270,13 @@ impl FaultClass {
     pub(crate) fn leader_changes(self, seconds: u64) -> u64 {
         match self {
             Self::None | Self::Loss | Self::Delay | Self::Clock | Self::Bandwidth => 0,
+            Self::SlowFollower => 0,
             // The followers can commit without the leader's disk, so it may keep the lead and serve.
             Self::HungDisk => 0,
             // A leader can outlast the fault on its reserve.
             Self::Disk => 0,
             // Not every kind is sure to hit the leader.
-            Self::Membership | Self::Compact | Self::Links | Self::Dns => 1,
+            Self::Membership | Self::Compact | Self::Links | Self::Dns | Self::Mtu => 1,
             // A leader that restarts immediately can resume its term.
             Self::Cpu => 0,
             _ => (seconds / 30).max(1),
@@ -474,6 +287,16 @@ impl FaultClass {
     pub(crate) const fn takes_long(self) -> bool {
         matches!(self, Self::Disk | Self::SlowDisk | Self::Restart | Self::Membership | Self::Power)
             || matches!(self, Self::Hold | Self::Links | Self::HungDisk | Self::Dns | Self::Cpu)
+            || matches!(self, Self::Mtu | Self::SlowFollower)
+    }
+
+    /// Whether a mixed run includes it. What the others require of the cluster would not be fair
+    /// under further faults.
+    pub(crate) const fn mixes(self) -> bool {
+        !matches!(
+            self,
+            Self::None | Self::Mixed | Self::Dns | Self::Cpu | Self::Mtu | Self::SlowFollower
+        )
     }
 
     /// Whether its faults must not meet this class's: at most one at a time does something to the
@@ -531,6 +354,8 @@ impl FaultKind {
             Self::HungDisk(_) => FaultClass::HungDisk,
             Self::Dns(_) => FaultClass::Dns,
             Self::Cpu(_) => FaultClass::Cpu,
+            Self::Mtu(_) => FaultClass::Mtu,
+            Self::SlowFollower(_) => FaultClass::SlowFollower,
         }
     }
 
@@ -544,6 +369,8 @@ impl FaultKind {
             | Self::Power(target)
             | Self::Bandwidth(target)
             | Self::HungDisk(target)
+            | Self::Mtu(target)
+            | Self::SlowFollower(target)
             | Self::Wipe(target) => target.name(),
             Self::Hold(stall) => stall.name(),
             Self::Links(reach) => reach.name(),

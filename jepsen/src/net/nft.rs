@@ -18,6 +18,9 @@ use crate::history::FaultId;
 /// Of a hundred packets so many can be lost: each has a set of its own.
 pub(crate) const PERCENTS: [u8; 4] = [5, 20, 30, 60];
 
+/// The largest packet that passes a link with a wrong MTU.
+const MTU_BYTES: u32 = 1_400;
+
 /// The three places where packets pass a bridge: between two of its ports, from a port to the
 /// harness, from the harness to a port.
 const PLACES: [(&str, &str); 3] =
@@ -37,6 +40,8 @@ pub(crate) enum Disturbance {
     Cut(CutSet),
     /// On these ways so many of a hundred packets get lost; one of [`PERCENTS`].
     Lose(CutSet, u8),
+    /// On these ways, packets above [`MTU_BYTES`] are lost, without an ICMP error.
+    LoseLarge(CutSet),
     /// Some ways are cut, and some peer connections blocked.
     Filter(Filter),
 }
@@ -90,6 +95,8 @@ fn table() -> String {
         sets.push_str(&set(name.to_owned()));
         rules.push_str(&rule(name.to_owned(), format!("{to_peer}{flags}")));
     }
+    sets.push_str(&set("mtu".to_owned()));
+    rules.push_str(&rule("mtu".to_owned(), format!(" meta length > {MTU_BYTES}")));
     for percent in PERCENTS {
         sets.push_str(&set(format!("lose{percent}")));
         let lot = format!(" numgen random mod 100 < {percent}");
@@ -109,7 +116,7 @@ fn table() -> String {
 fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
     let cuts = faults.values().filter_map(|fault| match fault {
         Disturbance::Cut(ways) | Disturbance::Filter(Filter { packets: ways, .. }) => Some(ways),
-        Disturbance::Lose(..) => None,
+        Disturbance::Lose(..) | Disturbance::LoseLarge(_) => None,
     });
     let mut text = replace("cut", cuts);
     let filters = faults.values().filter_map(|fault| match fault {
@@ -118,6 +125,11 @@ fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
     });
     text.push_str(&replace("blocked", filters.clone().map(|it| &it.connections)));
     text.push_str(&replace("blocked_new", filters.map(|it| &it.new_connections)));
+    let narrow = faults.values().filter_map(|fault| match fault {
+        Disturbance::LoseLarge(ways) => Some(ways),
+        _ => None,
+    });
+    text.push_str(&replace("mtu", narrow));
     for percent in PERCENTS {
         let ways = faults.values().filter_map(|fault| match fault {
             Disturbance::Lose(ways, of) if *of == percent => Some(ways),
@@ -150,6 +162,7 @@ mod tests {
 
     const EMPTY: &str = "flush set bridge quorate cut\n\
         flush set bridge quorate blocked\nflush set bridge quorate blocked_new\n\
+        flush set bridge quorate mtu\n\
         flush set bridge quorate lose5\nflush set bridge quorate lose20\n\
         flush set bridge quorate lose30\nflush set bridge quorate lose60\n";
 

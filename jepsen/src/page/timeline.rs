@@ -207,6 +207,8 @@ pub(crate) fn fault_class(class: &str) -> Class {
         "hung_disk" => "f-hung_disk",
         "dns" => "f-dns",
         "cpu" => "f-cpu",
+        "mtu" => "f-mtu",
+        "slow_follower" => "f-slow_follower",
         _ => "f-other",
     }
 }

@@ -75,6 +75,7 @@ impl ProgramArgs {
         match class {
             FaultClass::None | FaultClass::Mixed | FaultClass::Loss | FaultClass::Delay => true,
             FaultClass::Wipe | FaultClass::Cpu | FaultClass::Dns | FaultClass::Membership => false,
+            FaultClass::SlowFollower => false,
             _ => !self.embedded || class.on_worker().is_some(),
         }
     }

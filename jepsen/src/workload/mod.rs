@@ -172,6 +172,8 @@ impl Workload {
             (_, FaultClass::None | FaultClass::Mixed | FaultClass::Hold | FaultClass::HungDisk) => {
                 true
             }
+            // Its writes would fill the streams and backups of other workloads.
+            (_, FaultClass::SlowFollower) => self == Self::Register,
             (Self::Shards, _) => FaultClass::OF_SERVICE.contains(&class),
             _ => class != FaultClass::Wipe,
         }

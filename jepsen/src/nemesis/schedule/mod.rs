@@ -107,6 +107,10 @@ pub(crate) enum Effect {
     },
     /// Their links carry this many kbit/s in each direction.
     Limit(u32),
+    /// Its large packets to other members are lost.
+    LoseLarge,
+    /// It falls behind on a slow link, and must then catch up.
+    FallBehind,
     /// Peer traffic is filtered while some members are down.
     Links {
         /// What is dropped.
@@ -187,6 +191,9 @@ const LONG_FAULT_MS: Range<u64> = 15_000..17_000;
 
 /// Longer than the bound of the liveness check.
 const LIVENESS_FAULT_MS: Range<u64> = 12_000..13_000;
+
+/// Longer than that bound and the detection of a stalled leader together.
+const MTU_FAULT_MS: Range<u64> = 22_000..24_000;
 
 /// Several rounds of holds.
 const HOLD_FAULT_MS: Range<u64> = 6_000..8_000;
@@ -273,6 +280,7 @@ impl Schedule {
             _ if is_long => LONG_FAULT_MS,
             FaultClass::Links | FaultClass::HungDisk | FaultClass::Dns => LIVENESS_FAULT_MS,
             FaultClass::Hold => HOLD_FAULT_MS,
+            FaultClass::Mtu => MTU_FAULT_MS,
             _ => self.pace.fault_ms.clone(),
         };
         let stays = Duration::from_millis(self.rng.random_range(stays_ms)).max(at_least);
@@ -313,6 +321,8 @@ impl Schedule {
                 (effect, self.nodes.clone(), Some("in rounds".to_owned()))
             }
             FaultKind::Bandwidth(target) => self.bandwidth(target, leader),
+            FaultKind::Mtu(target) => (Effect::LoseLarge, self.pick(target, leader), None),
+            FaultKind::SlowFollower(_) => (Effect::FallBehind, self.pick_follower(leader), None),
             FaultKind::Links(reach) => {
                 let leader = self.pick(Target::Leader, leader)[0];
                 let (filter, down, detail) = links::draw(reach, &self.nodes, leader, &mut self.rng);
@@ -527,6 +537,12 @@ impl Schedule {
             deck.dealt = true;
         }
         deck.cards.pop_front()
+    }
+
+    fn pick_follower(&mut self, leader: Option<MemberId>) -> Vec<MemberId> {
+        let mut nodes = self.nodes.clone();
+        nodes.shuffle(&mut self.rng);
+        nodes.into_iter().filter(|node| Some(*node) != leader).take(1).collect()
     }
 
     fn pick(&mut self, target: Target, leader: Option<MemberId>) -> Vec<MemberId> {
