@@ -3,12 +3,7 @@
 //! Invariants: a post gets 2xx only after the source's runner has taken it, so nothing accepted waits in a queue here.
 //! Bodies are bounded in size and in the time that they may take to arrive; large ones also share a memory budget.
 
-use std::{
-    net::SocketAddr,
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     Router,
