@@ -211,11 +211,16 @@ async fn ext4_volumes_that_fill_together_are_emptied_by_deletes() -> Result<()> 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<()> {
     let Some(mut rig) = Rig::start(Volume::mount, &["256m"; 3]).await? else { return Ok(()) };
-    for number in 0..120 {
+    // So much that the reserve cannot also hold a whole checkpoint.
+    for number in 0..200 {
         ensure!(rig.put(&format!("k/{number:04}"), number).await?.is_none());
     }
+    // A member may exit if the disk fills in the middle of a write to its log.
+    for id in rig.cluster.ids() {
+        rig.cluster.wait_caught_up(id).await?;
+    }
     let foreign = rig.volumes.iter().map(Volume::fill).collect::<Result<Vec<_>>>()?;
-    let count = rig.fill(120).await?;
+    let count = rig.fill(200).await?;
     for number in 0..300 {
         rig.put("k/0000", 0).await?;
         rig.put("more", number).await?;
@@ -231,6 +236,39 @@ async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<
     rig.cluster.wait_healthy().await?;
     foreign.iter().try_for_each(fs::remove_file)?;
     rig.until_writes_resume().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_restarts_after_another_program_has_taken_all_that_it_freed() -> Result<()> {
+    let Some(mut rig) = Rig::start(Volume::mount, &["256m"]).await? else { return Ok(()) };
+    for number in 0..40 {
+        ensure!(rig.put(&format!("k/{number:04}"), number).await?.is_none());
+    }
+
+    // Small overwrites are never refused, and every 64th makes the member free some of its reserve.
+    // In the end it may wait or exit.
+    let coordinator = rig.cluster.coordinator(MemberId(1));
+    for _ in 0..1_000 {
+        if coordinator.put("small", b"value").await.is_err() {
+            break;
+        }
+        rig.volumes[0].fill()?;
+    }
+
+    rig.cluster.kill_all()?;
+    rig.volumes[0].fill()?;
+    rig.spawn_all()?;
+    rig.ensure_kept(40).await?;
+    rig.run("kv delete --prefix k/")?;
+
+    // A start must not leave the reserve to the other program either.
+    for _ in 0..3 {
+        rig.cluster.kill_all()?;
+        rig.volumes[0].fill()?;
+        rig.spawn_all()?;
+        ensure!(rig.get("small").await?.is_some());
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

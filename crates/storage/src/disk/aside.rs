@@ -25,6 +25,7 @@ use super::{
     CHECKPOINTS, STATE,
     locked::{COPIES, lock_all, remove},
     log_first,
+    reserve::Reserve,
     sled::{if_found, sync_dir, sync_with_parent, with_path_context},
 };
 use crate::error::OpenError;
@@ -76,6 +77,7 @@ impl DataDir {
         })?;
         let locked = Self { dir: dir.to_owned(), _locks: lock(dir)?.unwrap_or_default() };
         finish_replacement(dir)?;
+        Reserve::discard(dir)?;
         locked.check_access()?;
         Ok(locked)
     }

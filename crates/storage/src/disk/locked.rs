@@ -44,7 +44,7 @@ pub(super) struct LockedDirectory {
 }
 
 impl LockedDirectory {
-    /// Waits for the lock, and removes the reserve file and the copies that a crash left.
+    /// Waits for the lock, and removes the copies that a crash left.
     pub(super) fn open(
         dir: &Path,
         engine: Arc<Engine>,
@@ -60,8 +60,7 @@ impl LockedDirectory {
             thread::sleep(LOCK_RETRY);
         }
         super::aside::finish_replacement(dir)?;
-        remove(&dir.join(COPIES))?;
-        space.open();
+        space.open()?;
         Ok(Self {
             dir: dir.to_owned(),
             engine,
@@ -106,7 +105,9 @@ impl Directory for LockedDirectory {
         });
         if let Err(error) = written {
             let is_full = error.kind() == io::ErrorKind::StorageFull;
-            return remove(&new).and(Err(if is_full { self.space.no_space() } else { error }));
+            remove(&new)?;
+            self.space.note_removal();
+            return Err(if is_full { self.space.no_space() } else { error });
         }
         fs::rename(&new, &path)?;
         sync_dir(folder)?;
@@ -154,9 +155,11 @@ impl Directory for LockedDirectory {
         let path = self.dir.join(COPIES).join(format!("{name}-{number}"));
         let role = Role::Copy { original: original.clone() };
         let bytes = with_path_context(&original, || fs::metadata(original.join("db")))?.len();
-        self.space.release_reserve(bytes);
-        let copied = copy(&original, &path).map_err(OpenError::Io);
-        let error = match copied.and_then(|()| self.engine.open(&path, role)) {
+        let opened = self.space.lend(bytes, || {
+            let copied = copy(&original, &path).map_err(OpenError::Io);
+            copied.and_then(|()| self.engine.open(&path, role))
+        });
+        let error = match opened {
             Ok(database) => return Ok(Arc::new(database)),
             Err(error) => error,
         };
@@ -175,8 +178,16 @@ impl Directory for LockedDirectory {
     }
 
     fn close(&self) {
-        self.space.close();
-        self.lock.write().take();
+        let mut lock = self.lock.write();
+        if let Some(_file) = lock.take() {
+            self.space.close();
+        }
+    }
+}
+
+impl Drop for LockedDirectory {
+    fn drop(&mut self) {
+        self.close();
     }
 }
 

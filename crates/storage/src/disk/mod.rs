@@ -11,6 +11,7 @@ mod locked;
 mod memory;
 mod opener;
 mod panics;
+mod reserve;
 mod sled;
 mod small_files;
 mod space;

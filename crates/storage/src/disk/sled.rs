@@ -107,7 +107,7 @@ impl SledDisk {
     fn using_reserve(&self, bytes: &[u8], write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         match write() {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                self.space.release_reserve(bytes.len() as u64);
+                self.space.release_exactly(bytes.len() as u64);
                 write()
             }
             written => written,

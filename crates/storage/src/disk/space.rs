@@ -3,14 +3,14 @@
 //! | free space plus the reserve file is below | effect |
 //! | --- | --- |
 //! | two floors and the next checkpoint | space is short: the log slows down |
-//! | the floor and the margin that stays outside the reserve file | a follower accepts no large entries that are committed without it |
-//! | half the floor | the log and checkpoints wait |
+//! | the protected space and the margin | a follower accepts no large entries that are committed without it |
+//! | the protected space | the log and checkpoints wait |
 //!
-//! The floor is the space that a start needs: a copy of the largest log database. The reserve file
-//! holds twice the floor, so that another program cannot take that space. It shrinks just before
-//! each write that would not fit otherwise.
+//! The floor is the most that a start can need: a copy of a full log database. The protected space
+//! is the floor, plus a margin for deleting data after that start. The reserve file holds twice as
+//! much, and gives up its upper half to writes that would not fit otherwise.
 //!
-//! Invariant: the file is touched only while the directory is locked. Must not know about other members.
+//! Must not know about other members.
 
 use std::{
     fs, io,
@@ -22,19 +22,22 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_core::{State, internal::store_quota};
-use quorate_platform::{allocate, disk_space, private};
+use quorate_platform::disk_space;
 use tokio::time::{Instant, sleep};
 
-use super::{CHECKPOINTS, STATE, locked::COPIES, log_first, sled::JOURNAL};
+use super::{CHECKPOINTS, LOG, STATE, locked::COPIES, log_first, reserve::Reserve, sled::JOURNAL};
 
 const MIB: u64 = 1 << 20;
-/// Name of the reserve file. It is among the temporary copies, so every start frees it, even with
-/// an older release.
-const RESERVE: &str = "reserve";
 /// Above this much spare space, no reserve file is allocated.
 const PLENTY_BYTES: u64 = 4 << 30;
 /// Headroom kept free in addition to each write, since sled writes whole segments.
 const MARGIN_BYTES: u64 = 10 * MIB;
+/// The same for a copy of any database but the first, which alone has large segments.
+const SMALL_MARGIN_BYTES: u64 = 4 * MIB;
+/// Headroom for the metadata of a file that sled does not write.
+const METADATA_BYTES: u64 = 64 << 10;
+/// The size of the reserve file on a large disk.
+const RESERVE_BYTES_MAX: u64 = 4 * (JOURNAL_BYTES_MAX + MARGIN_BYTES);
 /// The journal grows to at most the budget divided by this.
 const DISK_PER_JOURNAL_BYTE: u64 = 32;
 const JOURNAL_BYTES_MAX: u64 = 32 * MIB;
@@ -42,7 +45,7 @@ const JOURNAL_BYTES_MAX: u64 = 32 * MIB;
 const DISK_PER_LOG_BYTE: u64 = 16;
 /// An entry of up to this size may be a delete, or keep a session alive.
 const SMALL_BYTES_MAX: u64 = 4 << 10;
-/// While space is short, the log grows at a rate that would use up the space above the floor in this time.
+/// While space is short, the log grows at a rate that would use up the unprotected space in this time.
 const DRAIN_TIME: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -55,8 +58,11 @@ pub struct Space {
     reserve: Mutex<Option<Reserve>>,
     /// The free space plus the reserve file, in bytes.
     available: AtomicU64,
+    /// The most that a measurement has found available.
+    peak: AtomicU64,
     budget: AtomicU64,
     floor: AtomicU64,
+    protected: AtomicU64,
     /// An upper bound of the next checkpoint's size, and how much of it is written.
     state_bytes: AtomicU64,
     drafted: AtomicU64,
@@ -65,16 +71,6 @@ pub struct Space {
     is_dispensable: AtomicBool,
     /// While space is short, no entry is admitted before this time.
     paused_until: Mutex<Option<Instant>>,
-}
-
-#[derive(Debug, Default)]
-struct Reserve {
-    bytes: u64,
-    /// The largest amount that a write has requested since the last measurement. Refilling the
-    /// reserve leaves this much free.
-    promised: u64,
-    /// The size to which the file is refilled.
-    wanted: u64,
 }
 
 /// The result of [`Space::maintain`].
@@ -113,8 +109,10 @@ impl Space {
             dir,
             reserve: Mutex::default(),
             available: u64::MAX.into(),
+            peak: 0.into(),
             budget: u64::MAX.into(),
             floor: 0.into(),
+            protected: 0.into(),
             state_bytes: 0.into(),
             drafted: 0.into(),
             is_blocked: false.into(),
@@ -136,21 +134,27 @@ impl Space {
         let measurement = self.measure()?;
         let mut reserve = self.reserve.lock();
         let reserve = reserve.as_mut().ok_or_else(super::closed)?;
-        reserve.wanted = if measurement.is_plenty { 0 } else { 2 * self.floor.load(Relaxed) };
-        self.refill(reserve)?;
+
+        // The floor falls when another program takes space. That must not hand it the reserve too.
+        let earlier = reserve.wanted.min(RESERVE_BYTES_MAX);
+        let wanted = earlier.max(2 * (self.floor.load(Relaxed) + MARGIN_BYTES));
+        reserve.wanted = if measurement.is_plenty { 0 } else { wanted };
+        reserve.protected = self.protected.load(Relaxed);
+
+        reserve.shrink(u64::MAX, reserve.wanted)?;
+        self.refill(reserve);
         reserve.promised = 0;
         Ok(measurement)
     }
 
-    fn refill(&self, reserve: &mut Reserve) -> io::Result<()> {
-        let spare = self.refresh(reserve)?.saturating_sub(reserve.promised.max(MARGIN_BYTES));
-        let bytes = (reserve.bytes + spare).min(reserve.wanted);
-        if bytes >= reserve.bytes + MIB
-            && let Err(error) = self.resize(reserve, bytes)
-        {
+    fn refill(&self, reserve: &mut Reserve) {
+        self.grow(reserve, reserve.promised.max(MARGIN_BYTES));
+    }
+
+    fn grow(&self, reserve: &mut Reserve, headroom: u64) {
+        if let Err(error) = self.refresh(reserve).and_then(|free| reserve.grow(free, headroom)) {
             tracing::debug!(%error, "cannot allocate the reserve file");
         }
-        Ok(())
     }
 
     /// Returns whether the log must shrink, so that the next checkpoint and the next start fit.
@@ -190,8 +194,7 @@ impl Space {
         if bytes <= SMALL_BYTES_MAX || !is_committed {
             return self.try_pace(bytes, 2 * bytes, now);
         }
-        // Another program can take the margin, so the reserve file alone must hold the floor.
-        let above = self.floor.load(Relaxed) / 2 + MARGIN_BYTES + 2 * bytes;
+        let above = MARGIN_BYTES + 2 * bytes;
         // A member that the quorum does not need saves its space for the checkpoint that it will be
         // sent.
         !self.is_dispensable.load(Relaxed) && self.try_pace(bytes, above, now)
@@ -200,7 +203,7 @@ impl Space {
     /// Admits an entry if the pause after the previous one is over and more than `above` bytes are
     /// spare.
     fn try_pace(&self, bytes: u64, above: u64, now: Instant) -> bool {
-        let spare = self.available.load(Relaxed).saturating_sub(self.floor.load(Relaxed) / 2);
+        let spare = self.spare();
         let mut paused_until = self.paused_until.lock();
         if spare <= above || paused_until.is_some_and(|until| now < until) {
             return false;
@@ -236,45 +239,79 @@ impl Space {
 
     /// Fails if `bytes` of checkpoint data would leave too little space for the log.
     pub(crate) fn check_fits(&self, bytes: u64) -> io::Result<()> {
-        let is_too_large = self.available.load(Relaxed) < bytes + self.floor.load(Relaxed) / 2;
-        if is_too_large { Err(self.no_space()) } else { Ok(()) }
+        if self.spare() < bytes + MIB { Err(self.no_space()) } else { Ok(()) }
     }
 
     pub(super) fn no_space(&self) -> io::Error {
-        io::Error::new(io::ErrorKind::StorageFull, NoSpace(self.available.load(Relaxed)))
+        io::Error::new(io::ErrorKind::StorageFull, NoSpace(self.spare()))
     }
 
-    /// Shrinks the reserve file enough for a write of `bytes`. If that fails, the write itself
-    /// reports the error. Blocks.
+    /// Frees unprotected space for a write of `bytes`, and for what sled has buffered. If that is
+    /// not enough, the write itself reports the error. Blocks.
     pub(crate) fn release_reserve(&self, bytes: u64) {
-        let Some(reserve) = &mut *self.reserve.lock() else { return };
-        let wanted = bytes + MARGIN_BYTES;
-        reserve.promised = reserve.promised.max(wanted);
-        let made = self.refresh(reserve).and_then(|free| match wanted.saturating_sub(free) {
-            missing if missing == 0 || reserve.bytes == 0 => Ok(()),
-            missing => self.resize(reserve, reserve.bytes.saturating_sub(missing)),
-        });
-        if let Err(error) = made {
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            self.make_free(reserve, bytes + MARGIN_BYTES, reserve.protected);
+        }
+    }
+
+    /// Like [`Self::release_reserve`], without the margin, which another program could take each time.
+    pub(super) fn release_exactly(&self, bytes: u64) {
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            self.make_free(reserve, bytes + METADATA_BYTES, reserve.protected);
+        }
+    }
+
+    /// Runs `copy`, which copies a database of `bytes`. It may use protected space, because a start
+    /// removes all copies. Blocks.
+    pub(super) fn lend<T>(&self, bytes: u64, copy: impl FnOnce() -> T) -> T {
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            reserve.loans += 1;
+            self.make_free(reserve, bytes + MARGIN_BYTES, 0);
+        }
+        let copied = copy();
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            reserve.loans -= 1;
+            self.refill(reserve);
+        }
+        copied
+    }
+
+    fn make_free(&self, reserve: &mut Reserve, bytes: u64, reserve_bytes_min: u64) {
+        reserve.promised = reserve.promised.max(bytes);
+        let missing = self.refresh(reserve).map(|free| bytes.saturating_sub(free));
+        if let Err(error) = missing.and_then(|missing| reserve.shrink(missing, reserve_bytes_min)) {
             tracing::warn!(%error, "cannot free the reserve file");
         }
     }
 
     /// Refills the reserve file with the space of removed files, before another program takes it. Blocks.
     pub(super) fn note_removal(&self) {
-        // Errors are left for the next measurement to report.
-        drop(self.reserve.lock().as_mut().map(|reserve| self.refill(reserve)));
-    }
-
-    /// Starts tracking the directory, which must be locked and have no reserve file. Blocks.
-    pub(super) fn open(&self) {
-        *self.reserve.lock() = Some(Reserve::default());
-        if let Err(error) = self.measure() {
-            tracing::warn!(%error, "cannot measure the free disk space, so a full disk will stop this coordinator");
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            self.refill(reserve);
         }
     }
 
+    /// Starts tracking the directory, which must be locked. Blocks.
+    pub(super) fn open(&self) -> io::Result<()> {
+        *self.reserve.lock() = Some(Reserve::open(&self.dir)?);
+        // For the small files that a start writes.
+        self.release_exactly(MIB);
+        if let Err(error) = self.measure() {
+            tracing::warn!(%error, "cannot measure the free disk space, so a full disk will stop this coordinator");
+        }
+        Ok(())
+    }
+
+    /// Returns the margin, and what a failed start has borrowed, to the reserve file. Blocks.
     pub(super) fn close(&self) {
-        self.reserve.lock().take();
+        if let Some(mut reserve) = self.reserve.lock().take() {
+            self.grow(&mut reserve, METADATA_BYTES);
+        }
+    }
+
+    /// Returns the bytes that the log and checkpoints may use.
+    fn spare(&self) -> u64 {
+        self.available.load(Relaxed).saturating_sub(self.protected.load(Relaxed))
     }
 
     fn needed(&self) -> u64 {
@@ -283,7 +320,10 @@ impl Space {
     }
 
     fn measure(&self) -> io::Result<Measurement> {
-        let (mut own, mut log, mut largest) = (0, 0, 0);
+        let mut own = 0;
+        let mut log = 0;
+        let mut largest = 0;
+        let mut next_start = SMALL_MARGIN_BYTES;
         let device = fs::metadata(&self.dir)?.dev();
         // The directory may be a mount point that holds unrelated files.
         for entry in fs::read_dir(&self.dir)? {
@@ -293,17 +333,26 @@ impl Space {
                 JOURNAL | CHECKPOINTS | STATE | COPIES => own += bytes(),
                 name if log_first(name).is_some() => {
                     let bytes = bytes();
-                    (log, largest) = (log + bytes, largest.max(bytes));
+                    let margin = if name == LOG { MARGIN_BYTES } else { SMALL_MARGIN_BYTES };
+                    log += bytes;
+                    largest = largest.max(bytes);
+                    next_start = next_start.max(bytes + margin);
                 }
                 _ => {}
             }
         }
+
         let free = self.refresh(self.reserve.lock().as_ref().ok_or_else(super::closed)?)?;
         let budget_bytes = free.saturating_add(own + log);
         self.budget.store(budget_bytes, Relaxed);
-        let database = largest.max(2 * self.journal_bytes_max());
-        self.floor.store(database + MARGIN_BYTES, Relaxed);
+        let floor = largest.max(2 * self.journal_bytes_max()) + MARGIN_BYTES;
+        self.floor.store(floor, Relaxed);
+
+        // A member that has started on the protected space needs some of it to delete data.
         let available = self.available.load(Relaxed);
+        let peak = self.peak.fetch_max(available, Relaxed).max(available);
+        self.protected.store((peak / 2).clamp(next_start, floor + MARGIN_BYTES), Relaxed);
+
         Ok(Measurement {
             budget_bytes,
             is_exhausted: available.saturating_add(log) < self.needed()
@@ -317,24 +366,8 @@ impl Space {
         let space = disk_space(&self.dir)?;
         // Some network and FUSE file systems report no size.
         let free = if space.total_bytes == 0 { u64::MAX / 2 } else { space.writable_bytes };
-        self.available.store(free.saturating_add(reserve.bytes), Relaxed);
+        self.available.store(free.saturating_add(reserve.bytes()), Relaxed);
         Ok(free)
-    }
-
-    fn resize(&self, reserve: &mut Reserve, bytes: u64) -> io::Result<()> {
-        let folder = self.dir.join(COPIES);
-        private::create_dir_all(&folder)?;
-        let file = private::options().open(folder.join(RESERVE))?;
-        if bytes > reserve.bytes {
-            // A failure can leave a part allocated.
-            allocate(&file, bytes).inspect_err(|_| drop(file.set_len(reserve.bytes)))?;
-        } else {
-            file.set_len(bytes)?;
-            // A journaling file system reuses the blocks only after this.
-            file.sync_all()?;
-        }
-        reserve.bytes = bytes;
-        Ok(())
     }
 }
 
@@ -351,10 +384,14 @@ fn allocated(path: &Path, device: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// A floor of 20 MiB and a state of 50 MiB.
     fn with_available(mib: u64) -> Space {
-        let (floor, state_bytes) = ((20 * MIB).into(), (50 * MIB).into());
-        Space { available: (mib * MIB).into(), floor, state_bytes, ..Space::default() }
+        Space {
+            available: (mib * MIB).into(),
+            floor: (20 * MIB).into(),
+            protected: (30 * MIB).into(),
+            state_bytes: (50 * MIB).into(),
+            ..Space::default()
+        }
     }
 
     #[test]
@@ -364,15 +401,15 @@ mod tests {
         assert!(space.is_short());
         space.note_draft(10 * MIB);
         assert!(!space.is_short());
-        assert!(space.check_fits(70 * MIB).is_ok());
-        assert!(NoSpace::caused(&space.check_fits(71 * MIB).unwrap_err()));
+        assert!(space.check_fits(49 * MIB).is_ok());
+        assert!(NoSpace::caused(&space.check_fits(50 * MIB).unwrap_err()));
     }
 
     #[test]
     fn a_short_disk_slows_the_log_and_stops_large_entries_first() {
         let (space, now) = (with_available(70), Instant::now());
         assert!(space.try_admit(MIB, true, now) && !space.try_admit(1, true, now));
-        assert!(space.try_admit(MIB, true, now + Duration::from_secs(1)));
+        assert!(space.try_admit(MIB, true, now + Duration::from_secs(2)));
         let admits = |mib, is_dispensable| {
             [(MIB, true), (MIB, false), (100, true)].map(|(bytes, is_committed)| {
                 let space = with_available(mib);
@@ -380,9 +417,9 @@ mod tests {
                 space.try_admit(bytes, is_committed, now)
             })
         };
-        assert_eq!(admits(33, false), [true; 3]);
-        assert_eq!([admits(30, false), admits(70, true)], [[false, true, true]; 2]);
-        assert_eq!(admits(11, false), [false, false, true]);
-        assert_eq!(admits(10, false), [false; 3]);
+        assert_eq!(admits(43, false), [true; 3]);
+        assert_eq!([admits(40, false), admits(70, true)], [[false, true, true]; 2]);
+        assert_eq!(admits(31, false), [false, false, true]);
+        assert_eq!(admits(30, false), [false; 3]);
     }
 }
