@@ -221,7 +221,7 @@ impl<'a> Job<'a> {
 
     fn wait(&self, attempt: impl FnMut() -> Result<()>) -> Result<()> {
         let logs = || self.workers.values().map(|(_, worker)| worker.log()).collect::<String>();
-        // After repeated kills of its worker, a leader of 0.3.0 can hold a partition back for over a minute.
+        // After repeated kills of its worker, probation can hold a partition back for over a minute.
         ok_within(2 * DEADLINE, attempt).with_context(logs)
     }
 

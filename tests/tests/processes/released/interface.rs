@@ -3,7 +3,7 @@
 //!
 //! `interface.txt` has a line for each, made from the .proto files. Those of etcd's API begin with their package.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, field_descriptor_proto::Label,
@@ -20,7 +20,7 @@ pub(crate) const LIST: &str = "interface.txt";
 
 #[test]
 fn the_grpc_interface_stays() -> anyhow::Result<()> {
-    let today = today();
+    let today = of_tree(&root());
     for release in Release::ALL {
         let broken =
             release.items(LIST)?.into_iter().filter_map(|(name, was)| match today.get(&name) {
@@ -42,8 +42,8 @@ fn the_grpc_interface_stays() -> anyhow::Result<()> {
 }
 
 /// Every field, value and call by name, with what must not change.
-pub(crate) fn today() -> BTreeMap<String, String> {
-    let folder = root().join("proto");
+pub(crate) fn of_tree(root: &Path) -> BTreeMap<String, String> {
+    let folder = root.join("proto");
     let list = |name| std::fs::read_dir(folder.join(name)).expect("the interface is in proto/");
     let files = ["quorate/v1", "etcd"].into_iter().flat_map(list);
     let files = files.map(|entry| entry.expect("a readable folder").path());

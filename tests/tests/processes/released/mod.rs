@@ -8,6 +8,7 @@ mod answers;
 mod dated;
 mod exceptions;
 mod flags;
+mod holders;
 mod http;
 mod interface;
 mod job;
@@ -54,11 +55,12 @@ struct Release {
 
 impl Release {
     /// Oldest first.
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
         Self { commit: "380bb4d", level: 5, recorded_ms: 1_797_618_800_000 },
         Self { commit: "0006497", level: 7, recorded_ms: 1_798_192_600_000 },
         Self { commit: "d95f194", level: 8, recorded_ms: 1_798_321_600_000 },
         Self { commit: "69d5f38e", level: 9, recorded_ms: 1_798_622_880_000 },
+        Self { commit: "1f49dc37", level: 10, recorded_ms: 1_798_795_182_000 },
     ];
     /// The first release had neither `worker run` nor calls over HTTP.
     const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;
@@ -66,6 +68,8 @@ impl Release {
     const WITH_SEEDS: &[Self] = Self::ALL.split_at(2).1;
     /// 0.3.0 added keys with a time to live, ownership policies and deployments.
     const WITH_POLICIES: &[Self] = Self::ALL.split_at(3).1;
+    /// 0.4.0 added leases on named units, the status of partitions, links, standbys and resizes.
+    const WITH_HOLDERS: &[Self] = Self::ALL.split_at(4).1;
 
     fn is_version_0_1(self) -> bool {
         self.level < 8

@@ -1,13 +1,13 @@
-//! Records the last release of `Release::ALL`, from this source tree's protos and that release's binary:
+//! Records the last release of `Release::ALL`, from its protos in the git history and its binary:
 //!
 //! ```text
 //! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --test processes released:: -- --ignored
 //! ```
 //!
 //! The lists of commands keep their commands and get the answers of that binary. Afterwards, set the release's
-//! `recorded_ms` to the present time. docs/internals/testing.md has the steps for a new release.
+//! `recorded_ms` to the present time. CONTRIBUTING.md has the steps for a new release.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_core::MemberId;
@@ -22,9 +22,9 @@ use quorate_tests::{
 };
 
 use crate::released::{
-    Release, answers, flags, http, interface, job, lines,
+    Release, answers, flags, holders, http, interface, job, lines,
     member::{CONFIG, Member},
-    metrics, policies, seeded,
+    metrics, policies, root, seeded,
     store::{self, BACKUP, COMMANDS, DATA, RESTORED, STORED},
 };
 
@@ -65,7 +65,12 @@ kv put tail/2 b";
 #[test]
 #[ignore = "makes the data of a release, see the module"]
 fn record_the_interface() -> Result<()> {
-    RELEASE.write(interface::LIST, &interface::today())
+    let tree = tempfile::tempdir()?;
+    let mut extract = Command::new("sh");
+    extract.args(["-c", "git archive $0 -- proto | tar -x -C \"$1\"", RELEASE.commit]);
+    ensure!(extract.arg(tree.path()).current_dir(root()).status()?.success(), "no protos");
+
+    RELEASE.write(interface::LIST, &interface::of_tree(tree.path()))
 }
 
 #[tokio::test]
@@ -85,6 +90,12 @@ async fn record_the_seeded_cluster() -> Result<()> {
 #[ignore = "makes the data of a release, see the module"]
 fn record_the_policies() -> Result<()> {
     policies::record(RELEASE)
+}
+
+#[test]
+#[ignore = "makes the data of a release, see the module"]
+fn record_the_holders() -> Result<()> {
+    holders::record(RELEASE)
 }
 
 #[tokio::test(flavor = "multi_thread")]

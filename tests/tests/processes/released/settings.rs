@@ -71,6 +71,7 @@ fn common(mut server: ServerConfig) -> ServerConfig {
     server.config.settings = InitialSettings::default();
     server.silence_ms_max.get_or_insert(server.config.raft.election_ms_min);
     server.etcd_write_bytes_max.get_or_insert(quorate_etcd_api::request::WRITE_BYTES_DEFAULT);
+    server.slow_request_ms.get_or_insert(100);
     server.security.mode.get_or_insert(SecurityMode::Plain);
     server
 }
