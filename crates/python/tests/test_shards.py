@@ -91,6 +91,14 @@ def test_a_router_that_owns_nothing_has_the_documented_hash(client):
         assert {owner(router, key) for key in KEYS} == {"a:1"}
 
 
+def test_a_larger_count_needs_the_option_resizable(client):
+    with client.shards("eight", 8, address="a:1"):
+        with pytest.raises(quorate.Rejected, match="has 8 shards, not 32"), client.shards("eight", 32, address="b:1"):
+            pass
+        with pytest.raises(quorate.Rejected, match="has 8 shards, not 32"):
+            client.router("eight", 32)
+
+
 def test_mistakes_are_named(client):
     async def job(context):
         pass

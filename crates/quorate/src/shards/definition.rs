@@ -155,8 +155,13 @@ impl Definition {
     }
 
     /// Returns the set as it was created, and its present count, if it exists. Fails if the name belongs to another kind of
-    /// network, or to a set that no resize connects with this count.
-    pub(super) async fn find(&self, client: &Client) -> Result<Option<(Self, u32)>, Error> {
+    /// network, or to a set that no resize connects with this count. Only a resizable copy may be ahead of the resize,
+    /// since another may hash keys by its own count.
+    pub(super) async fn find(
+        &self,
+        client: &Client,
+        copy: &CopyOptions,
+    ) -> Result<Option<(Self, u32)>, Error> {
         let network = match client.get_network(&self.name).await {
             Ok(found) => found.value.network.value,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -171,18 +176,22 @@ impl Definition {
         };
         let is_resized = processes[0].requires.contains_key(RESIZABLE_LABEL.0);
         let present = if is_resized { network.spec.policy.partitions } else { first };
-        if !count.is_multiple_of(first) {
+        if !count.is_multiple_of(first) || (*count > present && !copy.is_resizable) {
             return Err(Error::Invalid(format!(
-                "shard set {name} has {present} shards, not {count}. It can grow to a multiple: see `quorate network resize --help`"
+                "shard set {name} has {present} shards, not {count}. With the option `resizable`, it can grow to a multiple: see `quorate network resize --help`"
             )));
         }
         Ok(Some((Self { name: name.clone(), count: first }, present)))
     }
 
     /// Like [`Definition::find`], but creates a missing set.
-    pub(super) async fn create(&self, client: &Client) -> Result<(Self, u32), Error> {
+    pub(super) async fn create(
+        &self,
+        client: &Client,
+        copy: &CopyOptions,
+    ) -> Result<(Self, u32), Error> {
         loop {
-            if let Some(found) = self.find(client).await? {
+            if let Some(found) = self.find(client, copy).await? {
                 return Ok(found);
             }
             // Applying a network replaces it, so copies that start concurrently serialize on a
@@ -194,7 +203,7 @@ impl Definition {
                 // The session was lost in an outage.
                 Err(_) => continue,
             };
-            if self.find(client).await?.is_none() {
+            if self.find(client, copy).await?.is_none() {
                 client.apply_network(&self.name, self.spec()).await?;
             }
             session.close().await?;

@@ -23,7 +23,7 @@ use crate::{Error, background::LogLimit, mirror::LiveMirror};
 /// # Errors
 /// Fails if it is invalid or has an unrelated count, or if the cluster is unavailable.
 pub async fn counts(set: &ShardSet) -> Result<Option<(u32, u32)>, Error> {
-    let found = Definition::new(&set.name, set.count)?.find(&set.client).await?;
+    let found = Definition::new(&set.name, set.count)?.find(&set.client, &set.copy).await?;
     Ok(found.map(|(definition, present)| (definition.count, present)))
 }
 
@@ -40,7 +40,7 @@ pub async fn enroll(
     let (ShardSet { name, count, client, copy, .. }, wanted) =
         (set, Definition::new(&set.name, set.count)?);
     wanted.worker(address, copy)?;
-    let (definition, present) = wanted.create(client).await?;
+    let (definition, present) = wanted.create(client, copy).await?;
     if present != definition.count && !copy.is_resizable {
         return Err(Error::Invalid(format!(
             "shard set {name} was resized to {present} shards, so each copy needs the option `resizable`"

@@ -64,7 +64,8 @@ const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Returns a handle for a set of `count` shards, 1 to 4,096. The first copy creates it, and it can later
-    /// [grow](ShardSet::resize). A copy with a multiple of the first count serves the shards that the set has.
+    /// [grow](ShardSet::resize). Only a [resizable](ShardSet::resizable) copy or router may ask for a multiple of the
+    /// present count; it uses the shards that the set has.
     /// Choose at least ten times the largest number of copies.
     pub fn shards(&self, name: &str, count: u32) -> ShardSet {
         let (client, name) = (self.clone(), name.to_owned());
@@ -276,7 +277,7 @@ impl ShardSet {
     pub async fn router(self) -> Result<Router, Error> {
         let definition = Definition::new(&self.name, self.count)?;
         let definition =
-            definition.find(&self.client).await?.map_or(definition, |(found, _)| found);
+            definition.find(&self.client, &self.copy).await?.map_or(definition, |(found, _)| found);
         Router::open(&self.client, &definition, None).await
     }
 }

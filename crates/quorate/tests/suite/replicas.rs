@@ -113,6 +113,19 @@ async fn a_copy_with_a_larger_count_serves_the_present_shards_until_a_resize() {
     until("it owns all", async || (new.owned().len() == 8).then_some(())).await;
 }
 
+#[tokio::test(crate = "simulated")]
+async fn a_larger_count_is_refused_without_the_option_resizable() {
+    let cluster = SimCluster::serving(3).await;
+    let _first = connect(&cluster).shards("s", 8).serve_at("first").await.unwrap();
+    let larger = connect(&cluster).shards("s", 32);
+    for refusal in
+        [larger.clone().serve_at("second").await.err(), larger.clone().router().await.err()]
+    {
+        assert!(matches!(refusal, Some(Error::Invalid(why)) if why.contains("8 shards, not 32")));
+    }
+    larger.resizable().router().await.unwrap();
+}
+
 /// Starts a copy whose state says whether it came from a standby.
 async fn follower<F>(
     client: &Client,

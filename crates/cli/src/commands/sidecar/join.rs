@@ -56,20 +56,15 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
     Ok(counts)
 }
 
-/// A program hashes keys itself, so one that does not follow resizes must have the count of a set that never had one.
+/// A program hashes keys itself, so one that does not follow resizes can serve only a set that never had one.
 fn check_count(args: &Args, first: u32, present: u32) -> Result<(), Error> {
-    let (set, count) = (&args.network, args.shards.unwrap_or(first));
-    let problem = match first == present {
-        _ if args.resizable || args.follow && count <= present => return Ok(()),
-        true if count == first => return Ok(()),
-        true => format!(
-            "has {present} shards, not {count}. To grow it, see --resizable and `quorate network resize --help`"
-        ),
-        false => format!(
-            "was resized to {present} shards, so the program must follow that: see --resizable"
-        ),
-    };
-    Err(Error::Invalid(format!("shard set {set} {problem}")))
+    if first == present || args.resizable || args.follow {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!(
+        "shard set {} was resized to {present} shards, so the program must follow that: see --resizable",
+        args.network
+    )))
 }
 
 /// Takes the lock that the program inherits, and ends the sessions of earlier runs that are dead.
@@ -101,7 +96,6 @@ pub(super) async fn worker(
                 enrolled => break enrolled?,
             }
         };
-        check_count(args, first, first)?;
         (name, profile, Mode::ShardSet(args.resizable.then_some(first)))
     } else {
         let name = args.name.clone().expect("the parser requires --name without --shards");
