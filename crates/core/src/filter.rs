@@ -21,13 +21,14 @@ pub struct Filter {
     pub kinds: Vec<Kind>,
     /// Only keys that begin with these bytes. Empty: all.
     pub key_prefix: Bytes,
-    /// Only this network, its partitions and their connections.
+    /// Only this network, its partitions and their connections. A change stream adds their allocations if `kinds` names them.
     pub network: Option<Name>,
-    /// Only this partition and the connections that touch it.
+    /// Only this partition and the connections that touch it. A change stream adds its allocations if `kinds` names them.
     pub partition: Option<PartitionId>,
     /// Only this worker's own record, its links and replicas, and the partitions that it owns or warms up for, before or after
-    /// the change. A change stream adds the allocations, connections and connection statuses of
-    /// those partitions, as far as `kinds` names them, and the links if it names workers and connections.
+    /// the change. A change stream adds the statuses of those partitions. If `kinds` names them, it also adds their
+    /// allocations and connections, and the statuses, loads and throughput of all these. It adds the links if `kinds`
+    /// names workers and connections.
     pub worker: Option<Name>,
 }
 

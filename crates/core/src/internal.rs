@@ -118,8 +118,8 @@ pub mod restore {
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::watch::{
-        Candidates, Deletions, Topic, WorkerFilter, for_each_subject_hash, missed_nothing,
-        subject_hash, with_links, worker_keys,
+        Candidates, Deletions, Projection, Selection, Topic, WorkerFilter, for_each_subject_hash,
+        missed_nothing, subject_hash, with_links, worker_keys,
     };
 }
 

@@ -40,13 +40,11 @@ impl Place {
     pub(crate) fn touches(self, key: &[u8], partition: &PartitionId) -> bool {
         match self {
             Self::Network => false,
-            Self::Partition => names(key, partition),
-            Self::Connection => {
-                let arrow = key.windows(2).position(|pair| pair == b"->");
-                arrow.is_some_and(|at| {
-                    names(&key[..at], partition) || names(&key[at + 2..], partition)
-                })
-            }
+            // A load has the key of a partition or of a connection.
+            Self::Partition | Self::Connection => match key.windows(2).position(|it| it == b"->") {
+                Some(at) => names(&key[..at], partition) || names(&key[at + 2..], partition),
+                None => names(key, partition),
+            },
         }
     }
 

@@ -197,6 +197,16 @@ impl Identity {
         Ok(self.attribution(state)?.filter(|who| who.is_limited).map(|who| who.account))
     }
 
+    /// Returns the accounts that can limit the caller. In any state, the first that exists does.
+    pub(crate) fn possible_accounts(&self) -> Vec<AccountName> {
+        match self.0.as_deref() {
+            Some(it) if it.account.is_none() || it.account != it.auth_policy.admin => {
+                it.account.iter().cloned().chain([AccountName::anonymous()]).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Checks that the caller's account exists and has all of `needs`.
     ///
     /// # Errors

@@ -22,21 +22,21 @@ pub(crate) struct Watch {
     /// link, allocation or alert
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = values::kind)]
     pub(crate) kind: Vec<Kind>,
-    /// Show only this network, its partitions and their connections
+    /// Show only this network, its partitions and their connections, and their allocations if --kind names them
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) network: Option<Name>,
-    /// Show only this partition, such as net/0, and its connections
+    /// Show only this partition, such as net/0, its connections, and its allocations if --kind names them
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
-    /// Show only this worker, its links, and the partitions that it owns or owned before the change. If --kind
-    /// names allocation, connection or connection_status, also those of its partitions
+    /// Show only this worker, its links, and the partitions that it owns or owned before the change, with their statuses.
+    /// If --kind names them, also their allocations, connections, loads and throughput
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
     /// Print the previous value of each record, too
     #[arg(long)]
     pub(crate) previous: bool,
-    /// If the next changes are no longer in the history, restart from a snapshot of all current
-    /// records instead of failing
+    /// If the next changes are no longer in the history, or new roles change which records match, restart
+    /// from a snapshot of all current records instead of failing
     #[arg(long)]
     pub(crate) resync: bool,
     /// Stop after this number of revisions with matching changes

@@ -293,7 +293,7 @@ fn change(kind: Kind) -> Right {
 
 impl LoadId {
     /// Returns the key of the record that this load describes.
-    fn subject(&self) -> Key {
+    pub(crate) fn subject(&self) -> Key {
         match self {
             Self::Worker(name) => Key::worker(name),
             Self::Partition(id) => Key::partition(id),

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::{past::record_at, related::partitions_of};
+use super::{family::partitions_of, past::record_at};
 use crate::{
     event::{Change, Event},
     filter::Filter,
@@ -47,6 +47,16 @@ pub(crate) struct EventIndex {
 }
 
 impl Topic {
+    /// The kinds whose changes are about the owner of their partition. Measurements are not among them, since
+    /// each report would wake all streams of its worker.
+    pub(super) const BY_OWNER: [Kind; 5] = [
+        Kind::Allocation,
+        Kind::AllocationStatus,
+        Kind::Connection,
+        Kind::ConnectionStatus,
+        Kind::PartitionStatus,
+    ];
+
     /// Returns the narrowest topic that covers a filter.
     #[must_use]
     pub fn of(filter: &Filter) -> Self {
@@ -200,8 +210,11 @@ fn for_each_subject(
             visit_workers(partition);
         }
     }
-    let Some(record) = current.as_ref().or(previous.as_ref()) else { return };
-    for id in partitions_of(key, &record.value) {
+    if !Topic::BY_OWNER.contains(&key.kind) {
+        return;
+    }
+    let exists_at = if current.is_some() { revision } else { Revision(revision.0 - 1) };
+    for id in partitions_of(state, key, exists_at) {
         let key = Key::partition(&id);
         let after = record_at(state, &key, revision);
         let before = match &after {

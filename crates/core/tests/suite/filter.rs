@@ -20,7 +20,7 @@ fn belongs(key: &Key) -> Option<(Name, Vec<u32>)> {
         }
         Kind::Load => match LoadId::parse(text)? {
             LoadId::Partition(id) => Some((id.network, vec![id.index])),
-            LoadId::Connection(id) => Some((id.network, vec![])),
+            LoadId::Connection(id) => Some((id.network, vec![id.from, id.to])),
             LoadId::Worker(_) | LoadId::Allocation(_) => None,
         },
         _ => None,

@@ -11,7 +11,7 @@ use std::{
 use futures::{FutureExt as _, future::BoxFuture, stream};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::StreamBody;
-use quorate_core::internal::watch::{WorkerFilter, with_links};
+use quorate_core::internal::watch::Selection;
 use quorate_proto::{
     convert::WatchSpec,
     decoded::PATH,
@@ -63,14 +63,12 @@ impl WatchServer {
         );
         let message = messages.message().await?;
         let message = message.ok_or_else(|| Status::internal("the call has no message"))?;
-        let mut spec = WatchSpec::try_from(message)?;
-        // Only kinds that the caller itself has named count.
-        let related = WorkerFilter::of(&spec.filter);
-        spec.filter = with_links(spec.filter, known).at_level(known);
+        let spec = WatchSpec::try_from(message)?;
+        let selection = Selection::new(spec.filter.clone(), known);
         let interval = interval(spec.progress_interval);
-        let watcher = hub.permit(identity, &spec.filter, deadline).await?;
+        let watcher = hub.permit(identity, selection, deadline).await?;
         let permit = hub.admit()?;
-        let cursor = hub.place(spec, related, watcher.viewer.clone(), deadline).await?;
+        let cursor = hub.place(spec, &watcher, deadline).await?;
         Ok(Subscription::new(permit, watcher, cursor, interval, share))
     }
 }

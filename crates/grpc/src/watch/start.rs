@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    AccountName, Filter, Identity as ClusterIdentity, Revision,
-    internal::{gaps::first_retained, watch::WorkerFilter},
+    Identity as ClusterIdentity, Revision,
+    internal::{gaps::first_retained, watch::Selection},
 };
 use quorate_proto::{
     ErrorDetails, Reason,
@@ -47,8 +47,7 @@ impl Hub {
     pub(super) async fn place(
         &self,
         spec: WatchSpec,
-        related: Option<WorkerFilter>,
-        viewer: Option<AccountName>,
+        watcher: &Watcher,
         deadline: Instant,
     ) -> Result<Cursor, Status> {
         if !*self.coordinator.in_contact().borrow() {
@@ -61,38 +60,50 @@ impl Hub {
             Start::From(from) => Place::At(self.from(from, deadline).await?),
             Start::Resume(token) => Place::At(self.resume(token, deadline).await?),
         };
-        let stream_filter =
-            StreamFilter::new(spec.filter, spec.with_previous, spec.message_bytes_max);
-        let stream_filter = StreamFilter { related, viewer, ..stream_filter };
+        let roles_since = match spec.start {
+            Start::Resume(token) => token.revision,
+            Start::From(from) if spec.resync => Revision(from.get().saturating_sub(1)),
+            // A replay of the history has no earlier records to keep consistent.
+            Start::From(_) | Start::Now | Start::Snapshot => {
+                self.coordinator.view().state.revision()
+            }
+        };
+
+        let selection = watcher.selection.clone();
         if let Place::At(from) = &mut place
             && on_loss == OnLoss::End
         {
             let state = &self.coordinator.view().state;
-            if !stream_filter.can_start_at(*from, state) {
+            if !selection.can_start_at(*from, state) {
                 self.metrics.compacted.inc();
-                return Err(compacted(stream_filter.oldest(state)));
+                return Err(compacted(selection.oldest(state)));
             }
             *from = first_retained(state).max(*from);
         }
+
+        let stream_filter =
+            StreamFilter::new(selection, spec.with_previous, spec.message_bytes_max);
         let group_handle = self.groups.join(stream_filter);
-        Ok(match place {
+        let cursor = match place {
             Place::At(from) => Cursor::follow(group_handle, on_loss, from),
             Place::Snapshot(view) => Cursor::snapshot(group_handle, on_loss, view),
-        })
+        };
+        Ok(cursor.checking_roles(watcher.identity.possible_accounts(), roles_since))
     }
 
-    /// Authorizes `identity` to watch `filter`.
+    /// Authorizes `identity` to watch `selection`.
     pub(super) async fn permit(
         &self,
         identity: Identity,
-        filter: &Filter,
+        selection: Selection,
         deadline: Instant,
     ) -> Result<Watcher, Status> {
-        let here = Watcher::new(identity.clone(), filter.clone(), &self.coordinator.view().state);
+        let here =
+            Watcher::new(identity.clone(), selection.clone(), &self.coordinator.view().state);
         match here {
             Ok(watcher) => Ok(watcher),
             // The local state may be stale, so deny only after a linearizable read.
-            Err(_) => Watcher::new(identity, filter.clone(), &self.newest(deadline).await?.state),
+            Err(_) => Watcher::new(identity, selection, &self.newest(deadline).await?.state),
         }
     }
 

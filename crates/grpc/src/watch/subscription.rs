@@ -4,7 +4,7 @@
 use std::{pin::Pin, time::Duration};
 
 use bytes::Bytes;
-use quorate_core::{Revision, internal::watch::Topic};
+use quorate_core::Revision;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::watch::{
     cursor::{Cursor, Step},
@@ -51,7 +51,7 @@ impl Subscription {
     ) -> Self {
         let timer = Box::pin(tokio::time::sleep(interval));
         let ticks = permit.0.ticks();
-        let interest = ticks.subscribe(Topic::of(&watcher.filter), 0);
+        let interest = ticks.subscribe(cursor.topic(), 0);
         let progress = Progress { interval, sent: None, timer };
         Self { permit, cursor, ticks, interest, progress, watcher, share }
     }
@@ -77,6 +77,10 @@ impl Subscription {
                 Step::Lost { oldest } => {
                     self.permit.0.metrics.compacted.inc();
                     return Err(compacted(oldest));
+                }
+                Step::RolesChanged => {
+                    self.permit.0.metrics.compacted.inc();
+                    return Err(roles_changed());
                 }
                 Step::Idle => {
                     if let Some(notice) = self.wait().await {
@@ -136,6 +140,13 @@ impl Progress {
             self.timer.as_mut().reset(due);
         }
     }
+}
+
+/// Has the reason `COMPACTED`, after which subscribers of every release know to read again.
+fn roles_changed() -> Status {
+    let message =
+        "the caller's roles have changed which records match: start again from a snapshot";
+    ErrorDetails::new(Reason::Compacted, message).into()
 }
 
 /// Returns the status for a subscriber whose position was compacted.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{AccountName, Filter, Revision, State};
+use quorate_core::{Revision, State, internal::watch::Selection};
 use quorate_replica::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 use tonic::Status;
@@ -10,12 +10,11 @@ use tonic::Status;
 use crate::identity::Identity;
 
 /// The identity of a stream's subscriber, and when its authorization must be rechecked.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Watcher {
     pub(super) identity: Identity,
-    pub(super) filter: Filter,
-    /// The account whose roles narrow a watch by worker, since a worker can own partitions of any network.
-    pub(super) viewer: Option<AccountName>,
+    /// Narrowed to what the subscriber's account may see.
+    pub(super) selection: Selection,
     /// The revision of the last change to roles or accounts, as of the last check.
     checked_at: Revision,
     /// When the subscriber's token expires.
@@ -23,16 +22,20 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    /// Authorizes `identity` to watch `filter`.
+    /// Authorizes `identity` to watch `selection`.
     ///
     /// # Errors
     /// Fails if access is denied. `state` may be older than the change that grants it.
-    pub(super) fn new(identity: Identity, filter: Filter, state: &State) -> Result<Self, Status> {
-        identity.check(state, &filter.needs())?;
-        let viewer = identity.limited_account(state)?.filter(|_| filter.worker.is_some());
+    pub(super) fn new(
+        identity: Identity,
+        selection: Selection,
+        state: &State,
+    ) -> Result<Self, Status> {
+        identity.check(state, &selection.filter().needs())?;
+        let selection = selection.seen_by(identity.limited_account(state)?);
         let left_ms = identity.ends_ms(state).map(|at| at.saturating_sub(SystemClock.unix_ms()));
         let ends_at = left_ms.map(|left| Instant::now() + Duration::from_millis(left));
-        Ok(Self { identity, filter, viewer, checked_at: state.access_changed(), ends_at })
+        Ok(Self { identity, selection, checked_at: state.access_changed(), ends_at })
     }
 
     /// Rechecks the authorization if roles or accounts have changed, or the token has expired.
@@ -44,8 +47,8 @@ impl Watcher {
         if state.access_changed() == self.checked_at && !has_ended {
             return Ok(());
         }
-        let renewed = Self::new(self.identity.clone(), self.filter.clone(), state)?;
-        if renewed.viewer != self.viewer {
+        let renewed = Self::new(self.identity.clone(), self.selection.clone(), state)?;
+        if renewed.selection != self.selection {
             return Err(Status::unavailable("the caller's account has changed: resume the watch"));
         }
         *self = renewed;

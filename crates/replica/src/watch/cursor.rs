@@ -10,13 +10,17 @@
 //! Invariant: the subscriber has been sent the snapshot, if there was one, and every matching
 //! change after it (or from the requested start) and before `next`, once each and in order. A state
 //! installed from a checkpoint needs no special case: its history either contains the cursor's
-//! position or does not.
+//! position or does not. Changes are filtered by the present roles, so a cursor is also lost if other roles may have
+//! given its subscriber other records.
 
 use std::sync::Arc;
 
 use quorate_core::{
-    Revision,
-    internal::{gaps::first_retained, watch::Candidates},
+    AccountName, Revision, State,
+    internal::{
+        gaps::first_retained,
+        watch::{Candidates, Projection, Topic},
+    },
     mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -28,7 +32,7 @@ use super::{
     walk::{Chunk, Walk},
 };
 
-/// What to do when a subscriber's position has been compacted out of the history.
+/// What to do when a subscriber's position has been compacted out of the history, or new roles have changed its view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnLoss {
     /// End the stream with an error.
@@ -43,6 +47,10 @@ pub struct Cursor {
     group_handle: GroupHandle,
     on_loss: OnLoss,
     phase: Phase,
+    /// The accounts that can limit the subscriber, by precedence. Empty if its view does not depend on roles.
+    accounts: Vec<AccountName>,
+    /// The subscriber's records were filtered by the roles of this revision, or of later ones.
+    roles_since: Revision,
 }
 
 #[derive(Debug, Clone)]
@@ -67,18 +75,38 @@ pub enum Step {
         /// The oldest revision from which a stream can start.
         oldest: Revision,
     },
+    /// The stream ends, because a change of roles has changed which records the subscriber sees.
+    RolesChanged,
 }
 
 impl Cursor {
     /// Creates a cursor that starts at revision `next`.
     pub fn follow(group_handle: GroupHandle, on_loss: OnLoss, next: Revision) -> Self {
-        Self { group_handle, on_loss, phase: Phase::Follow { next } }
+        Self::new(group_handle, on_loss, Phase::Follow { next })
     }
 
     /// Creates a cursor that starts with a snapshot of `view`.
     pub fn snapshot(group_handle: GroupHandle, on_loss: OnLoss, view: Arc<View>) -> Self {
         let walk = Walk::new(group_handle.pin(view), group_handle.stream_filter(), false);
-        Self { group_handle, on_loss, phase: Phase::Walk(walk) }
+        Self::new(group_handle, on_loss, Phase::Walk(walk))
+    }
+
+    fn new(group_handle: GroupHandle, on_loss: OnLoss, phase: Phase) -> Self {
+        Self { group_handle, on_loss, phase, accounts: Vec::new(), roles_since: Revision(0) }
+    }
+
+    /// Makes the cursor notice changes of these accounts' roles after revision `since`, or after its snapshot.
+    #[must_use]
+    pub fn checking_roles(self, accounts: Vec<AccountName>, since: Revision) -> Self {
+        match self.group_handle.stream_filter().selection.depends_on_roles() {
+            true => Self { accounts, roles_since: since, ..self },
+            false => self,
+        }
+    }
+
+    /// Returns the changes for which the cursor must be stepped.
+    pub fn topic(&self) -> Topic {
+        self.group_handle.stream_filter().selection.topic()
     }
 
     /// Advances the cursor by one step, if the message's size `fits`. `view` must not be older than
@@ -93,11 +121,13 @@ impl Cursor {
         fits: impl FnOnce(usize) -> bool,
     ) -> Result<Step, usize> {
         let before = self.phase.clone();
+        let roles_since = self.roles_since;
         let step = self.advance(view, candidates);
         if let Step::Send(frame) | Step::Resync(frame) = &step
             && !fits(frame.bytes.len())
         {
             self.phase = before;
+            self.roles_since = roles_since;
             return Err(frame.bytes.len());
         }
         Ok(step)
@@ -107,6 +137,14 @@ impl Cursor {
         if let Phase::Follow { next } = &mut self.phase {
             *next = candidates.first_from(*next);
         }
+        if self.has_outdated_view(&view.state) {
+            return match self.on_loss {
+                OnLoss::End => Step::RolesChanged,
+                OnLoss::Resync => self.lose(view, candidates),
+            };
+        }
+        self.roles_since = view.state.revision();
+
         let (stream_filter, first) =
             (self.group_handle.stream_filter(), first_retained(&view.state));
         match &mut self.phase {
@@ -116,11 +154,12 @@ impl Cursor {
                 Chunk::Released => self.lose(view, candidates),
                 Chunk::Last(frame, revision) => {
                     self.phase = Phase::Follow { next: revision.next() };
+                    self.roles_since = revision;
                     Step::Send(frame)
                 }
             },
             Phase::Follow { next } if *next > candidates.through => Step::Idle,
-            Phase::Follow { next } if !stream_filter.can_start_at(*next, &view.state) => {
+            Phase::Follow { next } if !stream_filter.selection.can_start_at(*next, &view.state) => {
                 self.lose(view, candidates)
             }
             Phase::Follow { next } if *next < first => {
@@ -146,11 +185,21 @@ impl Cursor {
         Some(Frame::new(self.group_handle.member(), view, notice, Some(revision)))
     }
 
+    fn has_outdated_view(&self, state: &State) -> bool {
+        let Phase::Follow { next } = self.phase else { return false };
+        if self.accounts.is_empty() || state.access_changed() <= self.roles_since {
+            return false;
+        }
+        let position = Revision(next.get().saturating_sub(1));
+        let projection = Projection::new(&self.group_handle.stream_filter().selection, state);
+        projection.has_changed_with_roles(&self.accounts, self.roles_since, position)
+    }
+
     fn lose(&mut self, view: &Arc<View>, candidates: &Candidates) -> Step {
         match self.on_loss {
-            OnLoss::End => {
-                Step::Lost { oldest: self.group_handle.stream_filter().oldest(&view.state) }
-            }
+            OnLoss::End => Step::Lost {
+                oldest: self.group_handle.stream_filter().selection.oldest(&view.state),
+            },
             OnLoss::Resync => {
                 let pin = self.group_handle.pin(Arc::clone(view));
                 self.phase = Phase::Walk(Walk::new(pin, self.group_handle.stream_filter(), true));

@@ -17,7 +17,10 @@ use std::{
 use parking_lot::Mutex;
 use prometheus::IntCounter;
 use prost::Message as _;
-use quorate_core::{MemberId, Revision, internal::watch::Candidates};
+use quorate_core::{
+    MemberId, Revision,
+    internal::{KINDS, watch::Candidates},
+};
 use quorate_proto::v1;
 use quorate_storage::View;
 
@@ -69,9 +72,7 @@ impl Groups {
     }
 
     /// Joins the group of subscribers with an equal lens, creating it if necessary.
-    pub fn join(&self, mut stream_filter: StreamFilter) -> GroupHandle {
-        stream_filter.filter.kinds.sort_unstable();
-        stream_filter.filter.kinds.dedup();
+    pub fn join(&self, stream_filter: StreamFilter) -> GroupHandle {
         let mut groups = self.0.groups.lock();
         let group = groups
             .entry(name(&stream_filter))
@@ -140,7 +141,10 @@ impl GroupHandle {
     /// may be one that another subscriber encoded from a newer view.
     pub(super) fn slice(&self, from: Revision, candidates: &Candidates, view: &View) -> Slice {
         let mut shared = self.group.shared.lock();
-        if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from) {
+        let is_unrestricted = self.group.stream_filter.selection.viewer().is_none();
+        if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from)
+            && (is_unrestricted || slice.access_changed == view.state.access_changed())
+        {
             return slice.clone();
         }
         let slice =
@@ -161,10 +165,12 @@ impl Drop for GroupHandle {
 
 /// Returns a group key that is equal only for equal lenses.
 fn name(stream_filter: &StreamFilter) -> Vec<u8> {
-    let mut name = v1::WatchFilter::from(stream_filter.filter.clone()).encode_to_vec();
-    name.extend([stream_filter.with_previous, stream_filter.related.is_some()].map(u8::from));
+    let selection = &stream_filter.selection;
+    let mut name = v1::WatchFilter::from(selection.filter().clone()).encode_to_vec();
+    name.extend(KINDS.map(|kind| u8::from(selection.related().contains(&kind))));
+    name.push(stream_filter.with_previous.into());
     name.extend(stream_filter.event_bytes_max.to_be_bytes());
-    let viewer = stream_filter.viewer.as_ref().map_or("", |viewer| viewer.as_str());
+    let viewer = selection.viewer().map_or("", |viewer| viewer.as_str());
     name.extend(viewer.bytes().chain(viewer.len().to_be_bytes()));
     name
 }

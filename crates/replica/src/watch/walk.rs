@@ -6,7 +6,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_core::{Key, KeyRange, KeyedRecord, MemberId, Revision, internal::watch::worker_keys};
+use quorate_core::{Key, KeyRange, KeyedRecord, MemberId, Revision, internal::watch::Projection};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
@@ -42,14 +42,8 @@ pub(super) enum Chunk {
 impl Walk {
     /// Starts a walk. With `resync`, the first message reports that the subscriber lost history.
     pub(super) fn new(pin: Pin, stream_filter: &StreamFilter, resync: bool) -> Self {
-        let StreamFilter { filter, related, .. } = stream_filter;
-        let ranges = match (&filter.worker, pin.view()) {
-            (Some(worker), Some(view)) => {
-                let keys = worker_keys(&view.state, worker, related.as_ref());
-                keys.into_iter().map(KeyRange::Single).collect()
-            }
-            _ => filter.ranges().collect(),
-        };
+        let ranges = pin.view().map(|view| stream_filter.selection.snapshot_ranges(&view.state));
+        let ranges = ranges.unwrap_or_default().into();
         Self { pin: Arc::new(pin), ranges, resync }
     }
 
@@ -79,10 +73,11 @@ impl Walk {
     /// Collects records up to the limits of a chunk, and removes the scanned part from the ranges.
     fn take(&mut self, view: &View, stream_filter: &StreamFilter) -> Vec<KeyedRecord> {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
+        let projection = Projection::new(&stream_filter.selection, &view.state);
         while let Some(range) = self.ranges.pop_front() {
             for (key, record) in view.state.range(&range) {
                 scanned += 1;
-                if stream_filter.shows(key, &record.value, &view.state) {
+                if projection.shows(key, &record.value, view.state.revision()) {
                     bytes += key.bytes.len() as u64 + record.value.size();
                     if bytes > CHUNK_BYTES && !records.is_empty() {
                         self.ranges.push_front(from(&range, key.bytes.clone()));

@@ -3,7 +3,8 @@
 use std::{fs, time::Duration};
 
 use quorate_client::{
-    Client, ErrorKind, Reason, SessionOptions, Start, WatchEvent, WatchOptions,
+    Client, ErrorKind, OwnershipEvent, Reason, SessionOptions, Start, WatchEvent, WatchOptions,
+    WorkerProfile,
     security::{Files, Security},
 };
 use quorate_core::{AccountName, Filter, Key, Kind, Name, Role, Token, access::account_and_label};
@@ -137,6 +138,58 @@ async fn a_watch_ends_when_its_token_or_permission_does() {
     let open = watch(&last).await;
     allow(&admin, "reader", &["read keys:b/*"]).await;
     ends(open, Reason::PermissionDenied).await;
+    cluster.shutdown().await;
+}
+
+/// Reads a watch to the end of its next snapshot, and returns the number of records in that.
+async fn snapshot_size(watch: &mut quorate_client::Watch) -> Result<usize, quorate_client::Error> {
+    let mut size = 0;
+    loop {
+        match watch.next().await? {
+            WatchEvent::Snapshot { records, .. } => size += records.len(),
+            WatchEvent::SnapshotEnd { .. } => return Ok(size),
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workers_stream_resyncs_or_ends_only_if_new_roles_change_its_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "web"]).await;
+    let [admin, web] = ["alice", "web"].map(|who| client(&cluster, of_client(dir.path(), who)));
+    allow(&admin, "reader", &["read workers", "read networks:n"]).await;
+    admin.put_account(&account("web"), [name("reader")]).await.unwrap();
+    let mut spec = quorate_core::fixtures::chain("n", 1).spec;
+    spec.policy.strategy = name("round-robin");
+    admin.apply_network(&name("n"), spec).await.unwrap();
+    let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
+    let mut ownership = admin.own_partitions(&name("w"), profile, SessionOptions::default());
+    while !matches!(ownership.next().await.unwrap(), OwnershipEvent::Assigned(_)) {}
+
+    let watch = |start, resync| {
+        let filter =
+            Filter { kinds: vec![Kind::Partition], worker: Some(name("w")), ..Filter::default() };
+        web.watch(WatchOptions { start, filter, resync, ..WatchOptions::default() })
+    };
+    let mut ending = watch(Start::Snapshot, false);
+    let mut resyncing = watch(Start::Snapshot, true);
+    assert_eq!(snapshot_size(&mut ending).await.unwrap(), 1);
+    assert_eq!(snapshot_size(&mut resyncing).await.unwrap(), 1);
+
+    token(&admin, "web", "new", DAY).await;
+    allow(&admin, "reader", &["read workers", "read networks"]).await;
+    let harmless = admin.seen_revision();
+    while ending.next().await.unwrap().revision() < harmless {}
+
+    let resumed = watch(Start::Resume(ending.token().unwrap()), false);
+    allow(&admin, "reader", &["read workers"]).await;
+    assert_eq!(soon("a resync", snapshot_size(&mut resyncing)).await.unwrap(), 0);
+    for mut watch in [ending, resumed] {
+        let error = soon("the end", snapshot_size(&mut watch)).await.unwrap_err();
+        assert_eq!(error.reason(), Some(Reason::Compacted));
+    }
+    watch(Start::From(harmless), false).next().await.expect("a replay uses the present roles");
     cluster.shutdown().await;
 }
 

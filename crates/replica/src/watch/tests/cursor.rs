@@ -190,7 +190,8 @@ fn previous_values_are_told_only_when_asked_for() {
     log.run(vec![delete("a")]);
     let groups = groups();
     for with_previous in [false, true] {
-        let stream_filter = StreamFilter::new(Filter::default(), with_previous, 0);
+        let stream_filter =
+            StreamFilter::new(Selection::new(Filter::default(), Level::NEWEST), with_previous, 0);
         let group_handle = groups.join(stream_filter.clone());
         let mut cursor = Cursor::follow(group_handle, OnLoss::End, Revision(1));
         let all = received(&mut cursor, &log);

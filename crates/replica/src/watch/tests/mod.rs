@@ -2,17 +2,20 @@
 //! and what they sent is compared with the log.
 
 mod cursor;
+mod fold;
 mod index;
 mod property;
 mod size;
+mod workload;
 
 use std::sync::Arc;
 
 use prometheus::IntCounter;
 use quorate_core::{
-    Applied, ClusterId, Command, Event, Filter, Identity, Key, KeyRange, Kind, LogIndex, MemberId,
-    Name, Operation, Record, RestoreEpoch, Revision, Stamp, State, Term, Transaction, apply,
-    internal::watch::{Candidates, Topic},
+    Applied, ClusterId, Command, Event, Filter, Identity, Key, KeyRange, Kind, Level, LogIndex,
+    MemberId, Name, Operation, Record, RestoreEpoch, Revision, Stamp, State, Term, Transaction,
+    apply,
+    internal::watch::{Candidates, Selection, Topic},
 };
 use quorate_proto::{
     convert::{ResumeToken, WatchEvent},
@@ -52,7 +55,7 @@ struct Log {
 impl Log {
     fn new() -> Self {
         let mut state = State::new(IDENTITY);
-        apply(&mut state, Stamp::at(0), &Command::RaiseLevel { to: quorate_core::Level::NEWEST });
+        apply(&mut state, Stamp::at(0), &Command::RaiseLevel { to: Level::NEWEST });
         Self { time_ms: 0, states: vec![state], events: Vec::new() }
     }
 
@@ -116,9 +119,9 @@ impl Log {
     /// What a subscriber sees of the records at a revision.
     fn records(&self, stream_filter: &StreamFilter, revision: Revision) -> Vec<(Key, u64)> {
         let state = &self.states[usize::try_from(revision.get()).unwrap()];
-        let matching = state
-            .records()
-            .filter(|(key, record)| stream_filter.filter.matches_record(key, &record.value));
+        let matching = state.records().filter(|(key, record)| {
+            stream_filter.selection.filter().matches_record(key, &record.value)
+        });
         matching.map(|(key, record)| (key.clone(), record.modified.get())).collect()
     }
 }
@@ -143,7 +146,8 @@ struct Told {
 
 impl Told {
     fn of(event: &Event, stream_filter: &StreamFilter) -> Option<Self> {
-        let matching = event.changes.iter().filter(|change| stream_filter.filter.matches(change));
+        let matching =
+            event.changes.iter().filter(|change| stream_filter.selection.filter().matches(change));
         let changes: Vec<_> = matching
             .map(|change| {
                 let current = change.current.as_ref().map(|record| record.modified.get());
@@ -217,7 +221,7 @@ fn decode(frame: &Frame) -> v1::WatchResponse {
 }
 
 fn stream_filter(filter: Filter) -> StreamFilter {
-    StreamFilter::new(filter, false, 0)
+    StreamFilter::new(Selection::new(filter, Level::NEWEST), false, 0)
 }
 
 fn prefix(prefix: &str) -> Filter {
@@ -236,6 +240,7 @@ fn drain(cursor: &mut Cursor, view: &Arc<View>, received: &mut Received) -> Opti
             Step::Again => {}
             Step::Idle => return None,
             Step::Lost { oldest } => return Some(oldest),
+            Step::RolesChanged => panic!("it has no roles"),
         }
     }
 }

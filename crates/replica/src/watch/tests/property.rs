@@ -63,6 +63,7 @@ impl Subscriber {
                 Step::Send(frame) | Step::Resync(frame) => self.received.take(&frame),
                 Step::Again | Step::Idle => {}
                 Step::Lost { oldest } => self.lost = Some(oldest),
+                Step::RolesChanged => panic!("it has no roles"),
             }
         }
     }
@@ -137,7 +138,8 @@ fn subscribers(log: &Log, groups: &Groups) -> Vec<Subscriber> {
         (prefix("none"), OnLoss::End, Start::From(Revision(1))),
     ];
     let subscribe = |(filter, on_loss, start)| {
-        let stream_filter = StreamFilter::new(filter, on_loss == OnLoss::End, 0);
+        let stream_filter =
+            StreamFilter::new(Selection::new(filter, Level::NEWEST), on_loss == OnLoss::End, 0);
         let group_handle = groups.join(stream_filter.clone());
         let cursor = match start {
             Start::From(revision) => Cursor::follow(group_handle, on_loss, revision),
@@ -145,7 +147,7 @@ fn subscribers(log: &Log, groups: &Groups) -> Vec<Subscriber> {
         };
         let (received, lost, seen) = (Received::default(), None, log.revision());
         let index = Index::new(seen);
-        let interest = index.subscribe(Topic::of(&stream_filter.filter), &Arc::default(), 0);
+        let interest = index.subscribe(cursor.topic(), &Arc::default(), 0);
         Subscriber { stream_filter, on_loss, start, cursor, index, interest, received, lost, seen }
     };
     plans.into_iter().map(subscribe).collect()

@@ -3,7 +3,7 @@
 use quorate_core::{Filter, Revision};
 use quorate_proto::convert::WatchEvent;
 
-use super::{Log, Received, delete, groups, put, stream_filter};
+use super::{Level, Log, Received, Selection, delete, groups, put, stream_filter};
 use crate::watch::{
     cursor::{Cursor, OnLoss, Step},
     scan::StreamFilter,
@@ -36,7 +36,10 @@ fn deletes(log: &Log, stream_filter: StreamFilter) -> (WatchEvent, usize) {
 fn a_revision_too_large_for_the_caller_goes_without_the_records_before() {
     let log = log();
     for (accepted, left_out) in [(0, true), (DEFAULT + MIB, true), (64 * MIB, false)] {
-        let (event, size) = deletes(&log, StreamFilter::new(Filter::default(), true, accepted));
+        let (event, size) = deletes(
+            &log,
+            StreamFilter::new(Selection::new(Filter::default(), Level::NEWEST), true, accepted),
+        );
         let WatchEvent::Changes { changes, previous_left_out, .. } = event else {
             panic!("{event:?}")
         };

@@ -1,0 +1,189 @@
+//! What a stream selects: the records that match its filter themselves, and *related* records, which
+//! match through their partition or their parent.
+//!
+//! This file says where such records are, and `projection` which of them a subscriber gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{deletions::missed_nothing, family, related::with_links, topic::Topic};
+use crate::{
+    access::AccountName,
+    filter::Filter,
+    history::gaps::oldest_in,
+    id::Revision,
+    key::{Key, KeyRange, Kind},
+    kind::KINDS,
+    level::Level,
+    link::{Link, incoming, outgoing},
+    name::Name,
+    place::Place,
+    state::State,
+};
+
+/// A filter, resolved for one subscriber.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
+    pub(super) filter: Filter,
+    /// The kinds of related records, in key order.
+    pub(super) related: Vec<Kind>,
+    pub(super) viewer: Option<AccountName>,
+}
+
+impl Selection {
+    /// Resolves the filter of a subscriber that has feature level `known` and may read everything.
+    #[must_use]
+    pub fn new(filter: Filter, known: Level) -> Self {
+        let related = KINDS.into_iter().filter(|kind| is_related(&filter, *kind, known)).collect();
+        let mut filter = with_links(filter, known).at_level(known);
+        filter.kinds.sort_unstable();
+        filter.kinds.dedup();
+        Self { filter, related, viewer: None }
+    }
+
+    /// Narrows the selection to what an account may see.
+    #[must_use]
+    pub fn seen_by(self, account: Option<AccountName>) -> Self {
+        Self { viewer: account.filter(|_| self.depends_on_roles()), ..self }
+    }
+
+    /// Returns whether it can match records that [`Filter::needs`] does not cover.
+    #[must_use]
+    pub fn depends_on_roles(&self) -> bool {
+        self.filter.worker.is_some() || !self.related.is_empty()
+    }
+
+    /// Returns the resolved filter.
+    #[must_use]
+    pub fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    /// Returns the kinds of related records.
+    #[must_use]
+    pub fn related(&self) -> &[Kind] {
+        &self.related
+    }
+
+    /// Returns the account whose roles narrow the selection.
+    #[must_use]
+    pub fn viewer(&self) -> Option<&AccountName> {
+        self.viewer.as_ref()
+    }
+
+    /// Returns false if the filter's conditions exclude every record of a kind.
+    #[must_use]
+    pub fn can_match(&self, kind: Kind) -> bool {
+        let Filter { key_prefix, network, partition, .. } = &self.filter;
+        let is_beside_partition = partition.as_ref().is_some_and(|id| {
+            kind.place() == Some(Place::Network)
+                || network.as_ref().is_some_and(|it| *it != id.network)
+        });
+        let has_prefix = |range: &KeyRange| {
+            range.first().bytes.starts_with(key_prefix)
+                || range.contains(&Key { kind, bytes: key_prefix.clone() })
+        };
+        !is_beside_partition && self.ranges().get(&kind).is_some_and(has_prefix)
+    }
+
+    /// Returns the narrowest topic that covers the selection.
+    #[must_use]
+    pub fn topic(&self) -> Topic {
+        let is_indexed =
+            |kind: &Kind| self.filter.worker.is_some() && Topic::BY_OWNER.contains(kind);
+        match self.related.iter().all(is_indexed) {
+            true => Topic::of(&self.filter),
+            false => Topic::Ranges(self.dependencies().into_values().collect()),
+        }
+    }
+
+    /// Returns ranges that hold all selected records of a state, in key order.
+    #[must_use]
+    pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
+        match &self.filter.worker {
+            Some(worker) => {
+                self.worker_keys(state, worker).into_iter().map(KeyRange::Single).collect()
+            }
+            None => self.ranges().into_values().collect(),
+        }
+    }
+
+    /// Returns whether the history has all that a stream needs from this revision on.
+    #[must_use]
+    pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
+        from >= state.history.oldest()
+            || (missed_nothing(state, self.dependencies().into_values(), from)
+                && missed_nothing(state, self.sessions(), from.max(state.history.first())))
+    }
+
+    /// Returns the oldest revision from which the history itself has all that a stream needs.
+    #[must_use]
+    pub fn oldest(&self, state: &State) -> Revision {
+        oldest_in(state, self.dependencies().into_values().chain(self.sessions()))
+    }
+
+    /// Returns where the selected records of each kind are.
+    fn ranges(&self) -> BTreeMap<Kind, KeyRange> {
+        let own =
+            self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
+                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas) => Some(range),
+                (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
+                _ => None,
+            });
+        let related =
+            self.related.iter().map(|kind| KeyRange::Prefix(*kind, self.filter.key_prefix.clone()));
+        own.chain(related).map(|range| (range.kind(), range)).collect()
+    }
+
+    /// Like [`Self::ranges`], with the records that decide whether related ones are selected.
+    fn dependencies(&self) -> BTreeMap<Kind, KeyRange> {
+        let mut ranges = self.ranges();
+        if self.filter.worker.is_some() && !self.related.is_empty() {
+            ranges.insert(Kind::Partition, KeyRange::all(Kind::Partition));
+        }
+        let has = |kind| self.related.contains(&kind);
+        if has(Kind::AllocationStatus) || (has(Kind::Allocation) && has(Kind::Load)) {
+            ranges.insert(Kind::Allocation, KeyRange::all(Kind::Allocation));
+        }
+        ranges
+    }
+
+    /// Past sessions say which past records were the viewer's own.
+    fn sessions(&self) -> Option<KeyRange> {
+        self.viewer.as_ref().map(|_| KeyRange::all(Kind::Session))
+    }
+
+    /// Returns keys that include all records of a worker, so that its snapshot scans no others.
+    fn worker_keys(&self, state: &State, worker: &Name) -> BTreeSet<Key> {
+        let links = outgoing(state, worker).chain(incoming(state, worker));
+        let mut keys: BTreeSet<_> = links.map(|(id, _)| Key::of::<Link>(&id)).collect();
+        keys.insert(Key::worker(worker));
+        keys.extend(family::companions(&Key::worker(worker)));
+
+        let held = state.worker(worker).and_then(|it| state.bound_to(it.session?));
+        let owned = held.into_iter().flatten().filter(|it| it.kind == Kind::Partition);
+        for key in owned.chain(state.expected_at(worker)) {
+            if let Some(id) = key.as_partition().filter(|_| !self.related.is_empty()) {
+                keys.extend(family::dependents(state, &id));
+            }
+            keys.insert(key.clone());
+        }
+        keys
+    }
+}
+
+/// Returns whether a filter asks for the related records of a kind.
+fn is_related(filter: &Filter, kind: Kind, known: Level) -> bool {
+    let names = |kind| filter.kinds.contains(&kind);
+    let is_by_worker = filter.worker.is_some();
+    let is_by_place = filter.network.is_some() || filter.partition.is_some();
+    match kind {
+        Kind::PartitionStatus if filter.kinds.is_empty() => is_by_worker && kind.since() <= known,
+        _ if !names(kind) => false,
+        Kind::Allocation | Kind::AllocationStatus => is_by_worker || is_by_place,
+        Kind::Load => is_by_worker || (is_by_place && names(Kind::Allocation)),
+        Kind::Connection | Kind::ConnectionStatus | Kind::PartitionStatus | Kind::Throughput => {
+            is_by_worker
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,95 @@
+//! What an account may see in a stream whose filter reaches into any network or pool.
+
+use std::collections::BTreeSet;
+
+use super::{deletions::missed_nothing, family, past::record_at};
+use crate::{
+    access::{Account, AccountName, Need, Permission, Role},
+    id::Revision,
+    key::{Key, KeyRange, Kind},
+    kind::RecordValue,
+    link::Link,
+    record::{Record, Session},
+    state::State,
+};
+
+/// An account with the permissions that it had at some revision.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Viewer {
+    account: AccountName,
+    permissions: BTreeSet<Permission>,
+}
+
+/// The history no longer has the version of a record that was asked for.
+pub(super) struct Compacted;
+
+impl Viewer {
+    /// Returns an account as it is now. One that does not exist has no permissions.
+    pub(super) fn current(state: &State, account: &AccountName) -> Self {
+        let found = Self::at(state, std::slice::from_ref(account), state.revision).ok().flatten();
+        found.unwrap_or_else(|| Self { account: account.clone(), permissions: BTreeSet::new() })
+    }
+
+    /// Returns the first of `accounts` that existed at a revision.
+    pub(super) fn at(
+        state: &State,
+        accounts: &[AccountName],
+        at: Revision,
+    ) -> Result<Option<Self>, Compacted> {
+        for name in accounts {
+            let Some(account) = value_at::<Account>(state, name, at)? else { continue };
+            let mut permissions = BTreeSet::new();
+            for role in &account.roles {
+                permissions
+                    .extend(value_at::<Role>(state, role, at)?.unwrap_or_default().permissions);
+            }
+            return Ok(Some(Self { account: name.clone(), permissions }));
+        }
+        Ok(None)
+    }
+
+    /// Returns whether it may see a record of revision `at`.
+    pub(super) fn sees(&self, state: &State, key: &Key, record: &Record, at: Revision) -> bool {
+        if let Some(parent) = family::parent(key) {
+            let sees_parent = record_at(state, &parent, at)
+                .is_some_and(|it| self.sees(state, &parent, &it.value, at));
+            // The load of a worker or an allocation is in another permission area than its parent.
+            return sees_parent && (key.kind != Kind::Load || self.may_read(key.clone()));
+        }
+
+        // An allocation in a worker's stream reveals who owns its partition.
+        let may_read_holder =
+            family::holder(record).is_none_or(|id| self.may_read(Key::partition(id)));
+        (may_read_holder && self.may_read(key.clone()))
+            || key.id::<Link>().is_some_and(|id| self.may_read(Key::worker(&id.to)))
+            || self.holds(state, record, at)
+    }
+
+    fn may_read(&self, key: Key) -> bool {
+        let need = Need::read(KeyRange::Single(key));
+        self.permissions.iter().any(|it| it.covers(&need))
+    }
+
+    /// An account always sees what its sessions hold, so a worker misses no grant or loss while its roles change.
+    fn holds(&self, state: &State, record: &Record, at: Revision) -> bool {
+        let session =
+            record.session().and_then(|id| record_at(state, &Key::of::<Session>(&id), at));
+        session.is_some_and(|it| {
+            Session::of(&it.value).and_then(Session::account) == Some(self.account.as_str())
+        })
+    }
+}
+
+fn value_at<T: RecordValue + Clone>(
+    state: &State,
+    id: &T::Id,
+    at: Revision,
+) -> Result<Option<T>, Compacted> {
+    let key = Key::of::<T>(id);
+    let is_unchanged = state.get(&key).is_some_and(|it| it.modified <= at);
+    if !is_unchanged && !missed_nothing(state, [KeyRange::Single(key.clone())], at.next()) {
+        return Err(Compacted);
+    }
+    let before_history = Revision(state.history.first().0 - 1);
+    Ok(record_at(state, &key, at.max(before_history)).and_then(|it| T::of(&it.value).cloned()))
+}
