@@ -35,6 +35,7 @@ pub use crate::{
     },
     replicas::{preview_loss, resize},
     tokens::token_uses,
+    watch::filter_problem,
 };
 use crate::{
     client::Client,
@@ -51,6 +52,12 @@ pub async fn when_some<T>(future: Option<impl Future<Output = T>>) -> T {
         Some(future) => future.await,
         None => std::future::pending().await,
     }
+}
+
+/// Returns whether the cluster has responded to a client. An empty cluster does so with revision 0.
+#[must_use]
+pub fn has_seen_cluster(client: &Client) -> bool {
+    client.watermark().cluster_id().is_some()
 }
 
 /// Closes all sessions that a client renews. Their locks are invalid before the cluster frees them.

@@ -34,6 +34,7 @@ pub mod evictions;
 mod exactly_once;
 pub mod expiry;
 mod export;
+mod in_flight;
 #[doc(hidden)]
 pub mod internal;
 pub mod leases;
@@ -63,6 +64,7 @@ pub mod senders;
 mod sent_mark;
 pub mod session;
 pub mod sessions;
+mod silence;
 pub mod snapshot;
 mod token_file;
 mod tokens;

@@ -10,7 +10,6 @@ use quorate_proto::{
     ConvertError,
     v1::{self, snapshot_service_client::SnapshotServiceClient},
 };
-use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::{
@@ -18,6 +17,7 @@ use crate::{
     client::Client,
     error::{Effect, Error},
     sent_mark::MarkingChannel,
+    silence::Silence,
 };
 
 /// The timeout for receiving the next chunk of a backup.
@@ -54,6 +54,7 @@ pub struct SaveSnapshot;
 pub struct SnapshotDownload {
     records: u64,
     messages: Streaming<v1::SaveSnapshotResponse>,
+    silence: Silence,
     complete: bool,
 }
 
@@ -81,11 +82,11 @@ impl SnapshotDownload {
         if self.complete {
             return Ok(None);
         }
-        let message = match timeout(SILENCE_MAX, self.messages.message()).await {
-            Err(_) => return Err(Error::timed_out(Effect::None, SILENCE_MAX)),
-            Ok(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(None)) => return Err(Error::deadline_exceeded("the backup is truncated")),
-            Ok(Ok(Some(message))) => message,
+        let message = match self.silence.limit(SILENCE_MAX, self.messages.message()).await {
+            None => return Err(Error::timed_out(Effect::None, SILENCE_MAX)),
+            Some(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
+            Some(Ok(None)) => return Err(Error::deadline_exceeded("the backup is truncated")),
+            Some(Ok(Some(message))) => message,
         };
         self.complete = message.last;
         Ok(Some(SnapshotPart { bytes: message.chunk, records: message.records_sent }))
@@ -132,6 +133,11 @@ impl Operation for SaveSnapshot {
 
     fn read(&self, answer: OpenedSnapshot) -> Result<SnapshotDownload, ConvertError> {
         let OpenedSnapshot { first, rest } = answer;
-        Ok(SnapshotDownload { records: first.records_total, messages: rest, complete: first.last })
+        Ok(SnapshotDownload {
+            records: first.records_total,
+            messages: rest,
+            silence: Silence::default(),
+            complete: first.last,
+        })
     }
 }

@@ -9,15 +9,18 @@
 //!
 //! Invariants: no change is skipped or duplicated. At most one message is buffered here; the rest
 //! waits on the connection, bounded by its flow-control window. Nothing runs outside calls of
-//! [`Watch::next`].
+//! [`Watch::next`], but its timers and calls in flight are kept in the [`Watch`], so a cancelled call loses no progress.
 
 mod cursor;
 
 use std::{collections::VecDeque, time::Duration};
 
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, TryFutureExt as _};
 use http::uri::PathAndQuery;
-use quorate_core::{Filter, Revision};
+use quorate_core::{
+    Filter, Level, Revision,
+    internal::{KINDS, watch::Selection},
+};
 use quorate_proto::{
     ConvertError,
     convert::{Header, ResumeToken, Start, WatchEvent, WatchSpec},
@@ -35,7 +38,9 @@ use crate::{
     client::Client,
     endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
     error::{Effect, Error},
+    in_flight::InFlight,
     records::Count,
+    silence::Silence,
     watch::cursor::{Cursor, Step},
     watermark::Identity,
 };
@@ -58,8 +63,8 @@ pub struct WatchOptions {
     /// [`ClientConfig::message_bytes_max`](crate::ClientConfig::message_bytes_max), its previous
     /// records are omitted, and that is flagged.
     pub with_previous: bool,
-    /// Whether compacted history leads to [`WatchEvent::Resync`] and a new snapshot instead of the
-    /// error `COMPACTED`.
+    /// Whether [`WatchEvent::Resync`] and a new snapshot replace the error `COMPACTED`. Its cause is compacted
+    /// history, or a change of the caller's roles that changes which records match.
     pub resync: bool,
     /// The interval between progress notices on an idle stream. Zero uses the server's default of
     /// one second.
@@ -90,8 +95,25 @@ impl Client {
     /// ```
     #[must_use]
     pub fn watch(&self, options: WatchOptions) -> Watch {
+        if let Some(problem) = filter_problem(&options.filter) {
+            tracing::warn!(filter = ?options.filter, problem, "a watch waits for changes that cannot come");
+        }
         Watch::new(self.clone(), options)
     }
+}
+
+/// Describes what a filter asks for but can never match. Such filters stay valid, since releases have accepted them.
+#[must_use]
+pub fn filter_problem(filter: &Filter) -> Option<String> {
+    let selection = Selection::new(filter.clone(), Level::NEWEST);
+    if !KINDS.into_iter().any(|kind| selection.can_match(kind)) {
+        return Some("no record can match all conditions of the filter".to_owned());
+    }
+    let excluded = filter.kinds.iter().filter(|kind| !selection.can_match(**kind));
+    let excluded: Vec<_> = excluded.map(|kind| kind.as_str()).collect();
+    (!excluded.is_empty()).then(|| {
+        format!("the filter's other conditions exclude these kinds: {}", excluded.join(", "))
+    })
 }
 
 /// A change stream. See [`Client::watch`].
@@ -100,6 +122,8 @@ pub struct Watch {
     client: Client,
     options: WatchOptions,
     cursor: Cursor,
+    finding_now: InFlight<Result<Header, Error>>,
+    connecting: InFlight<Result<Connection, Error>>,
     connection: Option<Connection>,
     ready: VecDeque<Step>,
     delivered: Option<ResumeToken>,
@@ -116,6 +140,7 @@ pub struct Watch {
 struct Connection {
     index: EndpointIndex,
     messages: Streaming<decoded::Response>,
+    silence: Silence,
 }
 
 /// The reconnect state since the last message.
@@ -139,6 +164,8 @@ impl Watch {
             cursor: Cursor::new(options.start),
             client,
             options,
+            finding_now: InFlight::none(),
+            connecting: InFlight::none(),
             connection: None,
             ready: VecDeque::new(),
             delivered: None,
@@ -160,7 +187,7 @@ impl Watch {
         self.header
     }
 
-    /// Waits for the next event. Cancel safe.
+    /// Waits for the next event. Cancel safe: no event is lost, and the next call continues a reconnect.
     ///
     /// # Errors
     /// Fails permanently if the stream is rejected, for example with reason `COMPACTED`,
@@ -208,9 +235,8 @@ impl Watch {
 
     /// Receives and buffers one message, connecting first if necessary.
     async fn fill(&mut self) -> Result<(), Error> {
-        if let Some(until) = self.attempts.retry_at {
+        if let Some(until) = self.attempts.retry_at.filter(|at| *at > Instant::now()) {
             sleep_until(until).await;
-            self.attempts.retry_at = None;
         }
         if self.cursor.start() == Start::Now {
             self.find_now().await?;
@@ -220,13 +246,13 @@ impl Watch {
         }
         let silence = self.silence_max();
         let connection = self.connection.as_mut().expect("connected above");
-        let message = match timeout(silence, connection.messages.message()).await {
-            Err(_) => return Err(Error::timed_out(Effect::None, silence)),
-            Ok(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(None)) => {
+        let message = match connection.silence.limit(silence, connection.messages.message()).await {
+            None => return Err(Error::timed_out(Effect::None, silence)),
+            Some(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
+            Some(Ok(None)) => {
                 return Err(Error::deadline_exceeded("the coordinator ended the stream"));
             }
-            Ok(Ok(Some(message))) => message,
+            Some(Ok(Some(message))) => message,
         };
         let index = connection.index;
         self.process(message)?;
@@ -238,7 +264,9 @@ impl Watch {
     /// Resolves `Start::Now` to a revision, so that no change is missed if the connection is lost
     /// before its first message.
     async fn find_now(&mut self) -> Result<(), Error> {
-        let header = Call::new(&self.client, Count::nothing()).await?.header;
+        let start =
+            || Call::new(&self.client, Count::nothing()).into_future().map_ok(|it| it.header);
+        let header = self.finding_now.resume_or(start).await?;
         let Header { cluster_id, restore_epoch, revision, .. } = header;
         let token = ResumeToken { cluster_id, restore_epoch, revision };
         self.cursor = Cursor::new(Start::Resume(token));
@@ -246,42 +274,25 @@ impl Watch {
     }
 
     async fn connect(&mut self) -> Result<(), Error> {
-        let pool = self.client.channels();
-        let index =
-            self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
-                self.attempts.tried = TriedEndpoints::default();
-                pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
-            });
-        let config = self.client.config();
-        let spec = WatchSpec {
-            start: self.cursor.start(),
-            filter: self.options.filter.clone(),
-            with_previous: self.options.with_previous,
-            resync: self.options.resync,
-            progress_interval: self.options.progress_interval,
-            message_bytes_max: config.message_bytes_max,
+        let start = || {
+            let pool = self.client.channels();
+            let index =
+                self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
+                    self.attempts.tried = TriedEndpoints::default();
+                    pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
+                });
+            let spec = WatchSpec {
+                start: self.cursor.start(),
+                filter: self.options.filter.clone(),
+                with_previous: self.options.with_previous,
+                resync: self.options.resync,
+                progress_interval: self.options.progress_interval,
+                message_bytes_max: self.client.config().message_bytes_max,
+            };
+            Connection::open(self.client.clone(), index, spec)
         };
-        let mut request = Request::new(v1::WatchRequest::from(spec));
-        level::tell(request.metadata_mut());
-        let opened = open(pool.channel(index), request, config.message_bytes_max);
-        let opened = timeout(config.attempt_timeout, opened);
-        let result = match opened.await {
-            Err(_) => Err(Error::timed_out(Effect::None, config.attempt_timeout)),
-            Ok(Err(status)) => Err(Error::from_status(&status, Effect::None)),
-            Ok(Ok(response)) => Ok(response.into_inner()),
-        };
-        match result {
-            Ok(messages) => {
-                self.connection = Some(Connection { index, messages });
-                Ok(())
-            }
-            Err(error) => {
-                if error.is_retryable() {
-                    pool.failed(index);
-                }
-                Err(error.at(pool.endpoint(index)))
-            }
-        }
+        self.connection = Some(self.connecting.resume_or(start).await?);
+        Ok(())
     }
 
     fn process(&mut self, message: decoded::Response) -> Result<(), Error> {
@@ -365,6 +376,32 @@ impl Watch {
             interval => interval,
         };
         SILENCE_MIN.max(interval.saturating_mul(SILENCE_INTERVALS))
+    }
+}
+
+impl Connection {
+    async fn open(client: Client, index: EndpointIndex, spec: WatchSpec) -> Result<Self, Error> {
+        let pool = client.channels();
+        let config = client.config();
+        let mut request = Request::new(v1::WatchRequest::from(spec));
+        level::tell(request.metadata_mut());
+
+        let opened = open(pool.channel(index), request, config.message_bytes_max);
+        let error = match timeout(config.attempt_timeout, opened).await {
+            Ok(Ok(response)) => {
+                return Ok(Self {
+                    index,
+                    messages: response.into_inner(),
+                    silence: Silence::default(),
+                });
+            }
+            Ok(Err(status)) => Error::from_status(&status, Effect::None),
+            Err(_) => Error::timed_out(Effect::None, config.attempt_timeout),
+        };
+        if error.is_retryable() {
+            pool.failed(index);
+        }
+        Err(error.at(pool.endpoint(index)))
     }
 }
 

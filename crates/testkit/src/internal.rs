@@ -7,7 +7,7 @@ pub use crate::{
     program::SimProgram,
     rpc::Channel,
     simulation::faults::Kind as FaultKind,
-    wait::{DEADLINE, soon, until, until_blocking},
+    wait::{DEADLINE, cancelling, soon, until, until_blocking},
 };
 use crate::{
     simulate,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
 
 /// How long a test waits for something that must happen. It is generous, since tests on real clocks
@@ -58,6 +59,14 @@ pub async fn until<P: Polled>(what: &str, mut poll: impl AsyncFnMut() -> P) -> P
         }
     };
     soon(what, polling).await
+}
+
+/// Like [`soon`], but cancels the call whenever a poll leaves it pending, and makes it again.
+///
+/// # Panics
+/// After [`DEADLINE`], naming `what` did not happen.
+pub async fn cancelling<T>(what: &str, mut call: impl AsyncFnMut() -> T) -> T {
+    until(what, async || call().now_or_never()).await
 }
 
 /// Like [`until`], for a test without a runtime.

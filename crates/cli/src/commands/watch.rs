@@ -3,18 +3,27 @@
 use std::num::NonZeroU64;
 
 use anyhow::Result;
-use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions};
+use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions, internal::filter_problem};
 use quorate_core::Filter;
 use quorate_json::changes::Step;
 
 use super::Context;
-use crate::{args::Watch, explain::explain, output::events::lines};
+use crate::{
+    args::Watch,
+    explain::explain,
+    output::{events::lines, note},
+};
 
 /// Prints the changes, until `--count` is reached or the stream fails.
 pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
     let count = args.count.and_then(NonZeroU64::new);
     let is_of_all_kinds = args.kind.is_empty() && !args.prefix.is_empty();
-    let mut watch = context.client()?.watch(options(context, args));
+    let options = options(context, args);
+    if let Some(problem) = filter_problem(&options.filter) {
+        note(&format!("warning: {problem}"));
+    }
+
+    let mut watch = context.client()?.watch(options);
     let mut seen = 0;
     loop {
         let event = match watch.next().await {

@@ -214,6 +214,7 @@ impl Follower {
                     tracing::warn!(allocation = %self.id, %error, "cannot listen for a revocation");
                     sleep(RETRY).await;
                     self.watch = Self::watch(&self.client, &self.id, Start::Snapshot);
+                    self.view.reset_snapshot();
                 }
             }
         }

@@ -16,6 +16,7 @@ use super::{
 use crate::{
     client::Client,
     error::Error,
+    in_flight::InFlight,
     session::Session,
     watch::{Watch, WatchOptions},
 };
@@ -130,6 +131,8 @@ impl Client {
             election: election.into(),
             last_reported: None,
             watch: None,
+            must_read: true,
+            reading: InFlight::none(),
         }
     }
 }
@@ -152,17 +155,20 @@ pub struct LeaderWatch {
     election: Arc<str>,
     last_reported: Option<Option<Leader>>,
     watch: Option<Watch>,
+    /// Whether the leader may have changed since the last successful read.
+    must_read: bool,
+    reading: InFlight<Result<(Revision, Option<Leader>), Error>>,
 }
 
 impl LeaderWatch {
     /// Returns the current leader on the first call. Later calls wait until the leader or its value
-    /// changes. Intermediate changes between calls may be skipped.
+    /// changes. Intermediate changes between calls may be skipped. Cancel safe.
     ///
     /// # Errors
     /// Fails if the cluster is unavailable. The next call retries.
     pub async fn next(&mut self) -> Result<Option<Leader>, Error> {
         loop {
-            if let Some(watch) = &mut self.watch {
+            if let Some(watch) = self.watch.as_mut().filter(|_| !self.must_read) {
                 match watch.next().await {
                     Ok(WatchEvent::Changes { .. }) => {}
                     Ok(_) => continue,
@@ -170,7 +176,14 @@ impl LeaderWatch {
                     Err(error) => return Err(error),
                 }
             }
-            let (revision, leader) = read_leader(&self.client, &self.election).await?;
+
+            self.must_read = true;
+            let client = self.client.clone();
+            let election = Arc::clone(&self.election);
+            let read = || async move { read_leader(&client, &election).await };
+            let (revision, leader) = self.reading.resume_or(read).await?;
+            self.must_read = false;
+
             if self.watch.is_none() {
                 let key_prefix = format!("{}/", self.election).into();
                 let filter = Filter { kinds: vec![KIND], key_prefix, ..Filter::default() };

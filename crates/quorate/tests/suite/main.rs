@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod background;
+mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
 mod follow;

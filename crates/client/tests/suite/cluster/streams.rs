@@ -2,8 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, entries};
-use quorate_core::{Filter, Kind, MemberId, Name, Record, Revision};
+use quorate_client::{
+    Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, entries,
+    internal::filter_problem,
+};
+use quorate_core::{
+    Filter, Kind, MemberId, Name, Record, Revision,
+    fixtures::{name, partition},
+};
 use quorate_testkit::{
     SimCluster,
     internal::{simulated, soon},
@@ -28,6 +34,23 @@ pub(super) async fn follow(mut watch: Watch, until: Revision) -> Vec<Revision> {
         }
     }
     seen
+}
+
+#[test]
+fn a_filter_that_can_never_match_is_reported() {
+    let problem = |kinds: &[Kind], scope: &Filter| {
+        filter_problem(&Filter { kinds: kinds.into(), ..scope.clone() })
+    };
+    let worker = Filter { worker: Some(name("w")), ..Filter::default() };
+    let partition = Filter { partition: Some(partition("n/0")), ..Filter::default() };
+    for scope in [&worker, &partition] {
+        assert_eq!(problem(&[], scope), None);
+        assert_eq!(problem(&[Kind::AllocationStatus, Kind::Load], scope), None);
+        assert!(problem(&[Kind::Entry], scope).unwrap().starts_with("no record"));
+        assert!(problem(&[Kind::Partition, Kind::Network], scope).unwrap().ends_with(": network"));
+    }
+    assert!(problem(&[], &Filter { network: Some(name("m")), ..partition.clone() }).is_some());
+    assert!(problem(&[], &Filter { key_prefix: "m".into(), ..partition }).is_some());
 }
 
 /// Writes `count` entries sequentially. Returns their revisions.
