@@ -96,6 +96,8 @@ pub(crate) struct Shards {
     requests: InRuntime<mpsc::UnboundedSender<Request>>,
     ready: InRuntime<Ready>,
     warm_ups: InRuntime<WarmUps>,
+    /// Warm-ups that Python has not taken yet. Dropping one would report it ready.
+    unread_warm_ups: InRuntime<Arc<Mutex<VecDeque<quorate::WarmUp>>>>,
 }
 
 /// Events that Python has not taken yet. `None` marks the end.
@@ -264,6 +266,7 @@ impl Shards {
             face,
             router,
             warm_ups,
+            unread_warm_ups: InRuntime::new(Arc::default()),
             requests: InRuntime::new(requests),
             ready: InRuntime::new(ready),
         }
@@ -317,14 +320,24 @@ impl Shards {
         }))
     }
 
-    fn next_warm_up(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        let (warm_ups, face) = (self.warm_ups.checked()?.clone(), self.face);
-        let wrap = move |it: quorate::WarmUp| WarmUp {
-            face,
+    /// Waits for another warm-up for `take_warm_up`. Yields false once this copy is leaving.
+    fn fill_warm_ups(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let warm_ups = self.warm_ups.checked()?.clone();
+        let unread = self.unread_warm_ups.checked()?.clone();
+        self.face.run(py, async move {
+            let Some(warm_up) = warm_ups.next().await else { return Ok(false) };
+            unread.lock().push_back(warm_up);
+            Ok(true)
+        })
+    }
+
+    fn take_warm_up(&self) -> PyResult<Option<WarmUp>> {
+        let warm_up = self.unread_warm_ups.checked()?.lock().pop_front();
+        Ok(warm_up.map(|it| WarmUp {
+            face: self.face,
             number: it.number(),
             warm_up: InRuntime::new(Mutex::new(Some(it))),
-        };
-        face.run(py, async move { Ok(warm_ups.next().await.map(wrap)) })
+        }))
     }
 
     fn stop(&self) {

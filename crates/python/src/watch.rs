@@ -6,7 +6,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pyo3::{exceptions::PyTypeError, prelude::*, types::PyString};
-use quorate_client::{Client, Error, Reason, ResumeToken, Start, WatchEvent, WatchOptions};
+use quorate_client::{
+    Client, ResumeToken, Start, WatchEvent, WatchOptions, internal::has_seen_cluster,
+};
 use quorate_core::{ClusterId, Filter, Kind, RestoreEpoch, Revision};
 use tokio_util::sync::CancellationToken;
 
@@ -25,16 +27,9 @@ const CHANGES_MAX: usize = 512;
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Watch {
     face: CallAdapter,
-    stream: InRuntime<Arc<tokio::sync::Mutex<Stream>>>,
+    stream: InRuntime<Arc<tokio::sync::Mutex<quorate_client::Watch>>>,
     closed: CancellationToken,
     ready: Arc<Mutex<VecDeque<Event>>>,
-}
-
-struct Stream {
-    watch: quorate_client::Watch,
-    /// The client and options for restarting from now if the start revision is compacted. `None`
-    /// once the stream has started, or if it must not restart.
-    restart: Option<(Client, WatchOptions)>,
 }
 
 /// An event's kind, with the entries that it affects.
@@ -53,28 +48,14 @@ impl Watch {
         let filter = Filter { kinds: vec![Kind::Entry], key_prefix: prefix, ..Filter::default() };
         let resync = start == Some(Start::Snapshot);
         let options = WatchOptions { filter, with_previous, resync, ..WatchOptions::default() };
-        let seen = client.seen_revision();
-        let is_free = start.is_none() && seen > Revision(0);
-        let restart = is_free.then(|| (client.clone(), options.clone()));
-        let after_seen = if is_free { Start::From(seen.next()) } else { Start::Now };
+        let after_seen = match has_seen_cluster(client) {
+            true => Start::From(client.seen_revision().next()),
+            false => Start::Now,
+        };
         let start = start.unwrap_or(after_seen);
         let watch = client.watch(WatchOptions { start, ..options });
-        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(Stream { watch, restart })));
+        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(watch)));
         Self { face, stream, closed: CancellationToken::new(), ready: Arc::default() }
-    }
-}
-
-impl Stream {
-    async fn next(&mut self) -> Result<WatchEvent, Error> {
-        let event = self.watch.next().await;
-        let restart = self.restart.take();
-        match (event, restart) {
-            (Err(error), Some((client, options))) if error.reason() == Some(Reason::Compacted) => {
-                self.watch = client.watch(options);
-                self.watch.next().await
-            }
-            (event, _) => event,
-        }
     }
 }
 
@@ -105,12 +86,12 @@ impl Watch {
                     event = stream.next() => event?,
                 };
                 let mut ready = ready.lock();
-                enqueue(&mut ready, event, stream.watch.token());
-                // Batch the events that have already arrived.
+                enqueue(&mut ready, event, stream.token());
+                // Batch the events that have already arrived. An error is permanent, so the next call returns it.
                 while ready.iter().map(|(_, changes)| changes.len()).sum::<usize>() < CHANGES_MAX
-                    && let Some(Ok(event)) = stream.watch.next().now_or_never()
+                    && let Some(Ok(event)) = stream.next().now_or_never()
                 {
-                    enqueue(&mut ready, event, stream.watch.token());
+                    enqueue(&mut ready, event, stream.token());
                 }
             }
             Ok(())

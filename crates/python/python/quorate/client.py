@@ -170,6 +170,9 @@ class Client:
         Without `since` it is every change after what this client has seen: none is lost between reading and watching. A client
         that has seen nothing yet begins when it is first asked for a change.
 
+        If the history no longer has a change, iteration raises `Rejected` with the reason `COMPACTED`: read the entries again
+        and start a new watch, or use `follow`. A cancelled wait loses nothing.
+
         >>> revision = await client.put("lights/hall", "on")
         >>> async for change in client.watch("lights/", since=revision):
         ...     print(change.key, change.text)

@@ -402,9 +402,16 @@ class Shards:
         return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     def warm_ups(self) -> Iterator[WarmUp]:
-        """The shards that are about to move here, until this copy leaves. There are none without the option `warm_up`."""
-        while (warm_up := self._get()[0].next_warm_up()) is not None:
-            yield WarmUp(warm_up)
+        """The shards that are about to move here, until this copy leaves. There are none without the option `warm_up`.
+
+        Like any generator, it ends when a wait is cancelled. Call it again to continue: no warm-up is lost.
+        """
+        shards = self._get()[0]
+        while True:
+            if (warm_up := shards.take_warm_up()) is not None:
+                yield WarmUp(warm_up)
+            elif not shards.fill_warm_ups():
+                return
 
     def stop(self) -> None:
         """Starts to leave the set: iteration yields `leaving` for each shard, and ends. The end of the `with` leaves without

@@ -51,7 +51,7 @@ class States:
             self._watch.fill()
             while news := self._watch.take():
                 is_new |= self._take_in(*news)
-            if not is_new and self._watch.is_closed:
+            if not (is_new and self._is_whole) and self._watch.is_closed:
                 raise StopIteration
         return MappingProxyType(self._state)
 

@@ -1,0 +1,66 @@
+"""A watch skips no change silently, and a cancelled wait loses nothing."""
+
+import asyncio
+import contextlib
+import subprocess
+
+import pytest
+
+import quorate
+import quorate.testing
+
+
+async def cancelling(call):
+    """Cancels the call after one turn of the event loop, then after two, and so on."""
+    turns = 0
+    while True:
+        turns += 1
+        task = asyncio.ensure_future(call())
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task])
+        with contextlib.suppress(asyncio.CancelledError):
+            return task.result()
+
+
+def test_a_change_after_a_read_is_delivered_or_reported_as_compacted():
+    with quorate.testing.cluster(1) as cluster, cluster.client() as client:
+        # The first read of a new cluster is at revision 0.
+        assert client.get("config/mode") is None
+        early, late = client.watch("config/"), client.watch("config/")
+        client.put("config/mode", "new")
+        assert next(early).text == "new"
+
+        command = [quorate.testing.binary(), "--endpoints", cluster.endpoints[0], "settings", "set", "history_bytes_max", "0"]
+        subprocess.run(command, check=True)
+        client.put("other", "1")
+        for _ in range(2):
+            with pytest.raises(quorate.Rejected) as raised:
+                next(late)
+            assert raised.value.reason == "COMPACTED"
+
+
+def test_cancelled_waits_lose_no_change(run):
+    async def work(client):
+        await client.get("n")
+        changes, states = client.watch("n"), client.follow("n")
+        assert await cancelling(states.__anext__) == {}
+        for number in range(10):
+            change, state, _ = await asyncio.gather(
+                cancelling(changes.__anext__), cancelling(states.__anext__), client.put("n", str(number))
+            )
+            assert change.value == state["n"] == b"%d" % number
+
+    run(work)
+
+
+def test_cancelled_waits_lose_no_warm_up(run):
+    async def work(client):
+        async with client.shards("warmed", 2, address="a:1", warm_up=600) as old:
+            assert [(await anext(old)).kind for _ in range(2)] == ["gained", "gained"]
+            async with client.shards("warmed", 2, address="b:1", warm_up=600) as new:
+                warm_up = await cancelling(lambda: anext(new.warm_ups()))
+                assert warm_up.number in (0, 1)
+
+    run(work)
