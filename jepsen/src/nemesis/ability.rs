@@ -147,10 +147,10 @@ mod tests {
     #[test]
     fn a_run_gets_what_its_faults_need_and_no_more() {
         let plain = Needs::of(&[FaultClass::Kill]);
-        assert_eq!((plain.volume, plain.raft), (VolumeKind::Shared, Raft::OFTEN));
+        assert_eq!((plain.volume, plain.raft), (VolumeKind::Shared, Some(Raft::OFTEN)));
         assert_eq!(plain.faketime, None);
         let disk = Needs::of(&[FaultClass::Disk, FaultClass::Compact]);
-        assert_eq!((disk.volume, disk.raft), (VolumeKind::Memory, Raft::ALWAYS));
+        assert_eq!((disk.volume, disk.raft), (VolumeKind::Memory, Some(Raft::ALWAYS)));
         assert_eq!(Needs::of(&[FaultClass::Disk, FaultClass::Power]).volume, VolumeKind::Disk);
     }
 
