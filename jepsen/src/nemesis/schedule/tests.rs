@@ -112,7 +112,14 @@ fn without_classes_there_are_no_faults() {
 fn every_first_fault_of_a_class_that_can_hits_the_leader() {
     for class in real_classes() {
         let fault = &play(&mut schedule(4, 5, &[class]), 1)[0];
-        assert!(fault.nodes.contains(&MemberId(2)), "{}: {}", fault.kind, fault.detail);
+        let spares_leader = class == FaultClass::SlowFollower;
+        assert_ne!(
+            fault.nodes.contains(&MemberId(2)),
+            spares_leader,
+            "{}: {}",
+            fault.kind,
+            fault.detail
+        );
         assert!(!fault.detail.is_empty(), "{}", fault.kind);
     }
 }
