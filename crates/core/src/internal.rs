@@ -2,7 +2,7 @@
 //! they can change in any release.
 
 pub use crate::{
-    access::isolation::{authorize, authorize_holdings, authorize_renewal, is_visible},
+    access::isolation::{authorize, authorize_holdings, authorize_renewal},
     apply::{
         definition::{changes_options, define_network},
         eviction::{Eviction, is_evicted},
@@ -118,8 +118,8 @@ pub mod restore {
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::watch::{
-        Candidates, Deletions, Projection, Selection, Topic, WorkerFilter, for_each_subject_hash,
-        missed_nothing, subject_hash, with_links, worker_keys,
+        Candidates, Deletions, Projection, Selection, Topic, for_each_subject_hash, missed_nothing,
+        subject_hash,
     };
 }
 

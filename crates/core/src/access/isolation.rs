@@ -10,10 +10,9 @@ use crate::{
     id::SessionId,
     key::{AllocationId, Key, KeyRange, Kind, LoadId},
     lease::PoolCommand,
-    link::Link,
     name::Name,
     pool::Holder,
-    record::{Network, Record, Session},
+    record::{Network, Session},
     rejection::{Reason, Rejection},
     state::State,
 };
@@ -62,17 +61,6 @@ pub fn authorize_holdings(
     let held = state.bound_to(id).into_iter().flatten().filter(|key| !is_of_partition(key));
     let needs: Vec<_> = held.map(|key| Need::of(Right::Write, key.clone())).collect();
     authorize(state, account, &needs)
-}
-
-/// Whether an account may see a record that a watch by worker matched. An owner always sees its partitions, so
-/// a worker misses no change while its roles change. A link is visible with either of its workers.
-#[must_use]
-pub fn is_visible(state: &State, account: &AccountName, key: &Key, record: &Record) -> bool {
-    let holder = record.session().and_then(|id| state.session(id)).and_then(Session::account);
-    let may_read = |key: Key| state.allows(account, [&Need::of(Right::Read, key)]).is_ok();
-    holder == Some(account.as_str())
-        || may_read(key.clone())
-        || key.id::<Link>().is_some_and(|id| may_read(Key::worker(&id.to)))
 }
 
 /// Checks the permissions that a command requires because of the records it refers to.

@@ -13,7 +13,6 @@ mod deletions;
 mod family;
 mod past;
 mod projection;
-mod related;
 mod selection;
 #[cfg(test)]
 mod tests;
@@ -23,7 +22,6 @@ mod viewer;
 pub use self::{
     deletions::{Deletions, missed_nothing},
     projection::Projection,
-    related::{WorkerFilter, with_links, worker_keys},
     selection::Selection,
     topic::{Candidates, Topic, for_each_subject_hash, subject_hash},
 };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{deletions::missed_nothing, family, related::with_links, topic::Topic};
+use super::{deletions::missed_nothing, family, topic::Topic};
 use crate::{
     access::AccountName,
     filter::Filter,
@@ -13,10 +13,11 @@ use crate::{
     id::Revision,
     key::{Key, KeyRange, Kind},
     kind::KINDS,
-    level::Level,
+    level::{Level, WITH_LINKS},
     link::{Link, incoming, outgoing},
     name::Name,
     place::Place,
+    record::{PartitionState, Record},
     state::State,
 };
 
@@ -185,5 +186,39 @@ fn is_related(filter: &Filter, kind: Kind, known: Level) -> bool {
             is_by_worker
         }
         _ => false,
+    }
+}
+
+/// Adds links to a filter by worker that names both workers and connections, since they have the addresses of its peers.
+/// `known` is the subscriber's feature level.
+fn with_links(mut filter: Filter, known: Level) -> Filter {
+    let names = |kind| filter.kinds.contains(&kind);
+    let has_peers =
+        names(Kind::Worker) && (names(Kind::Connection) || names(Kind::ConnectionStatus));
+    if filter.worker.is_some() && known >= WITH_LINKS && has_peers && !names(Kind::Link) {
+        filter.kinds.push(Kind::Link);
+    }
+    filter
+}
+
+impl State {
+    /// Returns the keys of the partitions that a worker warms up for, and of the replicas that name it.
+    pub(crate) fn expected_at<'a>(&'a self, worker: &'a Name) -> impl Iterator<Item = &'a Key> {
+        let found = self.targets.range((worker.clone(), Key::entry(""))..);
+        found.take_while(move |(name, _)| name == worker).map(|(_, key)| key)
+    }
+
+    /// Updates the index behind [`State::expected_at`].
+    pub(crate) fn index_target(&mut self, key: &Key, old: Option<&Record>, new: Option<&Record>) {
+        let entry = |worker: &Name| (worker.clone(), key.clone());
+        let entries = |record: Option<&Record>| match record {
+            Some(Record::Partition(it)) if it.state == PartitionState::Assigned => {
+                it.target.iter().map(entry).collect()
+            }
+            Some(Record::Replicas(it)) => it.workers().map(entry).collect(),
+            _ => Vec::new(),
+        };
+        entries(old).iter().for_each(|it| _ = self.targets.remove(it));
+        self.targets.extend(entries(new));
     }
 }

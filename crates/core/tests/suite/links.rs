@@ -9,7 +9,7 @@ use quorate_core::{
     fixtures::{chain, connection, empty_state, name, partition, register_worker},
     internal::{
         link::{LinkCommand, Trust},
-        watch::{with_links, worker_keys},
+        watch::{Projection, Selection},
     },
 };
 
@@ -300,8 +300,10 @@ fn a_workers_stream_has_its_links_if_it_can_decode_them() {
     let matches = |worker: &str, kinds: &[Kind], level| {
         let filter =
             Filter { kinds: kinds.into(), worker: Some(name(worker)), ..Filter::default() };
-        with_links(filter, level).matches_record(&key, &pair.state.get(&key).unwrap().value)
-            && worker_keys(&pair.state, &name(worker), None).contains(&key)
+        let selection = Selection::new(filter, level);
+        let link = &pair.state.get(&key).unwrap().value;
+        Projection::new(&selection, &pair.state).shows(&key, link, pair.state.revision())
+            && selection.snapshot_ranges(&pair.state).iter().any(|it| it.contains(&key))
     };
     let both = [Kind::Worker, Kind::ConnectionStatus];
     assert!(matches("a", &both, Level::NEWEST) && matches("b", &[Kind::Link], Level::NEWEST));

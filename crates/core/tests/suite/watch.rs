@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use proptest::prelude::*;
 use quorate_core::{
-    Change, Command, Filter, Holder, Key, Kind, Name, PartitionId, Record, State, Versioned,
+    Command, Filter, Holder, Key, Kind, Level, Name, PartitionId, Record, State, Versioned,
     fixtures,
-    internal::watch::{Topic, WorkerFilter, for_each_subject_hash, subject_hash, worker_keys},
+    internal::watch::{Projection, Selection, for_each_subject_hash, subject_hash},
 };
 
 use crate::generate::{IDENTITY, steps};
@@ -40,7 +40,8 @@ fn own(all: &Records, filter: &Filter) -> Records {
 /// came with its partitions.
 fn replay(states: &[State], worker: &Name) -> usize {
     let (filter, last) = (filter(worker), states.last().unwrap());
-    let (related, topic) = (WorkerFilter::of(&filter).unwrap(), Topic::of(&filter));
+    let selection = Selection::new(filter.clone(), Level::RELEASED);
+    let projection = Projection::new(&selection, last);
     let expected = |state: &State| {
         own(&state.records().map(|(key, it)| (key.clone(), it.clone())).collect(), &filter)
     };
@@ -48,22 +49,24 @@ fn replay(states: &[State], worker: &Name) -> usize {
     for pair in states.windows(2).filter(|it| it[0].revision() != it[1].revision()) {
         let (state, revision) = (&pair[1], pair[1].revision());
         let Some(event) = last.history().get(revision) else { continue };
-        let matches = |it: &&Change| filter.matches(it) || related.matches(last, it, revision);
+        let changes = projection.changes(event);
         let mut is_woken = false;
         for_each_subject_hash(last, event, &mut |it| {
             is_woken |= it == subject_hash(worker.as_str())
         });
-        assert!(is_woken || !event.changes.iter().any(|it| matches(&it)), "{event:?}");
-        let gained = related.gained(last, topic.changes(last, event), revision);
+        assert!(is_woken || changes.is_empty(), "{event:?}");
+        let gained: Vec<_> = changes.iter().filter(|it| it.current == it.previous).collect();
         let mut mirror = expected(&pair[0]);
         assert!(gained.iter().all(|it| !mirror.contains_key(&it.key)), "sent twice");
-        for change in topic.changes(last, event).filter(matches).chain(&gained) {
+        for change in &changes {
             mirror.remove(&change.key);
             mirror.extend(change.current.clone().map(|it| (change.key.clone(), it)));
         }
-        assert_eq!(own(&mirror, &filter), expected(state), "{worker} at {revision}");
-        let keys = worker_keys(state, worker, Some(&related));
-        assert!(expected(state).keys().all(|key| keys.contains(key)));
+        mirror
+            .retain(|key, it| key.kind != Kind::Partition || filter.matches_record(key, &it.value));
+        assert_eq!(mirror, expected(state), "{worker} at {revision}");
+        let ranges = selection.snapshot_ranges(state);
+        assert!(expected(state).keys().all(|key| ranges.iter().any(|it| it.contains(key))));
         unchanged += gained.len();
     }
     unchanged
