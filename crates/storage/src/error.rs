@@ -1,5 +1,5 @@
-//! Storage errors. A coordinator that cannot write its log, or read what it wrote, must stop. Only
-//! checkpoints and temporary copies that lack space are retried.
+//! Storage errors. A coordinator that cannot write its log, or read what it has not applied yet, must stop.
+//! Checkpoints and temporary copies that lack space are retried, and other unreadable data is rewritten (`read_errors`).
 
 use std::{io, path::PathBuf, time::Duration};
 

@@ -1,7 +1,7 @@
 //! What `node` needs for direct reads, and to work on the data directory of a stopped coordinator.
 //! Not part of the released API.
 
-use std::{io, path::Path, sync::Arc};
+use std::{io, path::Path, sync::Arc, time::Duration};
 
 use futures::TryStreamExt as _;
 use openraft::{
@@ -10,12 +10,31 @@ use openraft::{
 };
 use quorate_core::{Stamp, State, Term, apply_request};
 
-pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, LINEAGE, holds_member, is_vacant};
+pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, LINEAGE, RIVALRY, holds_member, is_vacant};
+pub use crate::read_errors::{ReadError, ReadErrors};
 pub use crate::view_cache::ViewCache;
 use crate::{
-    Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options, Proposal, SledDisk,
-    SledOptions, Started, Storage, View,
+    Checkpoint, Checkpoints, Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options,
+    Proposal, SledDisk, SledOptions, Started, Storage, View,
 };
+
+/// Returns the read errors of the disk that holds these checkpoints.
+#[must_use]
+pub fn read_errors(checkpoints: &Checkpoints) -> &Arc<ReadErrors> {
+    checkpoints.read_errors()
+}
+
+/// Returns how long the log of that disk has been waiting for its current fsync. Zero: it is idle.
+#[must_use]
+pub fn fsync_wait(checkpoints: &Checkpoints) -> Duration {
+    checkpoints.log().view().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+}
+
+/// Returns whether a read of one of the checkpoint's files has failed.
+#[must_use]
+pub fn is_corrupt(checkpoint: &Checkpoint) -> bool {
+    checkpoint.is_corrupt()
+}
 
 /// The data of a stopped member.
 #[derive(Debug)]

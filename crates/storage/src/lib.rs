@@ -84,6 +84,7 @@ pub mod log;
 pub mod machine;
 pub mod metrics;
 pub mod raft_types;
+mod read_errors;
 pub mod restore;
 pub mod runtime;
 pub mod storage;

@@ -123,7 +123,10 @@ impl Draft {
             for (position, at) in shared {
                 let location = &base.locations[at];
                 if repacked.contains(&location.object.name) {
-                    add(&mut self, position, base.read(at..at + 1)?.remove(0))?;
+                    let read = base.read(at..at + 1);
+                    let mut read =
+                        read.inspect_err(|error| checkpoints.read_errors().record(error))?;
+                    add(&mut self, position, read.remove(0))?;
                 } else {
                     self.locations.insert(position, location.clone());
                 }

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     num::NonZero,
     ops::Range,
-    sync::{Arc, mpsc},
+    sync::{Arc, atomic::Ordering, mpsc},
     thread,
 };
 
@@ -139,19 +139,35 @@ impl Generation {
         let mut blocks = Vec::with_capacity(positions.len());
         for run in positions.collect::<Vec<_>>().chunk_by(is_adjacent) {
             let Location { object, offset } = &locations[run[0]];
-            let range = *offset..end(run[run.len() - 1]);
-            let mut rest = (self.store.medium.read(object.name, Some(range))?)
-                .ok_or_else(|| damaged(format!("{} is missing", object.name)))?;
-            for &at in run {
-                let block = rest.split_to(rest.len().min(described[at].bytes as usize));
-                let checked = described[at].check(&block);
-                checked.map_err(|error| {
-                    damaged(format!("block {} in {}: {error}", at + 1, object.name))
-                })?;
-                blocks.push(block);
-            }
+            let read = self.read_run(object.name, *offset..end(run[run.len() - 1]), run);
+            blocks.extend(read.inspect_err(|_| object.is_corrupt.store(true, Ordering::Relaxed))?);
         }
         Ok(blocks)
+    }
+
+    /// Reads and verifies the adjacent blocks at `positions`, which fill `range` of an object.
+    fn read_run(
+        &self,
+        name: Name,
+        range: Range<u64>,
+        positions: &[usize],
+    ) -> Result<Vec<Bytes>, CheckpointError> {
+        let read = self.store.medium.read(name, Some(range))?;
+        let mut rest = read.ok_or_else(|| damaged(format!("{name} is missing")))?;
+        let verified = positions.iter().map(|&at| {
+            let described = &self.manifest.blocks[at];
+            let block = rest.split_to(rest.len().min(described.bytes as usize));
+            match described.check(&block) {
+                Ok(()) => Ok(block),
+                Err(error) => Err(damaged(format!("block {} in {name}: {error}", at + 1))),
+            }
+        });
+        verified.collect()
+    }
+
+    /// Returns whether a read of one of its objects has failed.
+    pub(super) fn is_corrupt(&self) -> bool {
+        self.locations.iter().any(|at| at.object.is_corrupt.load(Ordering::Relaxed))
     }
 
     /// Builds and verifies the state. Helper threads read and decode ahead, round-robin.

@@ -38,6 +38,7 @@ mod transfer;
 
 use std::{
     io,
+    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -58,6 +59,7 @@ use crate::{
     log::Shared,
     metrics::Metrics,
     raft_types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
+    read_errors::ReadErrors,
     view::{Published, View},
 };
 
@@ -79,6 +81,7 @@ pub struct Checkpoint {
     generations: Arc<Generations>,
     generation: Arc<Generation>,
     executor: Executor,
+    read_errors: Arc<ReadErrors>,
     meta: SnapshotMeta,
 }
 
@@ -94,8 +97,13 @@ impl Checkpoint {
         generation: Arc<Generation>,
     ) -> Result<Self, CheckpointError> {
         let meta = generation.manifest.meta()?;
-        let (generations, executor) = (checkpoints.generations.clone(), checkpoints.executor);
-        Ok(Self { generations, generation, executor, meta })
+        Ok(Self {
+            generations: checkpoints.generations.clone(),
+            generation,
+            executor: checkpoints.executor,
+            read_errors: checkpoints.read_errors().clone(),
+            meta,
+        })
     }
 
     /// Returns the last log entry and the membership that the checkpoint covers.
@@ -137,12 +145,12 @@ impl Checkpoint {
     /// # Errors
     /// Fails with [`CheckpointError`] if the block is missing, corrupt or unreadable.
     pub async fn block(&self, number: usize) -> Result<Bytes, CheckpointError> {
-        let generation = self.generation.clone();
+        let generation = &self.generation;
         let Some(at) = number.checked_sub(1) else { return Ok(generation.encoded.clone()) };
         if number >= self.blocks() {
             return Err(block::damaged(format!("there is no block {number}")));
         }
-        Ok(run(self.executor, move || generation.read(at..number)).await??.remove(0))
+        Ok(self.read(at..number).await?.remove(0))
     }
 
     /// Reads and verifies a batch of blocks starting at `first`: about 512 KiB, and at least one
@@ -151,7 +159,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails with [`CheckpointError`] if a block is missing, corrupt or unreadable.
     pub async fn blocks_from(&self, first: usize) -> Result<Vec<Bytes>, CheckpointError> {
-        let generation = self.generation.clone();
+        let generation = &self.generation;
         let Some(at) = first.checked_sub(1) else { return Ok(vec![generation.encoded.clone()]) };
         let mut bytes = 0;
         let described = generation.manifest.blocks.iter().skip(at);
@@ -161,7 +169,19 @@ impl Checkpoint {
             has_capacity
         });
         let end = at + sent.count();
-        run(self.executor, move || generation.read(at..end)).await?
+        self.read(at..end).await
+    }
+
+    async fn read(&self, positions: Range<usize>) -> Result<Vec<Bytes>, CheckpointError> {
+        let generation = self.generation.clone();
+        let errors = self.read_errors.clone();
+        // Recorded by the job, since its caller may be cancelled.
+        let read = move || generation.read(positions).inspect_err(|error| errors.record(error));
+        run(self.executor, read).await?
+    }
+
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.generation.is_corrupt()
     }
 
     /// Wraps the checkpoint as an openraft snapshot.
@@ -227,15 +247,27 @@ impl Checkpoints {
         &self.log.databases.space
     }
 
+    pub(crate) fn log(&self) -> &Shared {
+        &self.log
+    }
+
+    pub(crate) fn read_errors(&self) -> &Arc<ReadErrors> {
+        &self.log.read_errors
+    }
+
     /// Returns whether the disk needs a checkpoint of `view` regardless of the log's length: to
-    /// migrate to files, or because the log consists of too many databases.
+    /// migrate to files, to replace corrupt ones, or because the log consists of too many databases.
     #[doc(hidden)]
     #[must_use]
     pub fn is_wanted(&self, view: &View) -> bool {
-        let last = self.generations.current().and_then(|current| current.manifest.last);
+        let current = self.generations.current();
+        let last = current.as_ref().and_then(|current| current.manifest.last);
         let covered = last.map_or(0, |last| last.index);
+        let log_needs_it = self.log.databases_after(covered) > LOG_DATABASES_MAX
+            || self.read_errors().log_upto() > Some(covered);
         self.generations.can_migrate(view.state.level())
-            || view.index.get() > covered && self.log.databases_after(covered) > LOG_DATABASES_MAX
+            || current.is_some_and(|current| current.is_corrupt())
+            || view.index.get() > covered && log_needs_it
     }
 
     /// Waits until a transfer or a build has left garbage, and removes it. A failure stops the coordinator.
@@ -335,7 +367,8 @@ pub(crate) struct Frozen {
 }
 
 /// Builds a checkpoint of a frozen state for openraft. If the checkpoint does not fit on the disk,
-/// waits and retries with the newest state, which deletes may have shrunk.
+/// waits and retries with the newest state, which deletes may have shrunk. If the previous checkpoint turns out
+/// to be corrupt, retries without it.
 pub struct CheckpointBuilder {
     checkpoints: Checkpoints,
     published: Arc<Published>,
@@ -355,7 +388,8 @@ impl CheckpointBuilder {
     }
 
     fn freeze(&self) -> Frozen {
-        let base = self.checkpoints.generations.current();
+        // After one corrupt file, the others are not trusted either.
+        let base = self.checkpoints.generations.current().filter(|base| !base.is_corrupt());
         let View { state, membership, index, term, .. } = View::clone(&self.published.load());
         let last = Some(Position { term: term.0, index: index.get() }.into());
         Frozen { state, last, membership, base }
@@ -372,11 +406,15 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
         let (log, mut is_first) = (&self.checkpoints.log, true);
         loop {
             let began = Instant::now();
+            let base = frozen.base.as_ref().map(Arc::downgrade);
             let built = self.checkpoints.build(frozen).await;
+            let is_base_corrupt =
+                base.and_then(|it| it.upgrade()).is_some_and(|it| it.is_corrupt());
             let is_blocked = built.as_ref().is_err_and(CheckpointError::is_out_of_space);
             self.checkpoints.space().note_checkpoint(is_blocked);
             match built {
                 Ok(checkpoint) => return Ok(checkpoint.into_snapshot()),
+                Err(_) if is_base_corrupt && !log.has_ended() => {}
                 Err(error) if is_blocked && !log.has_ended() => {
                     if std::mem::take(&mut is_first) {
                         tracing::warn!(%error, "retrying until data is deleted or space is freed");

@@ -10,7 +10,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -102,6 +102,8 @@ pub(super) struct Object {
     store: Arc<Store>,
     pub(super) name: Name,
     pub(super) bytes: u64,
+    /// Whether a read has failed. It affects every generation that shares this object.
+    pub(super) is_corrupt: AtomicBool,
 }
 
 impl Store {
@@ -128,7 +130,7 @@ impl Store {
         if let Some(names) = &mut *self.loaded.lock() {
             names.insert(name);
         }
-        Object { store: self.clone(), name, bytes }
+        Object { store: self.clone(), name, bytes, is_corrupt: false.into() }
     }
 
     /// Writes a new object. On failure, the partial object becomes garbage.
@@ -140,7 +142,7 @@ impl Store {
         self.remove_leftovers()?;
         let name = name(self.next.fetch_add(1, Ordering::Relaxed));
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        let object = Object { store: self.clone(), name, bytes };
+        let object = Object { store: self.clone(), name, bytes, is_corrupt: false.into() };
         self.medium.write(name, parts)?;
         Ok(object)
     }

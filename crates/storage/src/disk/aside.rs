@@ -34,8 +34,10 @@ use crate::error::OpenError;
 pub const FORMER_CLUSTERS: &str = "former-clusters";
 /// The file that describes the origin of a restored or recovered cluster.
 pub const LINEAGE: &str = "lineage";
+/// The file with the rival clusters that this member has yielded to.
+pub const RIVALRY: &str = "rivalry";
 /// Everything that storage keeps in a data directory, besides the log databases and the lock.
-const ENTRIES: [&str; 11] = [
+const ENTRIES: [&str; 12] = [
     STATE,
     CHECKPOINTS,
     COPIES,
@@ -47,6 +49,7 @@ const ENTRIES: [&str; 11] = [
     "removal",
     FORMER_CLUSTERS,
     LINEAGE,
+    RIVALRY,
 ];
 const LOCK: &str = "lock";
 /// The archive that is being filled. While it exists, the data directory is incomplete.

@@ -146,9 +146,19 @@ impl RaftLogReader<TypeConfig> for LogReader {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        // Only replication reads this way. An error would stop openraft, although the follower can get a checkpoint.
+        let entries = match self.read(start, end, self.payload_bytes_max).await {
+            Ok(entries) => entries,
+            Err(error) if self.shared.has_ended() => return Err(error),
+            Err(error) => {
+                let last_index = self.shared.view().last.map_or(start, |last| last.index());
+                self.shared.read_errors.record_in_log(start, last_index, error);
+                return Ok(Vec::new());
+            }
+        };
+
         // Entries sent to a follower must continue its log, so return none if `start` was purged
         // concurrently.
-        let entries = self.read(start, end, self.payload_bytes_max).await?;
         let begins = entries.first().is_some_and(|entry| entry.log_id.index() == start);
         Ok(if begins { entries } else { Vec::new() })
     }

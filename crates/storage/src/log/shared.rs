@@ -16,7 +16,10 @@ use std::{
 use openraft::storage::IOFlushed;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_core::Level;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::{
+    sync::{Notify, oneshot, watch},
+    time::Instant,
+};
 
 use super::{Databases, block::entry_bytes, tail::Tail};
 use crate::{
@@ -24,6 +27,7 @@ use crate::{
     error::Fatal,
     metrics::Metrics,
     raft_types::{Entry, LogId, TypeConfig, Vote},
+    read_errors::ReadErrors,
 };
 
 /// Sends an operation's result to its waiter.
@@ -71,6 +75,8 @@ pub(crate) struct LogView {
     queue: Vec<Op>,
     /// Bytes of entries in the queue.
     queued_bytes: usize,
+    /// While the flusher has work: when it got the first, or took its current batch.
+    pub(crate) busy_since: Option<Instant>,
     closing: bool,
     failed: Option<Fatal>,
 }
@@ -86,6 +92,7 @@ impl LogView {
             committed: None,
             queue: Vec::new(),
             queued_bytes: 0,
+            busy_since: None,
             closing: false,
             failed: None,
         }
@@ -138,6 +145,7 @@ pub(crate) struct Shared {
     level: AtomicU8,
     pub(crate) databases: Arc<Databases>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) read_errors: Arc<ReadErrors>,
     pub(crate) fatal: watch::Sender<Option<Fatal>>,
 }
 
@@ -156,6 +164,7 @@ impl Shared {
             level: AtomicU8::new(Level::RELEASED.get()),
             databases,
             metrics,
+            read_errors: Arc::default(),
             fatal,
         }
     }
@@ -193,6 +202,7 @@ impl Shared {
         }
         let op = change(&mut view)?;
         view.queue.push(op);
+        view.busy_since.get_or_insert_with(Instant::now);
         drop(view);
         self.wake_thread.notify_one();
         self.wake_task.notify_one();
@@ -296,6 +306,7 @@ impl Shared {
     fn take_now(&self, view: &mut LogView) -> Taken {
         let ended = view.closing || view.failed.is_some();
         let idle = view.queue.iter().all(|op| matches!(op, Op::Committed(_)));
+        view.busy_since = (!idle).then(Instant::now);
         if !idle || (ended && !view.queue.is_empty()) {
             view.queued_bytes = 0;
             self.taken.notify_waiters();

@@ -16,6 +16,7 @@ mod model;
 mod power;
 mod refusal;
 mod reopen;
+mod repair;
 mod sealed;
 mod suite;
 mod support;
