@@ -29,6 +29,7 @@ use crate::{
         acknowledgements::Acknowledgements,
         confirmed::Confirmed,
         contact::LeaderLiveness,
+        deliveries::Deliveries,
         network::{NetworkFactory, NetworkParts},
         peer::{Introspection, Learned, PeerService, Serving},
         readmission::Readmission,
@@ -113,6 +114,7 @@ pub struct Replica {
     clock: Arc<LeaderClock>,
     heard: Arc<LeaderLiveness>,
     acknowledgements: Arc<Acknowledgements>,
+    deliveries: Arc<Deliveries>,
     /// Time without a message after which the leader counts as failed.
     silence_max: Duration,
     fatal: watch::Sender<Option<Fatal>>,
@@ -177,6 +179,7 @@ impl Replica {
             clock,
             heard: Arc::new(LeaderLiveness::new()),
             acknowledgements: Arc::default(),
+            deliveries: Arc::default(),
             fatal,
             seeded: None,
         }
@@ -281,6 +284,8 @@ impl Replica {
             confirmed: self.learned.confirmed.clone(),
             acknowledgements: self.acknowledgements.clone(),
             interested: self.learned.interested.clone(),
+            deliveries: self.deliveries.clone(),
+            heard: self.heard.clone(),
             idle_max: 2 * self.config.raft.call_max(),
         });
         let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;

@@ -25,7 +25,7 @@ use quorate_core::{
 };
 use quorate_platform::backoff::Backoff;
 use quorate_platform::task;
-use quorate_storage::{EncodedRequest, LogId, Mark, Published, View};
+use quorate_storage::{EncodedRequest, LogId, Mark, Published, View, internal::ReadErrors};
 use tokio::{
     sync::{oneshot, watch},
     time::Instant,
@@ -38,6 +38,7 @@ use crate::{
         Raft,
         acknowledgements::Acknowledgements,
         contact::Contact,
+        deliveries::Deliveries,
         membership::{Members, is_before_first_raise, rivals::Rivals},
         proposer::{Answer, Origin, Proposer},
         reads::Reads,
@@ -73,6 +74,8 @@ pub(crate) struct Parts {
     pub(crate) reads: Reads,
     pub(crate) contact: Contact,
     pub(crate) acknowledgements: Arc<Acknowledgements>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) read_errors: Arc<ReadErrors>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) members: Members,
     pub(crate) rivals: Arc<Rivals>,

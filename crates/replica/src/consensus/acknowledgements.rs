@@ -182,6 +182,11 @@ impl Acknowledgements {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotLeading;
 
+/// Returns whether the chosen voters are a majority of each (joint) configuration.
+pub(super) fn is_quorum(membership: &Membership, is_chosen: impl Fn(u64) -> bool) -> bool {
+    reached_by_quorum(membership, |id| is_chosen(id).then_some(())).is_some()
+}
+
 /// Returns the highest value that a majority of each (joint) configuration has reached.
 pub(super) fn reached_by_quorum<T: Ord>(
     membership: &Membership,

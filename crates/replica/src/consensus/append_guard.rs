@@ -3,7 +3,8 @@
 //! A fault ends the stream with an error, so that openraft decides again what to send:
 //!
 //! - the oldest request gets no response within its deadline, which counts from the last progress and grows
-//!   with the request's size;
+//!   with the request's size, and after a timeout;
+//! - entries in flight are to be purged. openraft would postpone that for as long as the follower lags;
 //! - the responses end while requests are in flight. After a normal end, openraft would resume the entries that it
 //!   last chose for this stream, which may have been purged;
 //! - a request is redundant: it has no entries, and the same log position and commit index as its
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     acknowledgements::{Acknowledgements, Latencies, Stamp},
     commit_delay::{self, Interested},
+    deliveries::{Deliveries, overtaken},
     pace::{self, Pace},
     wire,
 };
@@ -43,6 +45,7 @@ pub(super) struct Follower {
     id: MemberId,
     acknowledgements: Arc<Acknowledgements>,
     interested: Arc<Interested>,
+    deliveries: Arc<Deliveries>,
     /// The deadline of an empty request.
     idle_max: Duration,
     pace: Mutex<Pace>,
@@ -75,6 +78,8 @@ struct Sent {
     term: Term,
     stamp: Stamp,
     bytes: usize,
+    /// The index of its first entry.
+    first: Option<u64>,
 }
 
 impl Follower {
@@ -82,6 +87,7 @@ impl Follower {
         id: MemberId,
         acknowledgements: Arc<Acknowledgements>,
         interested: Arc<Interested>,
+        deliveries: Arc<Deliveries>,
         idle_max: Duration,
     ) -> Self {
         Self {
@@ -89,9 +95,15 @@ impl Follower {
             latencies: acknowledgements.latencies(id),
             acknowledgements,
             interested,
+            deliveries,
             idle_max,
             pace: Mutex::new(Pace::new(idle_max / 8)),
         }
+    }
+
+    /// Returns how long a request may take if none has timed out before.
+    fn usual_deadline(&self, sent: Sent) -> Duration {
+        self.idle_max + pace::transfer_max(sent.bytes)
     }
 }
 
@@ -173,8 +185,10 @@ impl Shared {
 
     fn note_sent(&self, request: &Request) {
         let (stamp, bytes) = (self.follower.acknowledgements.stamp(), pace::bytes(request));
+        let term = Term(request.vote.leader_id.term);
+        let first = request.entries.first().map(|entry| entry.log_id.index);
         let mut state = self.state.lock();
-        state.in_flight.push_back(Sent { term: Term(request.vote.leader_id.term), stamp, bytes });
+        state.in_flight.push_back(Sent { term, stamp, bytes, first });
         state.bytes_in_flight += bytes;
         self.sent.notify_one();
     }
@@ -192,6 +206,10 @@ impl Shared {
         self.follower.pace.lock().observe(sent.bytes, since.elapsed());
         if sent.bytes > 0 {
             self.follower.latencies.append.observe(sent.stamp.at.elapsed());
+            self.follower.deliveries.succeeded(self.follower.id);
+            if since.elapsed() < self.follower.usual_deadline(sent) {
+                self.follower.pace.lock().reset_deadline();
+            }
         }
         self.acknowledged.notify_one();
         if !matches!(result, Err(AppendError::HigherVote(_))) {
@@ -205,10 +223,14 @@ impl Shared {
         &self,
         responses: &mut PeerStream<v1::AppendResponse>,
     ) -> Option<Result<v1::AppendResponse, PeerError>> {
-        let idle_max = self.follower.idle_max;
         // No deadline is earlier, so a busy stream needs no wakeup for each request.
-        let mut check_at = Instant::now() + idle_max;
+        let check_interval = self.follower.idle_max / 8;
+        let mut check_at = Instant::now() + check_interval;
         loop {
+            let first = self.state.lock().in_flight.iter().find_map(|sent| sent.first);
+            if first.is_some_and(|first| self.follower.deliveries.is_purged(first)) {
+                return Some(Err(overtaken(self.follower.id)));
+            }
             if let Ok(response) = timeout_at(check_at, responses.next()).await {
                 return response;
             }
@@ -219,9 +241,10 @@ impl Shared {
                     () = self.sent.notified() => continue,
                 }
             };
-            let limit = idle_max + pace::transfer_max(sent.bytes);
-            check_at = since + limit;
-            if check_at <= Instant::now() {
+            let limit = self.follower.pace.lock().deadline(self.follower.usual_deadline(sent));
+            check_at = (since + limit).min(Instant::now() + check_interval);
+            if since.elapsed() >= limit {
+                self.follower.pace.lock().back_off();
                 let message = format!("no response to an append for {limit:?}");
                 return Some(Err(PeerError::new(PeerErrorKind::Timeout, message)));
             }
@@ -235,8 +258,10 @@ impl Shared {
             let message = "the entries to send are no longer in the log";
             return Some(PeerError::new(PeerErrorKind::Invalid, message));
         }
-        let unanswered = "the stream ended without a response";
-        state.oldest().map(|_| PeerError::new(PeerErrorKind::Unreachable, unanswered))
+        // A broken connection ends with an error, so this was the follower's choice.
+        let unanswered =
+            "it ended the stream without a response: it is stopping, or short of disk space";
+        state.oldest().map(|_| PeerError::new(PeerErrorKind::NotReady, unanswered))
     }
 }
 
@@ -286,6 +311,7 @@ mod tests {
     ) -> (AppendGuard, BoxStream<'static, Request>) {
         let guard = AppendGuard::new(Arc::new(Follower::new(
             MemberId(2),
+            Arc::default(),
             Arc::default(),
             Arc::default(),
             IDLE_MAX,
@@ -341,6 +367,18 @@ mod tests {
         assert!(answers.next().await.is_some_and(|answer| answer.is_err()));
         assert_eq!(began.elapsed(), IDLE_MAX);
         assert!(answers.next().await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_attempt_after_a_timeout_gets_more_time() {
+        let follower = guarded(stream::pending()).0.0.follower.clone();
+        for factor in [1, 2, 4, 8, 8] {
+            let guard = AppendGuard::new(follower.clone());
+            guard.requests(stream::iter([request(7, 3, 0)])).next().await.unwrap();
+            let began = Instant::now();
+            guard.responses(stream::pending().boxed()).next().await.unwrap().unwrap_err();
+            assert_eq!(began.elapsed(), factor * IDLE_MAX);
+        }
     }
 
     #[tokio::test(start_paused = true)]

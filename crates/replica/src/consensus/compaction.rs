@@ -7,12 +7,15 @@
 //! A checkpoint (Raft snapshot) is due when the backlog reaches a limit, which grows with the state
 //! so that checkpoints cost the same per write at any size, or when writes have stopped and it
 //! would free much disk space. Entries that every member has confirmed are purged with the
-//! checkpoint. The task does not wake while there is nothing to do.
+//! checkpoint, and `retention` bounds the others. The task does not wake while there is nothing to do.
+//!
+//! openraft postpones a purge while a stream still has to send those entries, but not for a checkpoint transfer. So
+//! the log is kept here for both, and a purge ends the streams and transfers that it overtakes (`deliveries`).
 //!
 //! A small disk lowers the limits. A member that is short of space makes checkpoints back to back,
 //! keeps little log for others, and applies backpressure to incoming entries ([`paced`]).
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt as _};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,11 +24,16 @@ use quorate_core::{
     internal::{DiskBudget, disk_budget, reported_disks, store_quota},
 };
 use quorate_proto::v1::{AppendRequest, log_entry::Payload};
-use quorate_storage::{Checkpoints, LogId, Published, disk::Space};
+use quorate_storage::{Checkpoints, LogId, Published, disk::Space, internal::read_errors};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, confirmed::Confirmed};
+use super::{
+    Raft,
+    confirmed::Confirmed,
+    deliveries::Deliveries,
+    retention::{Demand, Receiver, Retention},
+};
 use crate::{config, log};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,6 +86,7 @@ pub(crate) struct Compaction {
     pub(crate) checkpoints: Checkpoints,
     pub(crate) published: Arc<Published>,
     pub(crate) confirmed: Arc<Confirmed>,
+    pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) config: config::Raft,
 }
 
@@ -108,24 +117,32 @@ impl Compaction {
         let mut policy = Policy::new(self.config.clone(), Instant::now());
         let backlog = self.checkpoints.backlog();
         loop {
-            let sample = self.sample();
-            let plan = policy.plan(&sample, Instant::now());
+            let (sample, receivers) = self.sample();
+            let plan = policy.plan(&sample, &receivers, Instant::now());
             if let Some(upto) = plan.purge {
                 self.raft.trigger().purge_log(upto).await.ok()?;
+                self.deliveries.purge_upto(upto);
             }
             if plan.checkpoint {
                 self.raft.trigger().snapshot().await.ok()?;
             }
-            if plan.is_settled {
-                backlog.applied(sample.applied + 1).await;
-            }
             let is_urgent = plan.checkpoint || plan.is_disk_bound;
             let interval = if is_urgent { BUILD_POLL_INTERVAL } else { POLL_INTERVAL };
-            _ = timeout(interval, backlog.applied(plan.due_at)).await;
+            let next_sample = async {
+                if plan.is_settled {
+                    backlog.applied(sample.applied + 1).await;
+                }
+                _ = timeout(interval, backlog.applied(plan.due_at)).await;
+            };
+            tokio::select! {
+                biased;
+                () = read_errors(&self.checkpoints).occurred() => {}
+                () = next_sample => {}
+            }
         }
     }
 
-    fn sample(&self) -> Sample {
+    fn sample(&self) -> (Sample, Vec<Receiver>) {
         let view = self.published.load();
         let current = self.checkpoints.current().ok().flatten();
         let metrics = self.raft.metrics();
@@ -141,7 +158,7 @@ impl Compaction {
         let others =
             log.membership_config.nodes().filter(|(id, _)| **id != log.id && !is_full(**id));
         let confirmed = |id: u64| self.confirmed.of(MemberId(id)).map_or(0, |last| last.index);
-        Sample {
+        let sample = Sample {
             applied: view.index.get(),
             applied_bytes: self.checkpoints.backlog().bytes(),
             records: view.state.summary().records,
@@ -151,11 +168,41 @@ impl Compaction {
             purged: index(log.purged),
             confirmed: others.map(|(id, _)| confirmed(*id)).min().unwrap_or(u64::MAX),
             is_wanted: self.checkpoints.is_wanted(&view),
+            corrupt_upto: read_errors(&self.checkpoints).log_upto().unwrap_or(0),
             state_bytes: Some(used + view.state.history().bytes()),
             disk_log_bytes_max: Some(space.log_bytes_max()),
             is_short: space.is_short(),
             is_leader: log.current_leader == Some(log.id),
+        };
+
+        self.deliveries.retain(|id| log.membership_config.get_node(&id.get()).is_some());
+        let followers = log.replication.iter().flatten().filter(|(id, _)| **id != log.id);
+        let receivers = followers.filter_map(|(id, matched)| {
+            let matched = index(*matched).max(confirmed(*id));
+            self.receiver(MemberId(*id), matched, is_full(*id), &sample)
+        });
+        (sample, receivers.collect())
+    }
+
+    /// Returns what a follower needs, unless replication to it fails. Forgets its transfer once it has caught up.
+    fn receiver(
+        &self,
+        id: MemberId,
+        matched: u64,
+        is_full: bool,
+        sample: &Sample,
+    ) -> Option<Receiver> {
+        let delivery = self.deliveries.of(id);
+        let Some(transfer) = delivery.transfer else {
+            let receives = delivery.error.is_none() && !is_full;
+            return receives.then_some(Receiver { position: matched, credit_bytes: 0 });
+        };
+
+        if matched >= sample.covered.max(transfer.index) {
+            self.deliveries.set_transfer(id, None);
         }
+        let credit_bytes = if sample.is_short { 0 } else { transfer.sent_bytes };
+        Some(Receiver { position: matched.max(transfer.index), credit_bytes })
     }
 }
 
@@ -175,6 +222,8 @@ struct Sample {
     confirmed: u64,
     /// Whether storage asks for a checkpoint.
     is_wanted: bool,
+    /// The last entry that may be unreadable, and so is kept for nobody.
+    corrupt_upto: u64,
     /// An upper bound of the size of a new checkpoint.
     state_bytes: Option<u64>,
     /// The largest backlog that fits on the disk.
@@ -206,27 +255,25 @@ struct Policy {
     backlog_from: u64,
     /// Start of the current idle period, and the applied bytes at that time.
     idle_since: (Instant, u64),
-    /// Applied bytes and log index of each sample within the bytes retained for a lagging member.
-    positions: VecDeque<(u64, u64)>,
-    /// The last entry that has fallen out of that retention.
-    expired: u64,
+    retention: Retention,
+    /// The last entry whose purge was requested. openraft starts no new stream before it.
+    purge_upto: u64,
 }
 
 impl Policy {
     fn new(config: config::Raft, now: Instant) -> Self {
-        let (idle_since, positions) = ((now, 0), VecDeque::new());
         Self {
             config,
             requested: 0,
             requested_at: now,
             backlog_from: 0,
-            idle_since,
-            positions,
-            expired: 0,
+            idle_since: (now, 0),
+            retention: Retention::default(),
+            purge_upto: 0,
         }
     }
 
-    fn plan(&mut self, sample: &Sample, now: Instant) -> Plan {
+    fn plan(&mut self, sample: &Sample, receivers: &[Receiver], now: Instant) -> Plan {
         let Sample { applied, applied_bytes, covered, .. } = *sample;
         if covered >= applied {
             self.backlog_from = applied_bytes;
@@ -255,7 +302,7 @@ impl Policy {
         let checkpoint = self.requested > covered || sample.is_wanted;
         Plan {
             checkpoint,
-            purge: self.purge(sample, bytes_max),
+            purge: self.purge(sample, receivers, bytes_max),
             due_at: self.requested.max(covered).saturating_add(entries_max),
             is_settled: !checkpoint && !saves_much && !needs_space && sample.purged >= covered,
             is_disk_bound: bytes_max < configured,
@@ -263,29 +310,30 @@ impl Policy {
     }
 
     /// Returns the entry up to which to purge the log now, if any.
-    fn purge(&mut self, sample: &Sample, bytes_max: u64) -> Option<u64> {
-        let Sample { applied, applied_bytes, covered, purged, confirmed, .. } = *sample;
-        if self.positions.back().is_none_or(|(_, index)| *index < applied) {
-            self.positions.push_back((applied_bytes, applied));
-        }
-        // A member that receives a large checkpoint needs the log that is written meanwhile.
+    fn purge(&mut self, sample: &Sample, receivers: &[Receiver], bytes_max: u64) -> Option<u64> {
+        // The limit includes the backlog, which a member needs after the checkpoint.
         let kept_bytes = self.config.checkpoint_bytes.saturating_mul(KEPT_FACTOR);
         let affordable = sample.disk_log_bytes_max.map_or(u64::MAX, |it| it.saturating_mul(2));
         let kept_bytes = kept_bytes.max(bytes_max.saturating_mul(2)).min(affordable);
         let kept_bytes =
             if sample.is_short { kept_bytes.min(SHORT_KEPT_BYTES) } else { kept_bytes };
-        while let Some(&(at, index)) = self.positions.front()
-            && (applied_bytes - at > kept_bytes || index <= purged)
-        {
-            self.expired = index;
-            self.positions.pop_front();
-        }
         let kept_entries =
             if sample.is_short && !sample.is_leader { 0 } else { self.config.kept_entries };
-        let beyond_kept = covered.saturating_sub(kept_entries);
-        let upto = confirmed.max(beyond_kept).max(self.expired).min(covered);
-        let is_batch = upto.saturating_sub(purged) >= self.config.purge_entries;
-        (upto > purged && (is_batch || upto == covered || self.expired > purged)).then_some(upto)
+
+        let purged = sample.purged.max(self.purge_upto);
+        self.retention.mark(sample.applied, sample.applied_bytes);
+        let unneeded = self.retention.purge(Demand {
+            covered: sample.covered,
+            purged,
+            confirmed: sample.confirmed,
+            receivers,
+            kept_entries,
+            kept_bytes,
+            batch_entries: self.config.purge_entries,
+        });
+        let corrupt = Some(sample.corrupt_upto.min(sample.covered)).filter(|upto| *upto > purged);
+        self.purge_upto = unneeded.max(corrupt)?;
+        Some(self.purge_upto)
     }
 }
 
@@ -317,7 +365,7 @@ mod tests {
         let mut policy = Policy::new(config::Raft::default(), now);
         move |sample| {
             now += POLL_INTERVAL;
-            policy.plan(&sample, now)
+            policy.plan(&sample, &[], now)
         }
     }
 
@@ -364,7 +412,7 @@ mod tests {
         let short = Sample { is_short: true, covered: 8, ..at(9, 0) };
         let mut plan = policy();
         let plans = [(); 3].map(|()| plan(short));
-        assert!(plans.iter().all(|plan| plan.purge == Some(8) && !plan.is_settled));
+        assert!(plans[0].purge == Some(8) && plans.iter().all(|plan| !plan.is_settled));
         assert_eq!(plans.map(|plan| plan.checkpoint), [false, false, true]);
         assert_eq!(policy()(Sample { is_leader: true, ..short }).purge, None);
     }

@@ -50,6 +50,11 @@ impl Confirmed {
         self.known.lock().get(&id).copied().map(wire::to_log_id)
     }
 
+    /// Returns the last entry that any member is known to have acknowledged. It is committed.
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.known.lock().values().map(|last| last.index).max()
+    }
+
     /// Returns all known positions, to be sent with a heartbeat.
     pub(crate) fn all(&self) -> Vec<v1::Confirmation> {
         let known = self.known.lock();

@@ -9,6 +9,7 @@
 //! timer is off: no election timeout expires before the contact does.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -33,13 +34,19 @@ use crate::{
 };
 
 /// Whether this member can connect to its leader: see `reachability`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Reach {
     Reachable,
-    /// The leader's messages are accepted, but do not count as contact.
-    Unreachable,
-    /// As `Unreachable`, and this member's appends and vote requests are rejected.
-    Rejected(MemberId),
+    /// The leader's messages do not count as contact. But this member knows no better leader, so for `lease` after each
+    /// of them, it helps nobody to replace this one.
+    Unreachable {
+        lease: Duration,
+    },
+    /// The leader's appends and vote requests are rejected, in favor of the voters to which this member can connect.
+    Rejected {
+        leader: MemberId,
+        reached: BTreeSet<u64>,
+    },
 }
 
 /// When the leader was last heard, and any evidence that it has failed.
@@ -58,6 +65,11 @@ pub(crate) struct LeaderLiveness {
     doubted: Notify,
     reach: Mutex<Reach>,
     call_failed: Notify,
+    /// When the lease of an unreachable leader ends.
+    tolerated_until: Mutex<Option<Instant>>,
+    is_abstaining: AtomicBool,
+    /// Since a leader was last heard: the term in which another candidate may go first, and until when.
+    yielded: Mutex<Option<(u64, Instant)>>,
     /// Whether this member waits beside a rival cluster.
     is_suspended: AtomicBool,
     suspension_changed: Notify,
@@ -77,20 +89,28 @@ impl LeaderLiveness {
             doubted: Notify::new(),
             reach: Mutex::new(Reach::Reachable),
             call_failed: Notify::new(),
+            tolerated_until: Mutex::default(),
+            is_abstaining: AtomicBool::new(false),
+            yielded: Mutex::default(),
             is_suspended: AtomicBool::new(false),
             suspension_changed: Notify::new(),
         }
     }
 
-    /// Records that a message from the leader was just accepted. Ignored while the leader is
-    /// unreachable.
+    /// Records that a message from the leader was just accepted.
     pub(crate) fn now(&self) {
-        if *self.reach.lock() != Reach::Reachable {
-            return;
+        match *self.reach.lock() {
+            Reach::Reachable => {}
+            Reach::Unreachable { lease } => {
+                *self.tolerated_until.lock() = Some(Instant::now() + lease);
+                return;
+            }
+            Reach::Rejected { .. } => return,
         }
         let us = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.last_us.store(us.max(1), Ordering::Relaxed);
         self.is_leased.store(true, Ordering::Relaxed);
+        *self.yielded.lock() = None;
         if self.is_awaited.load(Ordering::Relaxed) && self.is_awaited.swap(false, Ordering::AcqRel)
         {
             self.heard.notify_one();
@@ -140,7 +160,46 @@ impl LeaderLiveness {
     }
 
     pub(super) fn set_reach(&self, reach: Reach) {
+        if matches!(reach, Reach::Rejected { .. }) {
+            *self.tolerated_until.lock() = None;
+        }
         *self.reach.lock() = reach;
+    }
+
+    /// Whether `candidate` would serve this member no better than the leader that it cannot reach.
+    pub(super) fn opposes(&self, candidate: MemberId) -> bool {
+        match &*self.reach.lock() {
+            Reach::Rejected { reached, .. } => !reached.contains(&candidate.get()),
+            Reach::Reachable | Reach::Unreachable { .. } => self.tolerates_leader(),
+        }
+    }
+
+    /// Whether this member may start an election.
+    pub(super) fn may_campaign(&self) -> bool {
+        !self.is_abstaining.load(Ordering::Relaxed)
+            && !self.tolerates_leader()
+            && !self.is_yielding()
+    }
+
+    fn tolerates_leader(&self) -> bool {
+        *self.tolerated_until.lock() > Some(Instant::now())
+    }
+
+    /// Keeps this member from campaigning. It still votes.
+    pub(super) fn set_abstaining(&self, is_abstaining: bool) {
+        self.is_abstaining.store(is_abstaining, Ordering::Relaxed);
+    }
+
+    /// Leaves the election of `term` to another candidate for `time`. Only once, since that one may never win.
+    pub(super) fn yield_once(&self, term: u64, time: Duration) {
+        let mut yielded = self.yielded.lock();
+        if yielded.is_none_or(|(before, _)| before < term) {
+            *yielded = Some((term, Instant::now() + time));
+        }
+    }
+
+    pub(super) fn is_yielding(&self) -> bool {
+        self.yielded.lock().is_some_and(|(_, until)| until > Instant::now())
     }
 
     fn is_suspended(&self) -> bool {
@@ -152,7 +211,7 @@ impl LeaderLiveness {
         if self.is_suspended() {
             return Err(PeerError::new(PeerErrorKind::NotReady, "it waits beside a rival cluster"));
         }
-        if *self.reach.lock() != Reach::Rejected(sender) {
+        if !matches!(*self.reach.lock(), Reach::Rejected { leader, .. } if leader == sender) {
             return Ok(());
         }
         let message =

@@ -3,24 +3,27 @@
 //! The sender reads an immutable checkpoint a few blocks at a time, and the receiver writes them to
 //! disk as they arrive, so neither holds a whole checkpoint in memory. Each block is validated on
 //! its own. Both sides abort a stalled transfer, because openraft sends that follower nothing else
-//! in the meantime.
+//! in the meantime. A checkpoint that cannot be read is not sent again: storage replaces it.
 
 use std::{
     future::Future,
     pin::pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures::{FutureExt as _, StreamExt, stream, stream::BoxStream};
+use quorate_core::MemberId;
 use quorate_proto::v1::{self, install_chunk::Chunk};
-use quorate_storage::{Checkpoint, CheckpointError, Checkpoints, Snapshot, Vote};
+use quorate_storage::{
+    Checkpoint, CheckpointError, Checkpoints, Snapshot, Vote, internal::is_corrupt,
+};
 use tokio::time::{Instant, timeout};
 
-use super::{pace, wire};
+use super::{deliveries::Deliveries, pace, wire};
 use crate::{
     log,
     transport::{Peer, PeerError, PeerErrorKind},
@@ -38,7 +41,11 @@ pub(super) async fn send(
     vote: Vote,
     snapshot: Snapshot,
     idle_max: Duration,
+    deliveries: Arc<Deliveries>,
 ) -> Result<v1::InstallResponse, PeerError> {
+    let checkpoint = snapshot.snapshot;
+    check_readable(&checkpoint)?;
+
     let meta = &snapshot.meta;
     let description = v1::InstallHeader {
         header: Some(header),
@@ -46,30 +53,36 @@ pub(super) async fn send(
         last: meta.last_log_id.map(wire::to_log_id),
         membership_log_id: meta.last_membership.log_id().map(wire::to_log_id),
         membership: Some(wire::to_membership(meta.last_membership.membership())),
-        id: snapshot.snapshot.id(),
+        id: checkpoint.id(),
     };
-    let bytes = snapshot.snapshot.bytes();
+    let bytes = checkpoint.bytes();
     log::info!(to = header.to, id = %description.id, bytes, "sending a checkpoint");
 
-    // A block that cannot be read ends the stream early; the reason is kept here.
-    let failed = Arc::new(Mutex::new(None));
     let taken = Arc::new(AtomicU64::new(0));
     let count = taken.clone();
-    let chunks = stream::iter([Chunk::Header(description)])
-        .chain(blocks(snapshot.snapshot, failed.clone()))
-        .map(move |chunk| {
+    let chunks = stream::iter([Chunk::Header(description)]).chain(blocks(checkpoint.clone())).map(
+        move |chunk| {
             count.fetch_add(1, Ordering::Relaxed);
+            if let Chunk::Block(block) = &chunk {
+                deliveries.add_sent_bytes(MemberId(header.to), block.len() as u64);
+            }
             v1::InstallChunk { chunk: Some(chunk) }
-        });
+        },
+    );
     // The receiver may still be reading what the transport has buffered.
     let buffered = usize::try_from(bytes).map_or(BUFFERED_MAX, |bytes| bytes.min(BUFFERED_MAX));
     let idle_max = idle_max + pace::transfer_max(buffered);
     let answer = unless_stalled(peer.install(chunks.boxed()), &taken, idle_max).await;
-    if let Some(error) = failed.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        log::error!(%error, "cannot read the checkpoint to send");
-        return Err(PeerError::new(PeerErrorKind::Invalid, format!("sending: {error}")));
+    answer.or_else(|error| check_readable(&checkpoint).and(Err(error)))
+}
+
+/// Fails with an error after which openraft backs off, and then takes the newest checkpoint.
+fn check_readable(checkpoint: &Checkpoint) -> Result<(), PeerError> {
+    if is_corrupt(checkpoint) {
+        let message = "the leader cannot read its checkpoint, and is rewriting it";
+        return Err(PeerError::new(PeerErrorKind::Unreachable, message));
     }
-    answer
+    Ok(())
 }
 
 /// Waits for the response to a transfer, and fails if it stalls. `taken` counts the chunks sent.
@@ -117,12 +130,11 @@ impl StallDetector {
 /// Maximum bytes of blocks that are decoded in one step.
 const DECODED_TOGETHER: usize = 512 << 10;
 
-type Failure = Arc<Mutex<Option<CheckpointError>>>;
-
-fn blocks(checkpoint: Checkpoint, failed: Failure) -> BoxStream<'static, Chunk> {
+/// Ends early at a block that cannot be read. Storage records that error.
+fn blocks(checkpoint: Checkpoint) -> BoxStream<'static, Chunk> {
     let count = checkpoint.blocks();
     let next = move |first: usize| {
-        let (checkpoint, failed) = (checkpoint.clone(), failed.clone());
+        let checkpoint = checkpoint.clone();
         async move {
             if first == count {
                 let end = v1::InstallEnd { blocks: u64::try_from(count).unwrap_or(u64::MAX) };
@@ -131,16 +143,9 @@ fn blocks(checkpoint: Checkpoint, failed: Failure) -> BoxStream<'static, Chunk> 
             if first > count {
                 return None;
             }
-            match checkpoint.blocks_from(first).await {
-                Ok(blocks) => {
-                    let next = first + blocks.len();
-                    Some((blocks.into_iter().map(Chunk::Block).collect(), next))
-                }
-                Err(error) => {
-                    *failed.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
-                    None
-                }
-            }
+            let blocks = checkpoint.blocks_from(first).await.ok()?;
+            let next = first + blocks.len();
+            Some((blocks.into_iter().map(Chunk::Block).collect(), next))
         }
     };
     stream::unfold(0, next).map(stream::iter).flatten().boxed()
@@ -202,7 +207,10 @@ pub(super) async fn receive_blocks(
     if let Some(sent) = end.filter(|sent| *sent != received) {
         return Err(invalid(&format!("received {received} of {sent} blocks")));
     }
-    let snapshot = writer.finish().await.map_err(|error| invalid(&error.to_string()))?;
+    let snapshot = match writer.finish().await {
+        Ok(snapshot) => snapshot,
+        Err(error) => return Err(rejected(error).await),
+    };
     if snapshot.meta.last_log_id != header.last.map(wire::log_id)
         || snapshot.meta.last_membership != membership
     {

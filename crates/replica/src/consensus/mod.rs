@@ -49,9 +49,10 @@
 //!
 //! - **Failover** (`succession`). A voter probes its leader when heartbeats stop or the replication
 //!   stream ends. If the probe fails, it campaigns without waiting for the election timeout.
-//! - **Stepping down** (`step_down`). A leader resigns if no quorum acknowledges it, or if its disk
-//!   stalls or is much slower than a quorum's. It stops confirming reads, then votes for nobody in
-//!   the next term, which makes it a follower and only uses up its own vote in that term.
+//! - **Stepping down** (`step_down`). A leader resigns if no quorum acknowledges its heartbeats or
+//!   receives its entries, or if its disk stalls or is much slower than a quorum's. It stops
+//!   confirming reads, then votes for nobody in the next term, which makes it a follower and only
+//!   uses up its own vote in that term.
 //! - **Takeover** (`takeover`). In a partial partition, a voter that can serve all those that the
 //!   leader serves, and more, requests a transfer (`transfer`), which first lets it catch up.
 //!
@@ -83,11 +84,12 @@
 //! | --- | --- |
 //! | `raft_config`, `roles`, `failures`, `ticker`, `wire`, `peer_errors` | openraft's setup and encodings |
 //! | `responses`, `acknowledgements`, `confirmed`, `contact` | who has responded, and to what |
-//! | `pace`, `commit_delay`, `append_guard`, `install`, `network` | replication |
-//! | `heartbeat`, `stall`, `compaction` | heartbeats and the size of the log |
+//! | `deliveries`, `progress`, `pace`, `commit_delay`, `append_guard`, `install`, `network` | replication |
+//! | `heartbeat`, `stall`, `retention`, `compaction` | heartbeats and the size of the log |
 //! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
 //! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
+//! | `readiness` | reporting stalled replication |
 //! | `peer`, `readmission` | the peer service, and when it may start |
 
 pub(crate) mod acknowledgements;
@@ -97,6 +99,7 @@ pub(crate) mod commit_delay;
 pub(crate) mod compaction;
 pub(crate) mod confirmed;
 pub(crate) mod contact;
+pub(crate) mod deliveries;
 mod failures;
 pub(crate) mod forward;
 mod forwarded;
@@ -112,14 +115,17 @@ mod pace;
 pub(crate) mod peer;
 pub(crate) mod peer_errors;
 mod probes;
+mod progress;
 pub(crate) mod proposer;
 mod queue;
 mod raft_config;
 pub(crate) mod reachability;
+pub(crate) mod readiness;
 pub(crate) mod readmission;
 pub(crate) mod reads;
 pub(crate) mod removal;
 pub(crate) mod responses;
+mod retention;
 pub(crate) mod roles;
 mod rounds;
 pub(crate) mod stall;

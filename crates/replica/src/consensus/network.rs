@@ -6,7 +6,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt, future::Either};
+use futures::{Stream, StreamExt};
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -25,6 +25,8 @@ use super::{
     append_guard::{AppendGuard, Follower},
     commit_delay::Interested,
     confirmed::Confirmed,
+    contact::LeaderLiveness,
+    deliveries::{Deliveries, Transfer, overtaken},
     install, wire,
 };
 use crate::transport::{Lane, Peer, PeerError, PeerErrorKind, Transport};
@@ -39,6 +41,8 @@ pub(crate) struct NetworkParts {
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) acknowledgements: Arc<Acknowledgements>,
     pub(crate) interested: Arc<Interested>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) heard: Arc<LeaderLiveness>,
     /// How long a stream of appends may make no progress.
     pub(crate) idle_max: Duration,
 }
@@ -61,6 +65,7 @@ impl NetworkFactory {
             to,
             parts.acknowledgements.clone(),
             parts.interested.clone(),
+            parts.deliveries.clone(),
             parts.idle_max,
         ));
         Network { parts, header, lane, peer, voting, follower }
@@ -95,9 +100,10 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Converts a stream error, and closes the connection after a timeout: it may be dead, and
+    /// Records and converts a stream error, and closes the connection after a timeout: it may be dead, and
     /// still holds the abandoned requests.
     fn stream_error(&self, error: PeerError) -> RPCError<TypeConfig> {
+        self.parts.deliveries.failed(MemberId(self.header.to), error.clone());
         if error.kind == PeerErrorKind::Timeout {
             self.peer.disconnect();
         }
@@ -178,7 +184,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let message = wire::to_vote_request(&request, self.header);
         let answer = within(option.hard_ttl(), self.voting.pre_vote(message)).await;
-        answer.and_then(wire::vote_response).map_err(rpc_error)
+        let mut response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
+        // Every campaign passes here, also one of openraft's timer. The request still goes out, for `takeover`.
+        response.vote_granted &= self.parts.heard.may_campaign();
+        Ok(response)
     }
 
     async fn full_snapshot(
@@ -188,17 +197,28 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let idle_max = option.hard_ttl();
-        let transfer = install::send(self.peer.as_ref(), self.header, vote, snapshot, idle_max);
-        let cancel = std::pin::pin!(cancel);
-        match futures::future::select(std::pin::pin!(transfer), cancel).await {
-            Either::Left((answer, _)) => {
-                let answer = answer.map_err(|error| streaming_error(self.stream_error(error)))?;
-                let vote = wire::vote(answer.vote).map_err(rpc_error).map_err(streaming_error)?;
-                Ok(SnapshotResponse::new(vote))
-            }
-            Either::Right((closed, _)) => Err(StreamingError::Closed(closed)),
+        let member = MemberId(self.header.to);
+        let deliveries = &self.parts.deliveries;
+        let index = snapshot.meta.last_log_id.map_or(0, |last| last.index);
+        deliveries.set_transfer(member, Some(Transfer { index, sent_bytes: 0 }));
+
+        let peer = self.peer.as_ref();
+        let transfer =
+            install::send(peer, self.header, vote, snapshot, option.hard_ttl(), deliveries.clone());
+        let failed = |error| streaming_error(self.stream_error(error));
+        let vote = tokio::select! {
+            biased;
+            response = transfer => response.and_then(|it| wire::vote(it.vote)).map_err(failed),
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            // The member could not continue from this checkpoint, whose files take space meanwhile.
+            () = deliveries.purged(index + 1) => Err(failed(overtaken(member))),
+        };
+
+        match vote {
+            Ok(_) => deliveries.succeeded(member),
+            Err(_) => deliveries.set_transfer(member, None),
         }
+        vote.map(SnapshotResponse::new)
     }
 
     async fn transfer_leader(

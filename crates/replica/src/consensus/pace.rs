@@ -7,8 +7,10 @@ use std::time::Duration;
 use openraft::{EntryPayload, raft::AppendEntriesRequest};
 use quorate_storage::{Entry, TypeConfig};
 
-/// A link that is slower than this, 128 kbit/s, counts as stalled.
+/// The first attempt allows for a link of 128 kbit/s.
 const BYTES_PER_SECOND_MIN: u32 = 16 << 10;
+/// How far timeouts extend the deadline of later attempts.
+const DEADLINE_FACTOR_MAX: u32 = 8;
 const BATCH_BYTES_MIN: usize = 16 << 10;
 const BATCH_BYTES_FIRST: usize = 128 << 10;
 const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -25,11 +27,28 @@ pub(super) struct Pace {
     /// How long the link should take for one batch.
     target: Duration,
     batch_bytes: usize,
+    deadline_factor: u32,
 }
 
 impl Pace {
     pub(super) fn new(target: Duration) -> Self {
-        Self { target, batch_bytes: BATCH_BYTES_FIRST }
+        Self { target, batch_bytes: BATCH_BYTES_FIRST, deadline_factor: 1 }
+    }
+
+    /// Returns the time for a request whose first attempt may take `usual`.
+    pub(super) fn deadline(&self, usual: Duration) -> Duration {
+        usual * self.deadline_factor
+    }
+
+    /// Gives the next attempt less to do, and more time. On a slow link or disk, an equal one would time out forever.
+    pub(super) fn back_off(&mut self) {
+        self.batch_bytes = BATCH_BYTES_MIN;
+        self.deadline_factor = (2 * self.deadline_factor).min(DEADLINE_FACTOR_MAX);
+    }
+
+    /// Returns to the usual deadline.
+    pub(super) fn reset_deadline(&mut self) {
+        self.deadline_factor = 1;
     }
 
     /// No further request is sent while this many bytes are unacknowledged.

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use futures::{StreamExt, stream::BoxStream};
 use openraft::{
     async_runtime::watch::WatchReceiver,
-    raft::{AppendError, AppendResult},
+    raft::{AppendError, AppendResult, VoteResponse},
 };
 use quorate_core::{ClusterId, MemberId, SessionId};
 use quorate_proto::v1::{
@@ -217,12 +217,12 @@ impl Peer for PeerService {
             let request = checked.and_then(|()| wire::append_request(request));
             std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
         });
-        let (heard, disk, raft) =
-            (serving.heard.clone(), serving.disk.clone(), serving.raft.clone());
+        let heard = serving.heard.clone();
+        let disk = serving.disk.clone();
         let answer = move |result: Result<AppendResult<TypeConfig>, _>| match result {
             Ok(result) => {
                 // An append without entries needs no fsync, so it is no proof of a working disk.
-                if disk.check(&raft).is_ok() {
+                if disk.check().is_ok() {
                     note(&heard, &result);
                 }
                 Ok(wire::to_append_response(result))
@@ -240,7 +240,7 @@ impl Peer for PeerService {
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
         let result = serving.raft.append_entries(request).await.map_err(stopped)?;
-        serving.disk.check(&serving.raft)?;
+        serving.disk.check()?;
         note(&serving.heard, &result);
         Ok(wire::to_append_response(result))
     }
@@ -262,13 +262,21 @@ impl Peer for PeerService {
         let serving = self.admitted(request.header)?;
         let candidate = sender(request.header);
         let request = wire::vote_request(request, serving.vote())?;
+        let term = request.vote.leader_id.term;
         let mut answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => {
                 serving.leaderless.note(candidate);
                 refusal
             }
+            None if serving.heard.opposes(candidate) => {
+                VoteResponse::new(serving.vote(), None, false)
+            }
             None => serving.raft.pre_vote(request).await.map_err(stopped)?,
         };
+        if answer.vote_granted && candidate < self.me {
+            let election = Duration::from_millis(serving.raft.config().election_timeout_min);
+            serving.heard.yield_once(term, election);
+        }
         // A candidate that is shown a longer log backs off for three election timeouts. A voter that is cut off from
         // its leader has to ask more often than that for a takeover.
         if super::leading_term(&serving.raft).is_some() {

@@ -2,12 +2,13 @@
 //!
 //! Heartbeats arrive on the leader's connections, but a follower serves its clients over
 //! connections of its own. If those fail, for example at a firewall, the follower stops counting
-//! the leader as heard, so it is not ready and grants votes to other candidates. A voter also
-//! rejects that leader's requests. A leader that most voters cannot reach thus loses its quorum and
-//! steps down (`step_down`).
+//! the leader as heard, so it is not ready.
 //!
-//! A voter that cannot reach a quorum without that leader rejects it only for a trial period, in which others may
-//! elect a new one. After that, a leader that serves only its own clients is better than none.
+//! A voter that reaches a quorum without that leader also rejects its requests, and votes for those that it reaches. A
+//! leader that most voters cannot reach thus loses its quorum and steps down (`step_down`).
+//!
+//! Any other voter keeps supporting the leader: one that serves only its own clients is better than none, and no worse
+//! than another that is unreachable. If the rest of the voters are a quorum, they first get a trial period to elect one.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    acknowledgements::reached_by_quorum,
+    acknowledgements::is_quorum,
     contact::{LeaderLiveness, Reach},
     leader_of,
     membership::Members,
@@ -88,7 +89,7 @@ impl Reachability {
                     "this member hears the leader but cannot connect to it, so it serves no writes \
                      or linearizable reads"
                 );
-                self.withdraw(leader, peer).await;
+                self.withdraw(leader).await;
                 log::info!(%leader, "the leader is reachable again");
             }
             sleep(limit).await;
@@ -114,34 +115,32 @@ impl Reachability {
     }
 
     /// Treats the leader as unreachable or rejected, until a probe succeeds.
-    async fn withdraw(&self, leader: MemberId, peer: &Target) {
-        let trial_end = Instant::now() + TRIAL * self.members.contact_max;
-        let deciding = async {
-            loop {
-                let me = self.members.me.get();
-                let rejects = self.members.raft.voter_ids().any(|voter| voter == me)
-                    && (Instant::now() < trial_end || self.reaches_quorum_without(leader).await);
-                let reach = if rejects { Reach::Rejected(leader) } else { Reach::Unreachable };
-                self.heard.set_reach(reach);
-                sleep(self.members.contact_max / 2).await;
-            }
-        };
-        let probing = async {
-            while peer.probe(&self.members, Direction::Outbound).await.is_err() {
-                sleep(RETRY_AFTER).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            () = deciding => {}
-            () = probing => self.heard.set_reach(Reach::Reachable),
+    async fn withdraw(&self, leader: MemberId) {
+        let lease = self.members.contact_max;
+        let trial_end = Instant::now() + TRIAL * lease;
+        let mut reached = BTreeSet::new();
+        // One round probes the leader and the others, so that a network that heals does not look like a better quorum.
+        while !reached.contains(&leader.get()) {
+            let reach = if self.rejects(leader, &reached, trial_end) {
+                Reach::Rejected { leader, reached }
+            } else {
+                Reach::Unreachable { lease }
+            };
+            self.heard.set_reach(reach);
+
+            sleep(RETRY_AFTER).await;
+            reached = reachable(&self.members, |_| true, Direction::Outbound).await;
         }
+        self.heard.set_reach(Reach::Reachable);
     }
 
-    async fn reaches_quorum_without(&self, leader: MemberId) -> bool {
-        let reached = reachable(&self.members, |id| id != leader, Direction::Outbound).await;
+    fn rejects(&self, leader: MemberId, reached: &BTreeSet<u64>, trial_end: Instant) -> bool {
         let stored = self.members.raft.server_metrics().borrow_watched().membership_config.clone();
-        reached_by_quorum(stored.membership(), |id| reached.get(&id)).is_some()
+        let me = self.members.me.get();
+        let is_voter = stored.voter_ids().any(|voter| voter == me);
+        let rest_is_quorum = is_quorum(stored.membership(), |id| id != me && id != leader.get());
+        let is_trial = rest_is_quorum && Instant::now() < trial_end;
+        is_voter && (is_trial || is_quorum(stored.membership(), |id| reached.contains(&id)))
     }
 }
 

@@ -2,37 +2,30 @@
 //!
 //! openraft acknowledges a heartbeat without waiting for later entries to become durable. A follower whose disk hangs
 //! would thus count as healthy forever, both at its leader and for its own clients.
+//!
+//! Only storage can tell. After an election, openraft reports no entry as durable until one of the new leader arrives,
+//! which can take long on a slow link.
 
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use quorate_storage::{Checkpoints, internal::fsync_wait};
 
-use super::{Raft, durable_index};
 use crate::transport::{PeerError, PeerErrorKind};
 
-/// Samples the progress of the log at each heartbeat and append.
+/// Checks the disk at each heartbeat and append.
 pub(crate) struct StallDetector {
     stall_max: Duration,
-    /// While entries wait for an fsync: the last durable index, and when it was first seen.
-    waiting: Mutex<Option<(Option<u64>, Instant)>>,
+    checkpoints: Checkpoints,
 }
 
 impl StallDetector {
-    pub(crate) fn new(stall_max: Duration) -> Self {
-        Self { stall_max, waiting: Mutex::default() }
+    pub(crate) fn new(stall_max: Duration, checkpoints: Checkpoints) -> Self {
+        Self { stall_max, checkpoints }
     }
 
-    /// Fails if entries have waited for `stall_max`, and none became durable in that time.
-    pub(super) fn check(&self, raft: &Raft) -> Result<(), PeerError> {
-        let appended = raft.metrics().borrow_watched().last_log_index;
-        let (durable, mut waiting) = (durable_index(raft), self.waiting.lock());
-        waiting.take_if(|(before, _)| *before != durable || durable >= appended);
-        if durable >= appended {
-            return Ok(());
-        }
-        let stalled = waiting.get_or_insert((durable, Instant::now())).1.elapsed();
+    /// Fails if the log has waited for one fsync for over `stall_max`.
+    pub(super) fn check(&self) -> Result<(), PeerError> {
+        let stalled = fsync_wait(&self.checkpoints);
         if stalled <= self.stall_max {
             return Ok(());
         }

@@ -5,21 +5,27 @@
 //!
 //! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2);
 //! - its disk is much slower than those of a quorum. Disks that are all slow change nothing;
-//! - its disk makes no progress for as long as a follower's is allowed to stall.
+//! - its disk makes no progress for as long as a follower's is allowed to stall;
+//! - replication to a quorum has stalled (`progress`), and the others could elect a leader without it. If they could
+//!   not, it stays and reports the stall: unlike a new leader, it can confirm reads and keep-alives without a commit.
 //!
 //! Time is counted in heartbeat ticks, so a pause of the whole process counts as one tick.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use openraft::{async_runtime::watch::WatchReceiver, raft::VoteRequest};
-use quorate_core::Term;
+use quorate_core::{MemberId, Term};
 use quorate_storage::{LogId, Vote};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Raft,
     acknowledgements::{Acknowledgements, Stamp, reached_by_quorum},
+    contact::LeaderLiveness,
+    deliveries::Deliveries,
     durable_index, leading_term,
+    progress::{MemberSample, Replication},
+    responses::in_contact,
     ticker::Ticker,
 };
 use crate::{config, log};
@@ -28,13 +34,18 @@ use crate::{config, log};
 /// disks it takes up to twice as long: an entry can just miss an fsync.
 const SLOWNESS_MAX: u32 = 4;
 
+/// The longest time for which a stalled leader stays, because stepping down has not helped before.
+const STALL_BACKOFF_MAX: Duration = Duration::from_secs(300);
+
 /// No member has this id.
-const NOBODY: u64 = 0;
+pub(super) const NOBODY: u64 = 0;
 
 /// Supervises this member while it leads.
 pub(crate) struct StepDown {
     pub(crate) raft: Raft,
     pub(crate) acknowledgements: Arc<Acknowledgements>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) heard: Arc<LeaderLiveness>,
     pub(crate) ticker: Ticker,
     pub(crate) limits: Limits,
 }
@@ -58,6 +69,16 @@ enum Reason {
     SlowDisk(Duration),
     #[error("its disk has completed no fsync for {0:?}")]
     StalledDisk(Duration),
+    #[error("its log entries reach no quorum")]
+    StalledReplication,
+}
+
+/// The last time that this member stepped down because replication had stalled.
+#[derive(Debug, Clone, Copy)]
+struct LastStall {
+    term: Term,
+    /// How long it stays the next time, unless something has been committed since.
+    backoff: Duration,
 }
 
 /// What the leader knows at one tick. Positions are log indexes.
@@ -104,12 +125,20 @@ impl StepDown {
     /// Runs until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let mut roles = self.raft.roles();
+        let mut last_stall = None;
         let supervising = async {
             while roles.next().await {
-                if let Some(term) = leading_term(&self.raft)
-                    && let Some(reason) = self.supervise(term).await
-                {
-                    log::warn!(%term, "the leader steps down: {reason}");
+                let Some(term) = leading_term(&self.raft) else { continue };
+                let reason = self.supervise(term, last_stall).await;
+                self.deliveries.replace_stall(None);
+                let Some(reason) = reason else { continue };
+
+                log::warn!(%term, "the leader steps down: {reason}");
+                if reason == Reason::StalledReplication {
+                    let backoff = (2 * self.backoff(last_stall)).max(self.limits.stall_max);
+                    last_stall = Some(LastStall { term, backoff: backoff.min(STALL_BACKOFF_MAX) });
+                    self.step_down_and_abstain(term).await;
+                } else {
                     self.step_down(term).await;
                 }
             }
@@ -118,14 +147,83 @@ impl StepDown {
     }
 
     /// Waits for a reason to step down. Returns `None` if the term ends first.
-    async fn supervise(&self, term: Term) -> Option<Reason> {
+    async fn supervise(&self, term: Term, last_stall: Option<LastStall>) -> Option<Reason> {
         let mut fitness = Fitness::default();
+        let mut replication = Replication::default();
         loop {
             self.ticker.tick().await;
             if let Some(reason) = fitness.judge(self.sample(term)?, self.limits) {
                 return Some(reason);
             }
+            let should_yield = self.check_replication(&mut replication, fitness.now);
+            if should_yield && fitness.now >= self.backoff(last_stall) {
+                return Some(Reason::StalledReplication);
+            }
         }
+    }
+
+    /// Reports stalls. Returns whether this leader can commit nothing, while another might.
+    fn check_replication(&self, replication: &mut Replication, now: Duration) -> bool {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let limit = self.limits.silence_max;
+        let responds = |id: u64| id != metrics.id && in_contact(&metrics, id, limit);
+        replication.members.retain(|id, _| responds(*id));
+
+        for (id, matched) in metrics.replication.iter().flatten().filter(|(id, _)| responds(**id)) {
+            let matched = matched.map(|last| last.index);
+            let sample = MemberSample {
+                matched,
+                is_behind: matched < metrics.last_log_index,
+                delivery: self.deliveries.of(MemberId(*id)),
+            };
+            let progress = replication.members.entry(*id).or_default();
+            let was_stalled = progress.stall().is_some();
+            progress.observe(&sample, now, limit);
+            match (was_stalled, progress.stall()) {
+                (false, Some(cause)) => log::warn!(
+                    member = id, %cause,
+                    "replication to a member has stalled, although it responds to heartbeats"
+                ),
+                (true, None) => log::info!(member = id, "replication to a member has resumed"),
+                _ => {}
+            }
+        }
+
+        let membership = metrics.membership_config.membership();
+        let stall = replication.stall(membership, metrics.id);
+        let before = self.deliveries.replace_stall(stall.clone());
+        if let (None, Some(cause)) = (before, &stall) {
+            log::error!("no write can commit: {cause}");
+        }
+        stall.is_some() && replication.has_other_quorum(membership)
+    }
+
+    fn backoff(&self, last_stall: Option<LastStall>) -> Duration {
+        let unresolved = last_stall.filter(|stall| !self.has_committed_after(stall.term));
+        unresolved.map_or(Duration::ZERO, |stall| stall.backoff)
+    }
+
+    fn has_committed_after(&self, term: Term) -> bool {
+        let committed = self.raft.metrics().borrow_watched().local_committed;
+        committed.is_some_and(|last| last.committed_leader_id().term > term.get())
+    }
+
+    /// With the entries that it could not send, this member has the longest log and would win again. So it does not
+    /// campaign until another leader has committed, unless the others fail to elect one.
+    async fn step_down_and_abstain(&self, term: Term) {
+        self.heard.set_abstaining(true);
+        self.step_down(term).await;
+
+        let mut leaderless = Duration::ZERO;
+        while leaderless < self.limits.stall_max
+            && !self.has_committed_after(term)
+            && leading_term(&self.raft) <= Some(term)
+        {
+            self.ticker.tick().await;
+            let has_leader = self.heard.within(self.limits.silence_max);
+            leaderless = if has_leader { Duration::ZERO } else { leaderless + self.limits.tick };
+        }
+        self.heard.set_abstaining(false);
     }
 
     fn sample(&self, term: Term) -> Option<Sample> {

@@ -16,6 +16,9 @@
 //! openraft never renews a lease that was ended, for the rest of the term. So votes are also checked against a lease of
 //! our own, which the leader's next message renews: see [`refusal`].
 //!
+//! Voters ask for pre-votes in the order of their ids. With distant members or slow disks, their campaigns overlap all the
+//! same. So a voter that grants a pre-vote to a lower id, or casts a vote, gives that election time to end.
+//!
 //! Invariant: a leader that a majority hears is not deposed. Those voters reject the pre-vote, so
 //! no term is incremented.
 
@@ -28,14 +31,13 @@ use openraft::{
 use quorate_core::MemberId;
 use quorate_proto::v1::{self, read_index_response::Result as ReadAnswer};
 use quorate_storage::{TypeConfig, Vote};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{Raft, contact::LeaderLiveness, membership::Members};
+use super::{Raft, contact::LeaderLiveness, membership::Members, step_down::NOBODY};
 use crate::{log, transport::Lane};
 
-/// Initial time that each voter gets for an election before the next one tries: a few round trips
-/// and fsyncs.
+/// The head start of each voter over the next one.
 const TURN: Duration = Duration::from_millis(25);
 
 /// Time within which a healthy leader resumes on a new stream after ending one.
@@ -184,26 +186,39 @@ impl Succession {
         end_lease(raft, lost.vote).await?;
 
         let mut server = raft.server_metrics();
-        let (before, mut turn, mut seen) = (self.voters_before(lost.id), TURN, lost.vote);
-        // The other voters also need a moment to detect the failure.
-        let mut next_at = Instant::now() + turn * before + turn / 5;
         while !self.is_settled(lost, lost_at) {
-            match timeout_at(next_at, server.changed()).await {
-                Ok(changed) => {
-                    changed.ok()?;
-                    let vote = server.borrow_watched().vote;
-                    if std::mem::replace(&mut seen, vote) == vote {
-                        continue;
-                    }
-                    // Another voter is campaigning; give it a turn.
-                }
-                Err(_) if self.awaits_successor(lost, lost_at) => {}
-                Err(_) => {
-                    raft.trigger().elect(true).await.ok()?;
-                    turn = (2 * turn).min(self.silence_max);
-                }
+            let vote = server.borrow_watched().vote;
+            tokio::select! {
+                biased;
+                changed = server.wait_until(|now| now.vote != vote) => drop(changed.ok()?),
+                ended = self.campaign(lost, lost_at, vote) => ended?,
             }
-            next_at = Instant::now() + turn * (before + 1);
+        }
+        Some(())
+    }
+
+    /// Waits for this voter's turn, and then asks for pre-votes. Starts again whenever its `vote` changes.
+    async fn campaign(&self, lost: &Followed, lost_at: Instant, vote: Vote) -> Option<()> {
+        let before = self.voters_before(lost.id);
+        let raft = &self.members.raft;
+
+        // An election is in progress, and the next term would void it.
+        if vote != lost.vote && vote.leader_id.voted_for != NOBODY {
+            sleep(Duration::from_millis(raft.config().election_timeout_min)).await;
+        }
+
+        // The other voters also need a moment to detect the failure.
+        sleep(TURN * before + TURN / 5).await;
+        let mut pause = TURN;
+        while !self.is_settled(lost, lost_at) {
+            // The metrics show a vote only after its fsync. A trigger that queued behind that would start another term.
+            let has_voted =
+                raft.with_raft_state(move |state| *state.vote_ref() != vote).await.ok()?;
+            if !has_voted && !self.heard.is_yielding() && !self.awaits_successor(lost, lost_at) {
+                raft.trigger().elect(true).await.ok()?;
+                pause = (2 * pause).min(self.silence_max);
+            }
+            sleep(pause * (before + 1)).await;
         }
         Some(())
     }

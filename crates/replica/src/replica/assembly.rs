@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_core::ClusterId;
-use quorate_storage::{Checkpoints, Published};
+use quorate_storage::{Checkpoints, Published, internal::read_errors};
 use tokio::sync::{Semaphore, watch};
 
 use super::Replica;
@@ -27,6 +27,7 @@ use crate::{
         peer::Serving,
         proposer::{self, Proposer},
         reachability::Reachability,
+        readiness::Readiness,
         reads::{self, Reads},
         stall::StallDetector,
         step_down::{self, StepDown},
@@ -77,7 +78,7 @@ impl Replica {
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
         let serving = Serving {
-            disk: Arc::new(StallDetector::new(self.config.raft.stall_max())),
+            disk: Arc::new(StallDetector::new(self.config.raft.stall_max(), checkpoints.clone())),
             cluster,
             raft: raft.clone(),
             checkpoints,
@@ -99,13 +100,15 @@ impl Replica {
             transport: self.environment.transport.clone(),
             acknowledgements: self.acknowledgements.clone(),
             rivals: self.start_rivals(&members),
+            pending: self.start_readiness(&members),
+            deliveries: self.deliveries.clone(),
+            read_errors: read_errors(&serving.checkpoints).clone(),
             members,
             sessions,
             tasks: tasks.clone(),
             contact_max: self.config.raft.contact_max(),
             leader_wait_max: self.config.raft.leader_wait_max(),
             reads_asked: AtomicU64::new(0),
-            pending: watch::Sender::new(Some(CATCHING_UP)),
             first_raise_by: std::sync::OnceLock::new(),
         };
         (parts, serving)
@@ -152,6 +155,8 @@ impl Replica {
         let step_down = StepDown {
             raft: members.raft.clone(),
             acknowledgements: self.acknowledgements.clone(),
+            deliveries: self.deliveries.clone(),
+            heard: self.heard.clone(),
             ticker: members.ticker,
             limits: step_down::Limits::of(&self.config.raft),
         };
@@ -174,6 +179,20 @@ impl Replica {
         let rivals = Arc::new(Rivals::new(members.clone(), parts));
         self.peer.set_rivals(rivals.clone());
         rivals
+    }
+
+    /// Returns what this member waits for before it is ready.
+    fn start_readiness(&self, members: &Members) -> watch::Sender<Option<&'static str>> {
+        let pending = watch::Sender::new(Some(CATCHING_UP));
+        let readiness = Readiness {
+            members: members.clone(),
+            confirmed: self.learned.confirmed.clone(),
+            deliveries: self.deliveries.clone(),
+            pending: pending.clone(),
+            stall_max: self.config.raft.stall_max(),
+        };
+        self.tasks.spawn_critical("readiness", readiness.run(self.stop.clone()));
+        pending
     }
 
     fn start_sessions(&self, members: &Members) -> Sessions {
@@ -249,7 +268,8 @@ impl Replica {
     fn bound_log(&self, members: &Members, checkpoints: Checkpoints) {
         let (raft, published) = (members.raft.clone(), members.published.clone());
         let (confirmed, config) = (self.learned.confirmed.clone(), self.config.raft.clone());
-        let compaction = Compaction { raft, checkpoints, published, confirmed, config };
+        let deliveries = self.deliveries.clone();
+        let compaction = Compaction { raft, checkpoints, published, confirmed, deliveries, config };
         self.tasks.spawn_critical("compaction", compaction.run(self.stop.clone()));
     }
 

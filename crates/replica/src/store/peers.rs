@@ -1,12 +1,13 @@
-//! What this member has measured of each other member.
+//! What this member has measured of each other member, and of replication.
 
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use quorate_core::MemberId;
+use quorate_storage::internal::ReadError;
 
 use super::Store;
-use crate::consensus::acknowledgements::Latencies;
+use crate::consensus::{acknowledgements::Latencies, readiness::STALLED};
 
 /// The measurements of one member.
 #[derive(Debug)]
@@ -22,6 +23,21 @@ pub struct PeerReport {
 }
 
 impl Store {
+    /// Returns why no write can commit, if this member leads and its log entries reach no quorum.
+    pub fn stall(&self) -> Option<String> {
+        self.parts.deliveries.stall()
+    }
+
+    /// Returns whether this member is not ready because replication from or to it has stalled.
+    pub fn is_stalled(&self) -> bool {
+        *self.parts.pending.borrow() == Some(STALLED)
+    }
+
+    /// Returns the last failure to read this member's checkpoint or log.
+    pub fn last_read_error(&self) -> Option<ReadError> {
+        self.parts.read_errors.last()
+    }
+
     /// Returns a report on each other member, voters first.
     pub fn peer_reports(&self) -> Vec<PeerReport> {
         let metrics = self.parts.raft.metrics().borrow_watched().clone();

@@ -1,0 +1,70 @@
+//! Makes a member fail its readiness probe while replication has stalled, although heartbeats pass.
+//!
+//! Such a leader commits nothing, so it cannot even raise an alert. Such a follower serves no linearizable read, and
+//! its subscribers get no changes.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::watch, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use super::{confirmed::Confirmed, deliveries::Deliveries, membership::Members};
+use crate::log;
+
+/// The readiness condition, as text that completes "waiting for".
+pub(crate) const STALLED: &str = "replication, which has stalled: the leader's log has the cause";
+
+/// The task that sets and clears [`STALLED`].
+pub(crate) struct Readiness {
+    pub(crate) members: Members,
+    pub(crate) confirmed: Arc<Confirmed>,
+    pub(crate) deliveries: Arc<Deliveries>,
+    /// What this member waits for. The conditions of a start and a stop take precedence.
+    pub(crate) pending: watch::Sender<Option<&'static str>>,
+    /// How long a member may apply nothing while later entries are committed.
+    pub(crate) stall_max: Duration,
+}
+
+impl Readiness {
+    /// Runs until `stop`.
+    pub(crate) async fn run(self, stop: CancellationToken) {
+        let checking = async {
+            // The last applied entry, and since when a later one is known to be committed.
+            let mut behind: Option<(u64, Instant)> = None;
+            loop {
+                let applied = self.members.published.load().index.get();
+                behind.take_if(|(before, _)| *before != applied);
+                if self.confirmed.last_index() > Some(applied) && self.members.contact.has_contact()
+                {
+                    behind.get_or_insert((applied, Instant::now()));
+                } else {
+                    behind = None;
+                }
+
+                let is_stuck = behind.is_some_and(|(_, since)| since.elapsed() >= self.stall_max);
+                let is_stalled = is_stuck || self.deliveries.stall().is_some();
+                self.report(is_stalled);
+
+                if is_stalled || behind.is_some() {
+                    self.members.ticker.tick().await;
+                } else {
+                    self.members.ticker.every(self.stall_max / 2).await;
+                }
+            }
+        };
+        stop.run_until_cancelled(checking).await;
+    }
+
+    fn report(&self, is_stalled: bool) {
+        let condition = is_stalled.then_some(STALLED);
+        let has_changed = self.pending.send_if_modified(|pending| {
+            matches!(*pending, None | Some(STALLED))
+                && std::mem::replace(pending, condition) != condition
+        });
+        match (has_changed, is_stalled) {
+            (true, true) => log::warn!("not ready; waiting for {STALLED}"),
+            (true, false) => log::info!("replication is no longer stalled"),
+            (false, _) => {}
+        }
+    }
+}
