@@ -40,6 +40,18 @@
           }
         },
         {
+          "alert": "QuorateReplicationStalled",
+          "expr": "quorate_replication_stalled > 0",
+          "for": "1m",
+          "labels": {
+            "severity": "critical"
+          },
+          "annotations": {
+            "summary": "Heartbeats pass between coordinators, but log entries do not",
+            "description": "On the leader, no write succeeds; on a follower, no linearizable read. The leader's log has the cause. Check the MTU."
+          }
+        },
+        {
           "alert": "QuorateCoordinatorOut",
           "expr": "quorate_in_contact < 1",
           "for": "1m",

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
     MemberStatus, Response,
-    internal::{status_with_log, token_uses},
+    internal::{replication_stall, status_with_log, token_uses},
     quotas::Quota,
     roster,
     security::Security,
@@ -43,7 +43,12 @@ impl Probe {
                 (Ok(answer), quotas) => {
                     // Coordinators of earlier releases have no quotas.
                     let store = quotas.ok().and_then(|all| all.value.into_iter().next());
-                    row(endpoint, answer, store.as_ref())
+                    let mut row = row(endpoint, answer, store.as_ref());
+                    if row.role == "leader" && row.last_log_index > row.applied_index {
+                        let stall = replication_stall(&self.0, endpoint).timeout(timeout).await;
+                        row.stall = stall.ok().and_then(|it| it.value);
+                    }
+                    row
                 }
                 (Err(error), _) => StatusRow::unreachable(endpoint.as_str(), error.to_string()),
             }
@@ -168,6 +173,7 @@ fn row(
         level_known: Some(status.level_known.get()),
         failures_tolerated: None,
         waits_for: None,
+        stall: None,
         error: None,
     }
 }

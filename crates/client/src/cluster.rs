@@ -180,6 +180,29 @@ impl Operation for GetStatusWithLog {
     }
 }
 
+/// Asks the leader at `endpoint` why its log entries reach no quorum. `None`: they do.
+pub fn replication_stall(client: &Client, endpoint: &Endpoint) -> Call<GetStall> {
+    Call::new(client, GetStall).via(endpoint)
+}
+
+/// See [`replication_stall`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct GetStall;
+
+impl Operation for GetStall {
+    type Output = Option<String>;
+    rpc!(Probe, cluster_service_client::ClusterServiceClient.status(StatusRequest) -> StatusResponse);
+
+    fn request(&self, carried: Carried) -> v1::StatusRequest {
+        GetStatus.request(carried)
+    }
+
+    fn read(&self, answer: v1::StatusResponse) -> Result<Self::Output, ConvertError> {
+        Ok(answer.stall)
+    }
+}
+
 /// Reads a coordinator's own status.
 #[derive(Debug, Clone)]
 pub struct GetStatus;

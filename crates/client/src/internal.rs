@@ -8,7 +8,7 @@ use tonic::body::Body;
 
 pub use crate::{
     call::direct::{Direct, Responses, get_direct},
-    cluster::{GetStatusWithLog, status_with_log},
+    cluster::{GetStall, GetStatusWithLog, replication_stall, status_with_log},
     deployment::{
         STALLED_AFTER, Waited, await_pause, await_switch, is_outdated, status as deployment_status,
         submit, submit_once,

@@ -44,6 +44,11 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     let is_known = found.iter().any(|(id, _)| id.check.as_str() == Redundancy::CHECK);
     let weakness = survey.redundancy().and_then(|it| it.warning()).filter(|_| !is_known);
     found.extend(weakness.map(|text| alert(Redundancy::CHECK, "cluster", Severity::Warning, text)));
+    // The leader cannot raise this one, since that takes a commit.
+    let stall = survey.leader().and_then(|leader| leader.stall.clone());
+    found.extend(
+        stall.map(|cause| alert("replication_stalled", "cluster", Severity::Critical, cause)),
+    );
     found.sort_by_key(|(_, alert)| std::cmp::Reverse(alert.severity));
     let critical = found.iter().any(|(_, alert)| alert.severity == Severity::Critical);
     if found.is_empty() && !context.output.is_json() {

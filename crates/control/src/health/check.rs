@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use quorate_core::{LogIndex, MemberId, Name, Settings, Severity, State};
 use quorate_replica::{members::MemberInfo, security::Security};
-use quorate_storage::Mark;
+use quorate_storage::{Mark, internal::ReadError};
 
 use super::{builtin, member_marks::MemberMarks};
 
@@ -125,6 +125,7 @@ pub struct HealthContext {
     pub(super) unheard: Vec<MemberId>,
     pub(super) progress: Option<(LogIndex, BTreeMap<MemberId, LogIndex>)>,
     pub(super) marks: MemberMarks,
+    pub(super) read_error: Option<ReadError>,
     /// The clusters that were seen in this one's place, each with a peer address.
     pub(super) rivals: Vec<quorate_replica::store::Sighting>,
 }

@@ -189,6 +189,7 @@ impl Monitor {
             unheard: self.coordinator.store().unheard(),
             progress: self.coordinator.store().progress(),
             marks: self.marks.clone(),
+            read_error: self.coordinator.store().last_read_error(),
             rivals: self.coordinator.store().rivals(),
         }
     }

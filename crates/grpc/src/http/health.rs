@@ -1,6 +1,6 @@
 //! The JSON body of `/health`.
 
-use quorate_control::coordinator::Coordinator;
+use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_replica::vitals::role_name;
 
 use crate::service::is_serving;
@@ -15,6 +15,7 @@ pub(super) fn of(coordinator: Option<&Coordinator>) -> String {
     let serving = is_serving(coordinator);
     let word = match (serving, in_contact) {
         (true, _) => "serving",
+        (false, true) if coordinator.store().is_stalled() => "stalled",
         (false, true) => "joining",
         (false, false) => "no quorum",
     };

@@ -17,6 +17,11 @@ pub(super) fn families(store: &Store) -> Vec<MetricFamily> {
     let sample =
         |peer, it: &Histogram| histogram_sample(peer, &BUCKETS, &it.buckets(), it.sum_seconds());
     vec![
+        gauges(
+            "quorate_replication_stalled",
+            "1 while heartbeats pass, but log entries do not: from this leader to a quorum, or to this follower.",
+            vec![gauge_sample(&[], float(u64::from(store.is_stalled())))],
+        ),
         histograms(
             "quorate_peer_round_trip_seconds",
             "Time from this leader's heartbeat to a member's response, in seconds.",

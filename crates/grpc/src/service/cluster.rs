@@ -69,6 +69,7 @@ impl ClusterService for Cluster {
             level: Some(state.level().get().into()),
             level_known: Some(self.reader.coordinator().level_known().get().into()),
             waits_for: String::new(),
+            stall: self.reader.coordinator().store().stall(),
             contacts: self.reader.coordinator().store().contacts().iter().map(contact).collect(),
         }))
     }

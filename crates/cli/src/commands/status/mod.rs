@@ -26,7 +26,8 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
     let deadline = Instant::now() + args.wait.unwrap_or_default();
     let survey = loop {
         let survey = Survey::of(context).await.map_err(|error| context.explain(&error))?;
-        if survey.leader().is_some() || Instant::now() + POLL_INTERVAL >= deadline {
+        let commits = survey.leader().is_some_and(|leader| leader.stall.is_none());
+        if commits || Instant::now() + POLL_INTERVAL >= deadline {
             break survey;
         }
         sleep(POLL_INTERVAL).await;
@@ -51,6 +52,9 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
     }
     survey.note_tolerance(context);
     match survey.leader() {
+        Some(StatusRow { stall: Some(cause), .. }) => {
+            Err(Failure::new(Exit::Unavailable, format!("no write can commit: {cause}")).into())
+        }
         Some(_) => Ok(()),
         None => Err(no_leader(&survey, &context.global.endpoints).into()),
     }

@@ -1,6 +1,6 @@
-//! Health checks for coordinators: stalled voters and local disk space.
+//! Health checks for coordinators: stalled voters and the local disk.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -8,6 +8,9 @@ use quorate_core::{LogIndex, MemberId, Name, Severity};
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 use quorate_platform::task;
+
+/// A repair takes seconds, but the disk remains suspect, and an operator must get to see the alert.
+const DISK_ERROR_AGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Finds voters that respond to the leader but acknowledge no new entries although they are behind.
 /// Writes are then less replicated than they appear.
@@ -32,11 +35,39 @@ impl HealthCheck for StalledVoter {
         let found = now.1.iter().filter(stalled).map(|(id, at)| {
             let message = format!(
                 "voter {id} has acknowledged nothing after log entry {at}, but entry {} is \
-                 committed: see its log",
+                 committed: see its log, and the leader's",
                 now.0
             );
             let behind = now.0.get().saturating_sub(at.get());
             (id.to_string(), Finding { value: behind, ..Finding::new(Severity::Critical, message) })
+        });
+        Ok(found.collect())
+    }
+}
+
+/// Reports a recent failure to read the local checkpoint or log. Runs on every coordinator.
+pub(super) struct DiskError;
+
+#[async_trait]
+impl HealthCheck for DiskError {
+    fn name(&self) -> Name {
+        Name::new("disk_error").expect("the text is a valid name")
+    }
+
+    fn scope(&self) -> Scope {
+        Scope::Member
+    }
+
+    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+        let member = context.member();
+        let recent = context.read_error.iter().filter(|it| it.at.elapsed() < DISK_ERROR_AGE_MAX);
+        let found = recent.map(|error| {
+            let message = format!(
+                "member {member} could not read its data, and repairs it from memory; check its disk: {}",
+                error.cause
+            );
+            let finding = Finding { value: error.count, ..Finding::new(Severity::Warning, message) };
+            (member.to_string(), finding)
         });
         Ok(found.collect())
     }

@@ -8,6 +8,7 @@
 //! | `rival_cluster` | a restored or recovered cluster [runs, or has just tried to run](docs/operations/runbooks.md#two-clusters-meet), in the place of this one |
 //! | `state_differs` | a member's [state has diverged](docs/operations/runbooks.md#replicas-have-diverged) |
 //! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
+//! | `disk_error` | a member [could not read its checkpoint or log](docs/internals/storage.md#repair) in the last day, since its start |
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
@@ -97,6 +98,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("worker_cannot_load", status::workers)),
         Arc::new(OfState::new("standby_missing", standby::missing)),
         Arc::new(OfState::new("token_expiring", token::expiring)),
+        Arc::new(machine::DiskError),
     ];
     all.extend(pipeline::checks());
     all

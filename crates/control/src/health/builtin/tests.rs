@@ -79,6 +79,7 @@ fn seen(state: &State, now_ms: u64) -> HealthContext {
         unheard: Vec::new(),
         progress: None,
         marks: Default::default(),
+        read_error: None,
         rivals: Vec::new(),
     }
 }
