@@ -103,6 +103,8 @@ struct Links {
     holds: BTreeMap<(MemberId, MemberId), Hold>,
     /// By (from, to).
     bottlenecks: BTreeMap<(MemberId, MemberId), Bottleneck>,
+    /// The largest message that passes, by (from, to).
+    mtus: BTreeMap<(MemberId, MemberId), u32>,
     lives: BTreeMap<MemberId, Life>,
     serving: BTreeMap<MemberId, Arc<dyn Peer>>,
     /// The client services of the members that have started.
@@ -185,6 +187,7 @@ impl SimNetwork {
             fails_dials: false,
             holds: BTreeMap::new(),
             bottlenecks: BTreeMap::new(),
+            mtus: BTreeMap::new(),
             lives: BTreeMap::new(),
             serving: BTreeMap::new(),
             services: BTreeMap::new(),
@@ -244,6 +247,12 @@ impl SimNetwork {
         tracing::debug!(%from, %to, bytes_per_second, "throttled a link");
     }
 
+    /// Drops the messages of over `bytes` from one member to another, as a wrong MTU does.
+    #[cfg(test)]
+    pub(crate) fn limit_mtu(&self, from: MemberId, to: MemberId, bytes: u32) {
+        self.change(|links| links.mtus.insert((from, to), bytes));
+    }
+
     /// Whether each of the two can open connections to the other.
     pub(crate) fn connects(&self, one: MemberId, other: MemberId) -> bool {
         let links = self.shared.links.lock();
@@ -270,6 +279,7 @@ impl SimNetwork {
             links.blocked.retain(stays);
             links.holds.retain(|pair, _| stays(pair));
             links.bottlenecks.retain(|pair, _| stays(pair));
+            links.mtus.retain(|pair, _| stays(pair));
         });
         tracing::debug!("mended links");
     }
@@ -402,7 +412,7 @@ impl SimNetwork {
         loop {
             changed.mark_unchanged();
             // The sender is in the network itself: `changed` lives as long as this call.
-            match self.link(route) {
+            match self.link(route, bytes) {
                 Link::Gone => return Err(Broken),
                 Link::Open if breaks => {
                     self.pass(from, to, "broken", |counts| counts.broken += 1);
@@ -452,14 +462,15 @@ impl SimNetwork {
         [from, to].iter().all(|end| links.lives.get(&end.id) == Some(&end.life))
     }
 
-    fn link(&self, route: &mut Route) -> Link {
+    fn link(&self, route: &mut Route, bytes: u32) -> Link {
         if !self.lives(route.from, route.to) {
             return Link::Gone;
         }
         let links = &mut *self.shared.links.lock();
         let pair = (route.from.id, route.to.id);
         let opened = if route.is_from_client { pair } else { (pair.1, pair.0) };
-        if links.cut.contains(&pair) || links.blocked.contains(&opened) {
+        let is_too_large = links.mtus.get(&pair).is_some_and(|mtu| bytes > *mtu);
+        if links.cut.contains(&pair) || links.blocked.contains(&opened) || is_too_large {
             return Link::Cut;
         }
         let Some(hold) = links.holds.get(&pair) else { return Link::Open };

@@ -1,6 +1,9 @@
 //! Schedules of messages and faults that once broke linearizability or liveness, with default settings.
 //! The simulation finds their kind by chance; these repeat them exactly.
 
+mod elections;
+mod replication;
+
 use std::time::Duration;
 
 use quorate_node::{

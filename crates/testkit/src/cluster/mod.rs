@@ -356,6 +356,18 @@ impl SimCluster {
         self.members[&id].running.as_ref().expect("the member is running").disk.end();
     }
 
+    /// Flips a bit in a member's `"log"` or `"state"`. Returns false if there is no such byte.
+    #[cfg(test)]
+    pub(crate) fn corrupt(&self, id: MemberId, database: &str, byte: usize) -> bool {
+        self.members[&id].disk.flip(database, byte, 0)
+    }
+
+    /// A running member's storage metrics.
+    #[cfg(test)]
+    pub(crate) fn storage_metrics(&self, id: MemberId) -> Arc<quorate_node::storage::Metrics> {
+        self.life(id).expect("the member is running").replica().storage_metrics()
+    }
+
     fn life(&self, id: MemberId) -> Result<&Running, NotRunning> {
         self.members.get(&id).and_then(|member| member.running.as_ref()).ok_or(NotRunning(id))
     }
