@@ -53,7 +53,9 @@ pub(crate) fn lines(step: &Step<'_>) -> String {
         Step::SnapshotEnd(_) => format!("{revision:>8}  -- end of snapshot\n"),
         Step::Progress(_) => String::new(),
         Step::Resync(_) => {
-            format!("{revision:>8}  -- older changes are no longer in the history: starting over\n")
+            format!(
+                "{revision:>8}  -- older changes are no longer in the history, or roles have changed: starting over\n"
+            )
         }
         Step::Compacted(_) => format!("{revision:>8}  -- the history begins here\n"),
     }
