@@ -32,6 +32,8 @@ mod shared_flow;
 mod source;
 mod store;
 mod suspension;
+#[cfg(test)]
+mod testing;
 
 use quorate_platform::backoff;
 

@@ -458,3 +458,25 @@ impl CallerTask {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_response_survives_cancellation() {
+        let (answer, answered) = oneshot::channel();
+        let (finish, finished) = oneshot::channel();
+        let mut sending = Sending { answered, finished };
+        assert!(sending.ended().now_or_never().is_none());
+
+        answer.send(Bytes::from("response")).unwrap();
+        assert!(sending.ended().now_or_never().is_none());
+
+        finish.send(None).unwrap();
+        let response = sending.ended().now_or_never().unwrap().unwrap();
+        assert_eq!(response, Some(Bytes::from("response")));
+    }
+}

@@ -217,3 +217,31 @@ async fn supervise(
     // The receiver may have been dropped.
     let _ = exit_sender.send(ended);
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+    use crate::testing::cancelling;
+
+    #[tokio::test]
+    async fn output_and_exit_survive_cancellation() {
+        let (reader, mut writer) = io::pipe().unwrap();
+        let stdout = LineReader::new(OutputPipe::new(reader.into()).unwrap().take(u64::MAX), 16);
+        let (exit, ending) = oneshot::channel();
+        let mut command = GuardedCommand { stdin: None, stdout, ending, exit: None, stop: None };
+
+        writer.write_all(b"li").unwrap();
+        while command.partial_line().is_empty() {
+            assert!(command.next().now_or_never().is_none());
+            tokio::task::yield_now().await;
+        }
+
+        writer.write_all(b"ne\n").unwrap();
+        exit.send(Ok(How::Exit(3))).unwrap();
+        let mut next = async || cancelling("an event", async || command.next().await).await;
+        assert!(matches!(next().await, Ok(Event::Line(Line::Complete(it))) if it == b"line"));
+        assert!(matches!(next().await, Ok(Event::Exit(How::Exit(3)))));
+    }
+}

@@ -230,3 +230,39 @@ impl AnySource for PolledSource {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::fixtures::name;
+
+    use super::*;
+    use crate::{flow::ProcessName, problems::Problems, testing::cancelling};
+
+    #[tokio::test]
+    async fn reads_and_pauses_survive_cancellation() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        let follower = Follower::new(file.path().into(), Mode::Follow, 1024, &Resume::default());
+        let process = ProcessName { network: name("n"), process: name("p") };
+        let mut source = PolledSource {
+            poller: Arc::new(Mutex::new(follower.unwrap())),
+            path: file.path().into(),
+            problems: Problems::default().of_process(process),
+            items: Vec::new().into_iter(),
+            running: None,
+            poll_at: Some(Instant::now() + POLL_INTERVAL),
+            is_at_end: false,
+            unread: Arc::default(),
+        };
+
+        for line in ["one\n", "two\n"] {
+            io::Write::write_all(&mut file, line.as_bytes()).unwrap();
+            let data = loop {
+                let item = cancelling("a line", async || source.next().await).await;
+                if let Item::Message { record, .. } = item.unwrap().unwrap() {
+                    break record.data;
+                }
+            };
+            assert_eq!(data, line.trim_end());
+        }
+    }
+}

@@ -119,6 +119,11 @@ mod tests {
     };
 
     use super::*;
+    use crate::testing::cancelling;
+
+    async fn receive(channel: &Channel) -> Option<String> {
+        cancelling("a message", async || channel.receive().await).await
+    }
 
     #[tokio::test]
     async fn messages_stay_apart_and_files_arrive() {
@@ -134,10 +139,10 @@ mod tests {
         let mut text = String::new();
         same.read_to_string(&mut text).unwrap();
         assert_eq!(text, "text");
-        assert_eq!(theirs.receive().await.as_deref(), Some("one"));
-        assert_eq!(theirs.receive().await.as_deref(), Some("two"));
+        assert_eq!(receive(&theirs).await.as_deref(), Some("one"));
+        assert_eq!(receive(&theirs).await.as_deref(), Some("two"));
         drop(ours);
-        assert_eq!(theirs.receive().await, None);
+        assert_eq!(receive(&theirs).await, None);
         assert!(theirs.send("to nobody").is_err());
     }
 
@@ -149,9 +154,9 @@ mod tests {
         theirs.send("one").unwrap();
         theirs.send("two").unwrap();
         drop(theirs);
-        assert_eq!(ours.receive().await.as_deref(), Some("one"));
-        assert_eq!(ours.receive().await.as_deref(), Some("two"));
-        assert_eq!(ours.receive().await, None);
+        assert_eq!(receive(&ours).await.as_deref(), Some("one"));
+        assert_eq!(receive(&ours).await.as_deref(), Some("two"));
+        assert_eq!(receive(&ours).await, None);
     }
 
     #[tokio::test]

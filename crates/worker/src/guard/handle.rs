@@ -170,6 +170,7 @@ mod tests {
         super::message::{Ended, How},
         *,
     };
+    use crate::testing::cancelling;
 
     #[tokio::test]
     async fn what_was_heard_is_told_though_the_listener_was_called_away() {
@@ -189,7 +190,7 @@ mod tests {
             }
         }
         guard.process.start_kill().unwrap();
-        let event = guard.news().await;
+        let event = cancelling("the exit", async || guard.news().await).await;
         assert!(matches!(event, Some(News::Ended(Ended { how: How::Exit(0), .. }))), "{event:?}");
     }
 }

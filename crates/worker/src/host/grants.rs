@@ -196,3 +196,26 @@ async fn follow(client: Client, pool: Name, events: mpsc::Sender<PoolEvent>) {
         sleep(RETRY_AFTER).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::fixtures::{name, partition};
+
+    use super::*;
+    use crate::testing::{cancelling, unanswered_client};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopping_process_survives_cancellation() {
+        let (client, _server) = unanswered_client();
+        let mut grants = Grants::new(client, SessionId::default());
+        let process = ProcessName { network: name("n"), process: name("p") };
+        let ending = Ending {
+            partition: partition("n/0"),
+            kill_at: watch::Sender::new(None),
+            task: AbortOnDropHandle::new(tokio::spawn(sleep(STOP_GRACE))),
+        };
+        grants.ending.insert(process.clone(), ending);
+        let news = cancelling("the stop", async || grants.changed().await).await;
+        assert!(matches!(news, GrantNews::Ended(it) if it == process));
+    }
+}

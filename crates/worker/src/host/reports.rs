@@ -141,3 +141,25 @@ fn observation(seen: &LinkState) -> ConnectionObservation {
         LinkState::Broken(why) => broken(why),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{SessionId, fixtures::name};
+
+    use super::*;
+    use crate::testing::{cancelling, unanswered_client};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_in_flight_survives_cancellation() {
+        let (client, _server) = unanswered_client();
+        let own = PeerId { worker: name("w"), session: SessionId::default() };
+        let mut reports = Reports::new(client, own, Inbound::default());
+        reports.sending = Some(AbortOnDropHandle::new(tokio::spawn(async {
+            sleep(PAUSE).await;
+            None
+        })));
+
+        while cancelling("the end of the report", async || reports.changed().await).await {}
+        assert!(reports.sending.is_none());
+    }
+}

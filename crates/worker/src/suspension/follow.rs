@@ -273,3 +273,33 @@ impl Confirmation {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use quorate_core::{SessionId, fixtures::name};
+
+    use super::*;
+    use crate::{
+        flow::{FlowLimits, WindowLimits},
+        testing::{cancelling, unanswered_client},
+    };
+
+    #[tokio::test(start_paused = true)]
+    async fn an_order_survives_cancellation() {
+        let (client, _server) = unanswered_client();
+        let own = PeerId { worker: name("w"), session: SessionId::default() };
+        let caller = WindowLimits { messages_max: 1, bytes_max: 1 };
+        let flow = SharedFlow::new(FlowLimits { memory_bytes_max: 1, hops_max: 1, caller });
+        let mut suspensions = Suspensions::new(client, own, flow, Problems::default());
+        let process = ProcessName { network: name("n"), process: name("p") };
+        assert!(!suspensions.allows(&process));
+        assert!(suspensions.changed().now_or_never().is_none());
+
+        let follower = suspensions.networks[&process.network].follower.abort_handle().id();
+        suspensions.orders.0.try_send((name("n"), follower, (Order::Run, false))).unwrap();
+        let changed = cancelling("the order", async || suspensions.changed().await).await;
+        assert_eq!(changed, (name("n"), false));
+        assert!(suspensions.allows(&process));
+    }
+}

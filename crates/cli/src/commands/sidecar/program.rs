@@ -190,3 +190,28 @@ async fn read_line(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use quorate_testkit::internal::cancelling;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_line_survives_cancellation_after_every_byte() {
+        let (mut writer, reader) = pipe::pipe().unwrap();
+        let mut output = BufReader::new(reader);
+        let mut partial = Vec::new();
+        for byte in b"line" {
+            writer.write_u8(*byte).await.unwrap();
+            output.fill_buf().await.unwrap();
+            assert!(read_line(&mut output, &mut partial).now_or_never().is_none());
+        }
+
+        writer.write_u8(b'\n').await.unwrap();
+        let line =
+            cancelling("the line", async || read_line(&mut output, &mut partial).await).await;
+        assert_eq!(line.unwrap().unwrap(), b"line");
+    }
+}

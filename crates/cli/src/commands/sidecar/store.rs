@@ -191,3 +191,26 @@ impl From<ConvertError> for Failed {
         Self::refused(Reason::InvalidField, &ErrorDetails::from(error).message)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::fixtures::name;
+    use quorate_testkit::{
+        SimCluster,
+        internal::{cancelling, simulated},
+    };
+
+    use super::*;
+
+    #[tokio::test(crate = "simulated")]
+    async fn a_result_survives_cancellation() {
+        let cluster = SimCluster::serving(1).await;
+        let mut store = Store::new(cluster.client(), name("n"));
+        let slot = store.slots.clone().try_acquire_owned().unwrap();
+        store.running.spawn(async { (Event::Result { id: json!(7), fields: Value::Null }, slot) });
+
+        let event = cancelling("the result", async || store.next().await).await;
+        assert!(matches!(event, Event::Result { id, .. } if id == 7));
+        assert_eq!(store.slots.available_permits(), SLOTS);
+    }
+}

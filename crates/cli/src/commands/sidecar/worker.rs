@@ -269,3 +269,43 @@ pub(super) fn is_transient(error: &Error) -> bool {
     (error.is_retryable() || has_expired || error.kind() == ErrorKind::OutcomeUnknown)
         && error.reason() != Some(Reason::WrongCluster)
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::fixtures::{chain, name};
+    use quorate_testkit::{
+        SimCluster,
+        internal::{cancelling, simulated},
+    };
+
+    use super::{super::links::Links, *};
+
+    #[tokio::test(crate = "simulated")]
+    async fn grants_and_links_survive_cancellation() {
+        let cluster = SimCluster::serving(1).await;
+        let client = cluster.client();
+        let mut spec = chain("n", 2).spec;
+        spec.policy.strategy = name("round-robin");
+        client.apply_network(&name("n"), spec).await.unwrap();
+
+        let options = HolderOptions {
+            reports_loads: false,
+            keeps_standbys: false,
+            handoff_timeout: Duration::from_secs(10),
+            stop_warm_up: None,
+            drains_older_cluster: false,
+            lock: None,
+            loads: Loads::default(),
+        };
+        let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
+        let ttl = Duration::from_secs(10);
+        let mut worker = Worker::new(&client, &name("w"), profile, ttl, Mode::Network, options);
+        while !worker.holder.lifecycle.holds_any() {
+            cancelling("a grant", async || worker.advance().await).await.unwrap();
+        }
+
+        let mut links = Links::new(&client, &worker.name);
+        assert!(links.events(Some(worker.holder.session().unwrap().id())).is_empty());
+        cancelling("a link", async || links.changed().await).await;
+    }
+}
