@@ -71,6 +71,8 @@ struct Tick {
 pub(super) enum Ended {
     /// This coordinator has had no contact with a quorum for too long.
     NoContact,
+    /// This coordinator hears its leader, but gets no log entries.
+    Starved,
     /// This coordinator is stopping.
     Stopping,
 }
@@ -87,8 +89,12 @@ impl Watches {
     ) -> Self {
         let groups = Groups::new(coordinator.member_id(), metrics.encoded.clone());
         let stop = shutdown.clone();
-        let pacer =
-            Pacer { applied: coordinator.applied(), contact: coordinator.in_contact(), shutdown };
+        let pacer = Pacer {
+            applied: coordinator.applied(),
+            contact: coordinator.in_contact(),
+            starved: coordinator.store().starved(),
+            shutdown,
+        };
         let index = Index::new(coordinator.view().state.revision());
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
         let (open, subscribed) = Default::default();
@@ -166,6 +172,7 @@ impl Hub {
     pub(super) fn ending(&self, ended: Ended) -> Status {
         let message = match ended {
             Ended::NoContact => "this coordinator has lost contact with the quorum",
+            Ended::Starved => "replication to this coordinator has stalled",
             Ended::Stopping => "this coordinator is shutting down",
         };
         let leader = self.coordinator.status().leader;
@@ -194,6 +201,7 @@ impl Drop for Permit {
 struct Pacer {
     applied: watch::Receiver<LogIndex>,
     contact: watch::Receiver<bool>,
+    starved: watch::Receiver<bool>,
     shutdown: CancellationToken,
 }
 
@@ -209,7 +217,8 @@ impl Pacer {
         // below.
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
-        let woken = hub.notify((!in_contact).then_some(Ended::NoContact));
+        let starved = self.starved.borrow_and_update().then_some(Ended::Starved);
+        let woken = hub.notify(if in_contact { starved } else { Some(Ended::NoContact) });
         let is_followed = hub.ticks.receiver_count() > 0;
         if is_followed {
             hub.coordinator.store().expect_commits();
@@ -228,6 +237,7 @@ impl Pacer {
             changed = self.applied.changed(), if is_followed => changed.is_ok(),
             () = hub.subscribed.notified(), if !is_followed => true,
             changed = self.contact.changed() => changed.is_ok(),
+            changed = self.starved.changed() => changed.is_ok(),
         }
     }
 }

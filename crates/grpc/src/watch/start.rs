@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Identity as ClusterIdentity, Revision,
     internal::{gaps::first_retained, watch::Selection},
@@ -52,6 +53,9 @@ impl Hub {
     ) -> Result<Cursor, Status> {
         if !*self.coordinator.in_contact().borrow() {
             return Err(self.ending(Ended::NoContact));
+        }
+        if *self.coordinator.store().starved().borrow() {
+            return Err(self.ending(Ended::Starved));
         }
         let on_loss = if spec.resync { OnLoss::Resync } else { OnLoss::End };
         let mut place = match spec.start {

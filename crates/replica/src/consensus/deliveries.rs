@@ -21,6 +21,7 @@ pub(crate) struct Deliveries {
     /// The last entry that openraft was asked to purge.
     purge_upto: watch::Sender<Option<u64>>,
     stall: Mutex<Option<String>>,
+    is_starved: watch::Sender<bool>,
 }
 
 /// The state of replication to one member.
@@ -51,6 +52,16 @@ impl Deliveries {
     /// Sets the cause of the stall, and returns the previous one.
     pub(super) fn replace_stall(&self, cause: Option<String>) -> Option<String> {
         std::mem::replace(&mut self.stall.lock(), cause)
+    }
+
+    /// Tracks whether this follower hears its leader, but does not get the entries that the others have committed.
+    pub(crate) fn starved(&self) -> watch::Receiver<bool> {
+        self.is_starved.subscribe()
+    }
+
+    pub(super) fn set_starved(&self, is_starved: bool) {
+        self.is_starved
+            .send_if_modified(|before| std::mem::replace(before, is_starved) != is_starved);
     }
 
     pub(super) fn of(&self, member: MemberId) -> Delivery {

@@ -193,6 +193,14 @@ impl LinkTask {
                 () = stop.cancelled() => break,
                 reply = replies.next() => match reply {
                     Some(Ok(reply)) => reply.replies.into_iter().for_each(|one| self.answer(one)),
+                    Some(Err(error)) if !self.sent.is_empty() => {
+                        log::warn!(
+                            leader = %self.leader, writes = self.sent.len(), %error,
+                            "the connection to the leader broke under forwarded writes; if that \
+                             repeats while the leader stays, check the MTU between the members"
+                        );
+                        break;
+                    }
                     Some(Err(error)) => {
                         log::debug!(leader = %self.leader, %error, "the link was lost");
                         break;

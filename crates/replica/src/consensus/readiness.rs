@@ -1,10 +1,11 @@
 //! Makes a member fail its readiness probe while replication has stalled, although heartbeats pass.
 //!
 //! Such a leader commits nothing, so it cannot even raise an alert. Such a follower serves no linearizable read, and
-//! its subscribers get no changes.
+//! its subscribers get no changes, so its streams end and resume on another member.
 
 use std::{sync::Arc, time::Duration};
 
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -21,7 +22,7 @@ pub(crate) struct Readiness {
     pub(crate) deliveries: Arc<Deliveries>,
     /// What this member waits for. The conditions of a start and a stop take precedence.
     pub(crate) pending: watch::Sender<Option<&'static str>>,
-    /// How long a member may apply nothing while later entries are committed.
+    /// How long a member may receive nothing while later entries are committed.
     pub(crate) stall_max: Duration,
 }
 
@@ -29,19 +30,22 @@ impl Readiness {
     /// Runs until `stop`.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let checking = async {
-            // The last applied entry, and since when a later one is known to be committed.
+            // This member's last committed entry, and since when it knows of a later one.
             let mut behind: Option<(u64, Instant)> = None;
             loop {
-                let applied = self.members.published.load().index.get();
-                behind.take_if(|(before, _)| *before != applied);
-                if self.confirmed.last_index() > Some(applied) && self.members.contact.has_contact()
+                let committed = self.members.raft.metrics().borrow_watched().local_committed;
+                let position = committed.map_or(0, |last| last.index);
+                behind.take_if(|(before, _)| *before != position);
+                if self.confirmed.last_index() > Some(position)
+                    && self.members.contact.has_contact()
                 {
-                    behind.get_or_insert((applied, Instant::now()));
+                    behind.get_or_insert((position, Instant::now()));
                 } else {
                     behind = None;
                 }
 
                 let is_stuck = behind.is_some_and(|(_, since)| since.elapsed() >= self.stall_max);
+                self.deliveries.set_starved(is_stuck);
                 let is_stalled = is_stuck || self.deliveries.stall().is_some();
                 self.report(is_stalled);
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use quorate_core::MemberId;
 use quorate_storage::internal::ReadError;
+use tokio::sync::watch;
 
 use super::Store;
 use crate::consensus::{acknowledgements::Latencies, readiness::STALLED};
@@ -31,6 +32,11 @@ impl Store {
     /// Returns whether this member is not ready because replication from or to it has stalled.
     pub fn is_stalled(&self) -> bool {
         *self.parts.pending.borrow() == Some(STALLED)
+    }
+
+    /// Tracks whether this follower hears its leader, but does not get the entries that the others have committed.
+    pub fn starved(&self) -> watch::Receiver<bool> {
+        self.parts.deliveries.starved()
     }
 
     /// Returns the last failure to read this member's checkpoint or log.

@@ -2,11 +2,12 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
+use quorate_client::{Start, WatchEvent, WatchOptions};
 use quorate_node::core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{MS, SECOND, is_ready, read, serves_within, start, term, write};
-use crate::{SimCluster, put};
+use crate::{SimCluster, internal::soon, put};
 
 const MTU: u32 = 1_400;
 const MEGABYTE: usize = 1_000_000;
@@ -112,6 +113,29 @@ async fn a_follower_that_gets_no_entries_is_not_ready_and_changes_no_leader() {
     assert!(is_ready(&cluster, others[0]));
     assert_eq!(term(&cluster, leader), before);
     cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_leaves_a_member_that_gets_no_entries() {
+    // Whichever member the client has chosen.
+    for starved in [1, 2, 3].map(MemberId) {
+        let (cluster, _, _) = start(3, 3).await;
+        let mut watch =
+            cluster.client().watch(WatchOptions { start: Start::Now, ..WatchOptions::default() });
+        soon("the start", watch.next()).await.unwrap();
+
+        let rest: Vec<_> = cluster.members().filter(|id| *id != starved).collect();
+        let writer = cluster.coordinator(rest[0]).unwrap();
+        writer.transfer_leader(Some(rest[0]), Instant::now() + SECOND).await.unwrap();
+        limit_mtu(&cluster, &rest, &[starved]);
+        assert!(write(&cluster, rest[0], 4_096, SECOND).await);
+
+        let written = writer.view().state.revision();
+        let is_it =
+            |event| matches!(event, WatchEvent::Changes { revision, .. } if revision == written);
+        soon("the change", async { while !is_it(watch.next().await.unwrap()) {} }).await;
+        cluster.shutdown().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
