@@ -165,9 +165,22 @@ impl Generation {
         verified.collect()
     }
 
+    /// Verifies the stored manifest, which otherwise only a start reads.
+    pub(super) fn verify_index(&self) -> Result<(), CheckpointError> {
+        let name = self.index.name;
+        let medium = &self.store.medium;
+        let verify = || {
+            let bytes =
+                medium.read(name, None)?.ok_or_else(|| damaged(format!("{name} is missing")))?;
+            medium.decode(&bytes).map(drop).map_err(|error| damaged(format!("{name}: {error}")))
+        };
+        verify().inspect_err(|_| self.index.is_corrupt.store(true, Ordering::Relaxed))
+    }
+
     /// Returns whether a read of one of its objects has failed.
     pub(super) fn is_corrupt(&self) -> bool {
-        self.locations.iter().any(|at| at.object.is_corrupt.load(Ordering::Relaxed))
+        let mut objects = self.locations.iter().map(|at| &*at.object).chain([&self.index]);
+        objects.any(|object| object.is_corrupt.load(Ordering::Relaxed))
     }
 
     /// Builds and verifies the state. Helper threads read and decode ahead, round-robin.

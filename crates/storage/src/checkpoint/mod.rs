@@ -176,7 +176,12 @@ impl Checkpoint {
         let generation = self.generation.clone();
         let errors = self.read_errors.clone();
         // Recorded by the job, since its caller may be cancelled.
-        let read = move || generation.read(positions).inspect_err(|error| errors.record(error));
+        let read = move || {
+            let verified = if positions.start == 0 { generation.verify_index() } else { Ok(()) };
+            verified
+                .and_then(|()| generation.read(positions))
+                .inspect_err(|error| errors.record(error))
+        };
         run(self.executor, read).await?
     }
 

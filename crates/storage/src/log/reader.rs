@@ -152,7 +152,13 @@ impl RaftLogReader<TypeConfig> for LogReader {
             Err(error) if self.shared.has_ended() => return Err(error),
             Err(error) => {
                 let last_index = self.shared.view().last.map_or(start, |last| last.index());
-                self.shared.read_errors.record_in_log(start, last_index, error);
+                let cause = match OpenError::Io(error).unwrapped() {
+                    // Without the advice to rejoin, which is for a member that cannot start.
+                    OpenError::Damaged(cause) => cause,
+                    OpenError::Io(error) => error.to_string(),
+                    other => other.to_string(),
+                };
+                self.shared.read_errors.record_in_log(start, last_index, cause);
                 return Ok(Vec::new());
             }
         };

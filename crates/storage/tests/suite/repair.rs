@@ -2,15 +2,18 @@
 
 use std::{fs, path::Path};
 
-use openraft::storage::{RaftLogReader, RaftLogStorage};
-use quorate_storage::internal::read_errors;
+use openraft::{
+    EntryPayload,
+    storage::{RaftLogReader, RaftLogStorage},
+};
+use quorate_storage::{Entry, internal::read_errors};
 
 use crate::{
     checkpoint::blocks,
-    support::{Store, id, sled_disk},
+    support::{Store, id, put, sled_disk},
 };
 
-/// Entries 1 to 1,000 write each key about once, and entry n + 997 overwrites the key of entry n.
+/// Entries 1 to 1,000 write each key about once. Keys 7, 107 and so on have large values.
 async fn filled(dir: &Path) -> Store {
     let mut store = Store::open(sled_disk(dir)).unwrap();
     store.append(1, 1..1_001).await;
@@ -30,6 +33,13 @@ fn corrupt(dir: &Path) {
     }
 }
 
+fn truncate(dir: &Path, extension: &str) {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.extension().is_some_and(|it| it == extension)) {
+        fs::write(path, []).unwrap();
+    }
+}
+
 async fn restart(store: Store, dir: &Path) -> Store {
     let hash = store.published.load().state.hash();
     assert_eq!(*store.storage.fatal().borrow(), None);
@@ -43,7 +53,12 @@ async fn restart(store: Store, dir: &Path) -> Store {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_that_cannot_be_sent_is_replaced_without_a_new_entry() {
-    let faults: [fn(&Path); 2] = [corrupt, |dir| fs::remove_dir_all(dir).unwrap()];
+    let faults: [fn(&Path); 4] = [
+        corrupt,
+        |dir| truncate(dir, "blocks"),
+        |dir| truncate(dir, "manifest"),
+        |dir| fs::remove_dir_all(dir).unwrap(),
+    ];
     for fault in faults {
         let dir = tempfile::tempdir().unwrap();
         let mut store = filled(dir.path()).await;
@@ -63,14 +78,15 @@ async fn a_checkpoint_that_cannot_be_repacked_is_replaced() {
     let mut store = filled(dir.path()).await;
     corrupt(&dir.path().join("checkpoints"));
 
-    let mut next = 1_001;
-    while read_errors(&store.checkpoints).last().is_none() {
-        assert!(next < 2_000, "no file was repacked");
-        store.append(1, next..next + 10).await;
-        store.apply(next..next + 10).await;
-        store.checkpoint().await;
-        next += 10;
-    }
+    // Without its large values, the checkpoint uses little of each file.
+    let shrink = |n: u64| Entry {
+        log_id: id(1, 1_001 + n),
+        payload: EntryPayload::Normal(put(format!("key-{:05}", 100 * n + 7), Vec::new())),
+    };
+    store.submit((0..10).map(shrink).collect()).await.unwrap().await.unwrap();
+    store.apply(1_001..1_011).await;
+    store.checkpoint().await;
+    assert!(read_errors(&store.checkpoints).last().is_some(), "no file was repacked");
     restart(store, dir.path()).await;
 }
 
