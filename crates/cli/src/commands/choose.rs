@@ -1,7 +1,7 @@
 //! `choose`: lets one of several rival clusters serve, and the others wait.
 
 use anyhow::Result;
-use quorate_node::restore::internal::{Prober, choose};
+use quorate_node::restore::internal::{Prober, SilentRival, choose};
 use serde::Serialize;
 
 use super::{Context, config::load};
@@ -18,7 +18,8 @@ pub(super) async fn run(context: &Context, args: Choose) -> Result<()> {
     let prober = Prober::of(server.as_slice());
     let prober = prober.map_err(|error| Failure::usage(format!("security: {error}")))?;
 
-    let chosen = choose(&prober.with_addresses(args.peer), args.cluster).await;
+    let silent = if args.rival_stopped { SilentRival::IsStopped } else { SilentRival::MayServe };
+    let chosen = choose(&prober.with_addresses(args.peer), args.cluster, silent).await;
     let chosen = chosen.map_err(|it| Failure::rejected(it.reason).hint(it.remedy))?;
     chosen.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
 

@@ -5,8 +5,8 @@
 
 use clap::{Command, error::ErrorKind};
 
-/// Values for placeholders: a number or name, an address, a partition, a connection, an id, and several options.
-const SAMPLES: [&str; 6] = ["1", "a:1", "a/0", "a/0->a/1", "0.7", "--config=a"];
+/// Values for placeholders: a number or name, an address, a partition, a connection, an id, a cluster, and several options.
+const SAMPLES: [&str; 7] = ["1", "a:1", "a/0", "a/0->a/1", "0.7", "0000000000000001", "--config=a"];
 /// What ends a command outside backticks: a description, a comment or shell syntax.
 const ENDS: [&str; 9] = ["\n", "`", "  ", " #", " |", " >", " <", " &", ";"];
 

@@ -22,14 +22,27 @@ pub struct Chosen {
     pub warnings: Vec<String>,
 }
 
+/// What to assume of a cluster to which the chosen one has yielded, if none of its members responds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SilentRival {
+    /// It may be partitioned, and still accept writes.
+    MayServe,
+    /// The operator knows that it is stopped.
+    IsStopped,
+}
+
 /// Lets `cluster` serve, and its rivals wait.
 ///
 /// # Errors
 /// Refuses if that cluster has no rival or could not serve, or if a rival could not wait.
-pub async fn choose(prober: &Prober, cluster: ClusterId) -> Result<Chosen, Refusal> {
+pub async fn choose(
+    prober: &Prober,
+    cluster: ClusterId,
+    silent: SilentRival,
+) -> Result<Chosen, Refusal> {
     let mut warnings = Vec::new();
     let mut reports = prober.probe(cluster, &[], &mut warnings).await;
-    let choice = plan(cluster, reports.clone()).map_err(|mut refusal| {
+    let choice = plan(cluster, reports.clone(), silent).map_err(|mut refusal| {
         refusal.reason.extend(warnings.iter().map(|warning| format!("; {warning}")));
         refusal
     })?;
@@ -56,7 +69,11 @@ pub async fn choose(prober: &Prober, cluster: ClusterId) -> Result<Chosen, Refus
     Ok(Chosen { rejected, warnings })
 }
 
-fn plan(cluster: ClusterId, mut reports: Vec<Report>) -> Result<ClusterChoice, Refusal> {
+fn plan(
+    cluster: ClusterId,
+    mut reports: Vec<Report>,
+    silent: SilentRival,
+) -> Result<ClusterChoice, Refusal> {
     let mut others = by_cluster(reports.clone());
     let Some(members) = others.remove(&cluster) else {
         let mut reason = format!("no member of cluster {cluster} responds");
@@ -66,7 +83,7 @@ fn plan(cluster: ClusterId, mut reports: Vec<Report>) -> Result<ClusterChoice, R
     if !is_quorum(&members) {
         return Err(Refusal {
             reason: format!("cluster {cluster} has no running quorum"),
-            remedy: "start its other voters, or stop a member and run `quorate recover --force` on it",
+            remedy: "start its other voters, or stop a member and run `quorate recover --force --config FILE` on it",
         });
     }
 
@@ -77,6 +94,14 @@ fn plan(cluster: ClusterId, mut reports: Vec<Report>) -> Result<ClusterChoice, R
         return Err(Refusal {
             reason: format!("the member at {} runs a release before 0.5.0", older.address),
             remedy: "stop or upgrade it first",
+        });
+    }
+
+    let unreached = chosen.yields_to.iter().find(|id| !others.contains_key(id));
+    if let Some(rival) = unreached.filter(|_| silent == SilentRival::MayServe) {
+        return Err(Refusal {
+            reason: format!("no member of cluster {rival} responds, so it may still accept writes"),
+            remedy: "name one of its members with --peer, or stop them all and add --rival-stopped",
         });
     }
 

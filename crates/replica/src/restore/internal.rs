@@ -12,7 +12,7 @@ use super::{
     voters,
 };
 pub use super::{
-    choose::{Chosen, choose},
+    choose::{Chosen, SilentRival, choose},
     source::{Prober, Refusal, Source},
     survivor::{Survivor, SurvivorError},
 };

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_node::restore::internal::SilentRival;
 use quorate_node::{
     coordinator::{Freshness, Role},
     core::{ClusterId, Kind, State},
@@ -354,7 +355,7 @@ impl Operator<'_> {
         }
 
         let machine = self.machines(|it| it == Some(chosen))[0];
-        let outcome = offline::choose(self.world, machine).await;
+        let outcome = offline::choose(self.world, machine, SilentRival::IsStopped).await;
         self.note(format!("choose {chosen}: {outcome:?}"));
         let serving = self.watch(MEETING_MAX).await;
         self.require(serving == [chosen].into(), "the choice was not followed");

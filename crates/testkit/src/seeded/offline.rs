@@ -55,12 +55,16 @@ pub(super) async fn replace(
 }
 
 /// Chooses the cluster of a running machine, from a machine that runs no coordinator.
-pub(super) async fn choose(world: &mut World, machine: u64) -> Result<(), String> {
+pub(super) async fn choose(
+    world: &mut World,
+    machine: u64,
+    silent: restore::SilentRival,
+) -> Result<(), String> {
     let cluster = world.coordinator(machine).unwrap().cluster_id();
     let (_, transport) = world.offline(MACHINES);
     let seeds = world.config(machine).seeds.clone().unwrap().addresses;
     let prober = Prober::new(Arc::new(transport), seeds).with_addresses(vec![address(machine)]);
-    restore::choose(&prober, cluster).await.map(drop).map_err(|refusal| refusal.reason)
+    restore::choose(&prober, cluster, silent).await.map(drop).map_err(|refusal| refusal.reason)
 }
 
 /// The disk as a simulated coordinator uses it, which determines its layout.

@@ -2,6 +2,8 @@
 
 use quorate_node::service::is_serving;
 
+use quorate_node::restore::internal::SilentRival::{IsStopped, MayServe};
+
 use super::{
     offline::{self, Source},
     world::{SECOND, World, scenario},
@@ -76,7 +78,9 @@ fn former_members_interrupt_neither_writes_nor_joins_nor_a_recovery() {
         world.wipe(&[2]);
         world.until("the wiped machine", |world| serves(world, 2)).await;
         world.check_data(&[2, 3]).await;
-        assert!(offline::choose(world, 1).await.unwrap_err().contains("no running quorum"));
+        assert!(
+            offline::choose(world, 1, MayServe).await.unwrap_err().contains("no running quorum")
+        );
     });
 }
 
@@ -112,14 +116,16 @@ fn a_choice_reaches_a_cluster_that_was_down_and_can_be_undone() {
         world.start(&[1, 2]);
         world.pass(30 * SECOND).await;
         assert!(!world.write(1).await);
-        offline::choose(world, 1).await.unwrap();
+        let refusal = offline::choose(world, 1, MayServe).await.unwrap_err();
+        assert!(refusal.contains("may still accept writes"), "{refusal}");
+        offline::choose(world, 1, IsStopped).await.unwrap();
         world.check_data(&[1, 2]).await;
 
         world.start(&[3]);
         world.until("the choice", |world| says(world, 3, "which was chosen")).await;
         assert!(world.write(1).await);
 
-        offline::choose(world, 3).await.unwrap();
+        offline::choose(world, 3, MayServe).await.unwrap();
         assert!(!world.write(1).await);
         world.acknowledged = new_keys;
         world.check_data(&[3]).await;

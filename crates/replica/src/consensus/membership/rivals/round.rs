@@ -89,8 +89,9 @@ impl Rival {
         let cluster = self.side.cluster();
         format!(
             "cluster {cluster} was found at {address}, in the place of this one, after a restore \
-             or recovery, and {}. Nothing was discarded. Let its machines rejoin with empty data \
-             directories, or switch to it with `quorate choose {cluster}`",
+             or recovery, and {}. Nothing was discarded. Back up any data that only it has, and \
+             let its machines rejoin with empty data directories. Or start a quorum of it, and \
+             switch with `quorate choose {cluster} --config FILE`",
             self.data(own)
         )
     }
