@@ -95,8 +95,8 @@ fn an_added_setting_survives_a_checkpoint() {
     let mut state = newest_state();
     accept(&mut state, &put_added("7"));
     let mut builder = Builder::new(state.summary()).at_level(state.level());
-    for (key, record) in &state.records {
-        builder.record(key.clone(), record.clone()).unwrap();
+    for (key, record) in state.clone().into_records() {
+        builder.record(key, record).unwrap();
     }
     for event in state.history().from(state.history().oldest()) {
         builder.event(event.clone()).unwrap();

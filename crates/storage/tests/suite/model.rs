@@ -426,8 +426,9 @@ impl Model {
                 panic!("all entries are normal");
             };
             let batch = proposal.decode().unwrap();
+            let term = quorate_core::Term(self.floor.terms[&index]);
             for request in &batch.requests {
-                apply_request(&mut state, Stamp::at(batch.time_ms), request);
+                apply_request(&mut state, Stamp { time_ms: batch.time_ms, term }, request);
             }
         }
         assert_eq!(state.hash(), view.state.hash(), "the checkpoint is not the state");
