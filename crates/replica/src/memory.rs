@@ -17,8 +17,7 @@ use tokio::time::Instant;
 use crate::{
     config::{Config, Raft, Storage},
     log,
-    presence::RIVAL,
-    store::{CATCHING_UP, Store},
+    store::{CATCHING_UP, RIVAL, Store},
 };
 
 /// Used where the system names no limit and none is configured.

@@ -30,14 +30,12 @@ use crate::{
     other_members::OtherMembers,
     outcome::{Freshness, Role},
     seeds::Context,
-    store::{CATCHING_UP, Store},
+    store::{CATCHING_UP, RIVAL, Store},
 };
 
 /// What a member waits for. Each text completes "waiting for".
 const LEVEL: &str = "the leader to raise the feature level";
 const VOTE: &str = "the leader to reassign a vote";
-pub(crate) const RIVAL: &str =
-    "an operator: another cluster runs in the place of its own; the log says what to do";
 const STOPPING: &str = "its shutdown";
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

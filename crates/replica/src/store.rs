@@ -55,6 +55,9 @@ use crate::{
 /// The first readiness condition after a start, as text that completes "waiting for".
 pub(crate) const CATCHING_UP: &str =
     "a leader: a majority of the voters must run and reach each other";
+/// That condition while this member has yielded to another cluster.
+pub(crate) const RIVAL: &str =
+    "an operator: another cluster runs in the place of its own; the log says what to do";
 
 /// How long the writes to a new cluster wait for its feature level, which an older or unreachable
 /// member holds back.

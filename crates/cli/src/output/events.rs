@@ -87,6 +87,12 @@ fn who(origin: &Origin) -> Option<String> {
     (!known.is_empty()).then(|| text::cell(known.join(": ").as_bytes()))
 }
 
+fn lease_summary(status: &quorate_core::AllocationStatus) -> String {
+    let lease = status.cause.map_or("lease".to_owned(), |it| format!("lease ({it})"));
+    let parts = [status.is_lease().then_some(lease), Some(super::pools::units(&status.units))];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" ").trim_end().to_owned()
+}
+
 /// Summarizes a record's content in a few words.
 fn summary(key: &Key, record: &Versioned<Record>) -> String {
     match TypedRecord::new(key, &record.value) {
@@ -110,12 +116,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             let colon = if status.error.is_empty() { "" } else { ": " };
             format!("{}{worker}{colon}{}", status.state, status.error)
         }
-        TypedRecord::AllocationStatus(_, status) => {
-            let lease = status.cause.map_or("lease".to_owned(), |it| format!("lease ({it})"));
-            let parts =
-                [status.is_lease().then_some(lease), Some(super::pools::units(&status.units))];
-            parts.into_iter().flatten().collect::<Vec<_>>().join(" ").trim_end().to_owned()
-        }
+        TypedRecord::AllocationStatus(_, status) => lease_summary(status),
         TypedRecord::PoolUnits(_, pool) => super::pools::units(&pool.units),
         TypedRecord::Replicas(_, it) => super::status::copies(it),
         TypedRecord::Link(_, link) => {

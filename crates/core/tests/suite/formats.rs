@@ -466,6 +466,16 @@ fn stored_bytes_stay_the_same() {
         golden.add_text(&format!("setting.{name}"), &format!("{default} {min} {max} {since}"));
     }
     golden.add_text("hash.empty", &State::new(IDENTITY).hash().to_string());
+    add_state_hashes(&mut golden);
+    if std::env::var("UPDATE_GOLDEN").is_ok() {
+        std::fs::write(&path, golden.found).unwrap();
+    } else {
+        assert!(golden.differing.is_empty(), "stored bytes changed: {:?}", golden.differing);
+        assert!(golden.stored.is_empty(), "no longer tested: {:?}", golden.stored.keys());
+    }
+}
+
+fn add_state_hashes(golden: &mut Golden) {
     let mut state = State::new(IDENTITY);
     for command in commands().iter().skip(1).chain(&commands()) {
         apply(&mut state, Stamp::at(1_700_000_000_000), command);
@@ -479,12 +489,6 @@ fn stored_bytes_stay_the_same() {
     assert!(apply(&mut state, Stamp::at(0), &pool).event.is_some());
     assert!(apply(&mut state, Stamp::at(0), &network).event.is_some());
     golden.add_text("hash.network", &state.hash().to_string());
-    if std::env::var("UPDATE_GOLDEN").is_ok() {
-        std::fs::write(&path, golden.found).unwrap();
-    } else {
-        assert!(golden.differing.is_empty(), "stored bytes changed: {:?}", golden.differing);
-        assert!(golden.stored.is_empty(), "no longer tested: {:?}", golden.stored.keys());
-    }
 }
 
 proptest! {
