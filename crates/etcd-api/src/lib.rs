@@ -22,7 +22,6 @@ pub const VERSION: &str = "3.5.24";
     missing_docs,
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
-    clippy::too_many_lines,
     reason = "generated from `proto/etcd`"
 )]
 mod generated {

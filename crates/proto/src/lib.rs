@@ -21,7 +21,6 @@ pub use errors::{ErrorDetails, Reason, WriteOutcome};
     clippy::allow_attributes,
     clippy::allow_attributes_without_reason,
     clippy::large_enum_variant,
-    clippy::too_many_lines,
     reason = "generated"
 )]
 pub mod v1 {

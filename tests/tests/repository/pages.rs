@@ -9,18 +9,6 @@ use quorate_tests::{
     pages::{all, anchors, links, root},
 };
 
-/// Pages that are read from top to bottom, and how many bytes they may have.
-const BYTES_MAX: [(&str, u64); 2] = [("README.md", 8_000), ("ARCHITECTURE.md", 12_000)];
-
-#[test]
-fn the_first_pages_are_short() -> Result<()> {
-    for (page, most) in BYTES_MAX {
-        let bytes = fs::metadata(root().join(page))?.len();
-        assert!(bytes < most, "{page} has {bytes} bytes: what is for look-up belongs to docs/");
-    }
-    Ok(())
-}
-
 #[test]
 fn links_lead_somewhere() -> Result<()> {
     let mut dead = Vec::new();

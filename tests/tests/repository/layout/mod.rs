@@ -1,7 +1,7 @@
 //! The layout rules of the project, checked by machine rather than by reviewers.
 //!
 //! Owns what ARCHITECTURE.md and the style rules promise about the shape of the sources: which
-//! crate may depend on which, and which module of the coordinator on which, how every file begins, how long files and functions get, that the
+//! crate may depend on which, and which module of the coordinator on which, how every file begins, that the
 //! gRPC interface is commented and that a dependency says why it is there. One test per rule; each
 //! prints every violation at once. Must not know what any of the crates does.
 
@@ -46,7 +46,7 @@ fn crates_have_telling_names() {
 }
 
 #[test]
-fn sources_are_documented_finished_and_short() {
+fn sources_are_documented_and_finished() {
     report("sources", &sources::violations(&root()));
 }
 

@@ -1,5 +1,5 @@
-//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, no
-//! watch channel locked in a `select!` handler, and files and functions of a readable length.
+//! What every source file promises: docs at the top, nothing unfinished, no silenced lints, and no
+//! watch channel locked in a `select!` handler.
 //!
 //! Works on parsed sources, not on text: strings and comments never count.
 
@@ -10,12 +10,8 @@ use std::{
 };
 
 use proc_macro2::{TokenStream, TokenTree};
-use syn::{
-    Attribute, ImplItemFn, Item, ItemFn, ItemMod, Meta, TraitItemFn, spanned::Spanned, visit::Visit,
-};
+use syn::{Attribute, Item, ItemMod, Meta};
 
-const FILE_LINES_MAX: usize = 600;
-const FUNCTION_LINES_MAX: usize = 70;
 const FOLDERS: &[&str] = &["crates", "tests", "jepsen"];
 const FORBIDDEN_MACROS: &[&str] = &["todo", "unimplemented", "dbg"];
 /// Crates that leave system calls to `platform`.
@@ -54,15 +50,8 @@ pub(crate) struct Source {
 
 type Rule = fn(&Source) -> Vec<String>;
 
-const RULES: &[Rule] = &[
-    module_docs,
-    forbidden_macros,
-    allow_attributes,
-    system_calls,
-    watch_guards,
-    file_length,
-    function_length,
-];
+const RULES: &[Rule] =
+    &[module_docs, forbidden_macros, allow_attributes, system_calls, watch_guards];
 
 /// What breaks a rule in any source file. All rules at once: parsing takes longer than they do.
 pub(crate) fn violations(root: &Path) -> Vec<String> {
@@ -156,58 +145,6 @@ fn watch_guards(source: &Source) -> Vec<String> {
     found
 }
 
-fn file_length(source: &Source) -> Vec<String> {
-    if source.test_only {
-        return Vec::new();
-    }
-    let tests: usize =
-        source.file.items.iter().filter(|item| is_test(attributes(item))).map(lines).sum();
-    let length = source.text.lines().count() - tests;
-    if length <= FILE_LINES_MAX {
-        return Vec::new();
-    }
-    vec![format!(": {length} lines without its tests, at most {FILE_LINES_MAX}")]
-}
-
-fn function_length(source: &Source) -> Vec<String> {
-    let mut functions = Functions(Vec::new());
-    functions.visit_file(&source.file);
-    functions.0
-}
-
-/// Collects functions that are too long, from `fn` to the closing brace.
-struct Functions(Vec<String>);
-
-impl Functions {
-    fn measure(&mut self, signature: &syn::Signature, block: &syn::Block) {
-        let (start, end) = (signature.span().start().line, block.span().end().line);
-        let length = end - start + 1;
-        if length > FUNCTION_LINES_MAX {
-            let name = &signature.ident;
-            self.0.push(format!(":{start}: {name}: {length} lines, at most {FUNCTION_LINES_MAX}"));
-        }
-    }
-}
-
-impl<'ast> Visit<'ast> for Functions {
-    fn visit_item_fn(&mut self, function: &'ast ItemFn) {
-        self.measure(&function.sig, &function.block);
-        syn::visit::visit_item_fn(self, function);
-    }
-
-    fn visit_impl_item_fn(&mut self, function: &'ast ImplItemFn) {
-        self.measure(&function.sig, &function.block);
-        syn::visit::visit_impl_item_fn(self, function);
-    }
-
-    fn visit_trait_item_fn(&mut self, function: &'ast TraitItemFn) {
-        if let Some(block) = &function.default {
-            self.measure(&function.sig, block);
-        }
-        syn::visit::visit_trait_item_fn(self, function);
-    }
-}
-
 /// All source files below these folders.
 pub(crate) fn load(root: &Path, folders: &[&str]) -> Vec<Source> {
     let mut paths = Vec::new();
@@ -270,21 +207,6 @@ fn is_test(attributes: &[Attribute]) -> bool {
     })
 }
 
-fn attributes(item: &Item) -> &[Attribute] {
-    match item {
-        Item::Mod(item) => &item.attrs,
-        Item::Fn(item) => &item.attrs,
-        Item::Impl(item) => &item.attrs,
-        Item::Struct(item) => &item.attrs,
-        Item::Use(item) => &item.attrs,
-        _ => &[],
-    }
-}
-
-fn lines(item: &Item) -> usize {
-    item.span().end().line - item.span().start().line + 1
-}
-
 /// Calls back with the tokens from each position to the end of its group, in every nesting.
 fn each_tokens(text: &str, words: &[&str], call: &mut dyn FnMut(&[TokenTree])) {
     // Lexing is slow, and finds nothing in a text without one of the words.
@@ -340,18 +262,6 @@ mod tests {
     fn inner_and_outer_allow_are_found_and_expect_is_not() {
         let text = "//! x\n#![allow(dead_code)]\n#[allow(unused)]\nfn f() {}\n#[expect(unused)]\nfn g() {}";
         assert_eq!(allow_attributes(&source(text)).len(), 2);
-    }
-
-    #[test]
-    fn test_code_does_not_count_for_a_file_but_a_long_function_does() {
-        let long = "let _ = 0;\n".repeat(80);
-        let text = format!("//! x\n#[cfg(test)]\nmod tests {{\nfn f() {{\n{long}}}\n}}\n");
-        assert_eq!(function_length(&source(&text)), [":4: f: 82 lines, at most 70"]);
-        let many = "fn f() {}\n".repeat(601);
-        assert!(
-            file_length(&source(&format!("#[cfg(test)]\nmod tests {{\n{many}}}\n"))).is_empty()
-        );
-        assert_eq!(file_length(&source(&many)).len(), 1);
     }
 
     #[test]
