@@ -267,7 +267,9 @@ async fn a_member_restarts_after_another_program_has_taken_all_that_it_freed() -
         rig.volumes[0].fill()?;
         rig.spawn_all()?;
         ensure!(rig.get("small").await?.is_some());
+        rig.show("restarted")?;
     }
+    rig.run("kv delete small")?;
     Ok(())
 }
 

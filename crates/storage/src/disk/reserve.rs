@@ -33,6 +33,8 @@ pub(super) struct Reserve {
     pub(super) protected: u64,
     /// The most that a write has requested since the last measurement.
     pub(super) promised: u64,
+    /// Whether sled has not been written since the start, and so buffers nothing.
+    pub(super) is_sled_idle: bool,
     /// The number of copies being written. The file does not grow meanwhile.
     pub(super) loans: usize,
 }

@@ -148,7 +148,7 @@ impl Space {
     }
 
     fn refill(&self, reserve: &mut Reserve) {
-        self.grow(reserve, reserve.promised.max(MARGIN_BYTES));
+        self.grow(reserve, reserve.promised.max(margin(reserve)));
     }
 
     fn grow(&self, reserve: &mut Reserve, headroom: u64) {
@@ -248,10 +248,18 @@ impl Space {
 
     /// Frees unprotected space for a write of `bytes`, and for what sled has buffered. If that is
     /// not enough, the write itself reports the error. Blocks.
-    pub(crate) fn release_reserve(&self, bytes: u64) {
+    pub(super) fn release_reserve(&self, bytes: u64) {
         if let Some(reserve) = &mut *self.reserve.lock() {
-            self.make_free(reserve, bytes + MARGIN_BYTES, reserve.protected);
+            self.make_free(reserve, bytes + margin(reserve), reserve.protected);
         }
+    }
+
+    /// Like [`Self::release_reserve`], for a write to sled, which may reach the disk at any later time.
+    pub(crate) fn release_for_sled(&self, bytes: u64) {
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            reserve.is_sled_idle = false;
+        }
+        self.release_reserve(bytes);
     }
 
     /// Like [`Self::release_reserve`], without the margin, which another program could take each time.
@@ -300,6 +308,17 @@ impl Space {
             tracing::warn!(%error, "cannot measure the free disk space, so a full disk will stop this coordinator");
         }
         Ok(())
+    }
+
+    /// Takes back what the start has borrowed, so that a crash does not leave it to another program.
+    /// All databases must be sealed. Blocks.
+    pub(crate) fn note_start(&self) {
+        if let Some(reserve) = &mut *self.reserve.lock() {
+            reserve.promised = 0;
+            reserve.is_sled_idle = true;
+            reserve.protected = self.protected.load(Relaxed);
+            self.refill(reserve);
+        }
     }
 
     /// Returns the margin, and what a failed start has borrowed, to the reserve file. Blocks.
@@ -369,6 +388,11 @@ impl Space {
         self.available.store(free.saturating_add(reserve.bytes()), Relaxed);
         Ok(free)
     }
+}
+
+/// Returns the space that stays free beside the reserve file. Another program may take it.
+fn margin(reserve: &Reserve) -> u64 {
+    if reserve.is_sled_idle { MIB } else { MARGIN_BYTES }
 }
 
 /// Returns the bytes allocated to a file or folder on `device`. Files removed concurrently count as

@@ -109,7 +109,7 @@ impl Databases {
     fn write(&self, open: &mut Open) -> io::Result<Arc<dyn Database>> {
         // sled can write a value twice.
         self.space
-            .release_reserve(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
+            .release_for_sled(open.pending.iter().map(|(_, block)| 2 * block.len() as u64).sum());
         let database = match &open.database {
             Some(database) => database.clone(),
             None => open.database.insert(self.directory()?.create(&log_name(open.first))?).clone(),

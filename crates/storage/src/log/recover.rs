@@ -159,7 +159,10 @@ impl Recovery {
         durability.begin()?;
         match in_place {
             Some(log) => log.delete(gone)?,
-            None => Self::remove_unread(databases, durability)?,
+            None => {
+                Self::remove_unread(databases, durability)?;
+                databases.space.note_start();
+            }
         }
         Ok(view)
     }
