@@ -65,6 +65,7 @@ pub(crate) struct LeaderLiveness {
     doubted: Notify,
     reach: Mutex<Reach>,
     call_failed: Notify,
+    forwarding_broke: Notify,
     /// When the lease of an unreachable leader ends.
     tolerated_until: Mutex<Option<Instant>>,
     is_abstaining: AtomicBool,
@@ -89,6 +90,7 @@ impl LeaderLiveness {
             doubted: Notify::new(),
             reach: Mutex::new(Reach::Reachable),
             call_failed: Notify::new(),
+            forwarding_broke: Notify::new(),
             tolerated_until: Mutex::default(),
             is_abstaining: AtomicBool::new(false),
             yielded: Mutex::default(),
@@ -313,6 +315,16 @@ impl Contact {
     /// reachability.
     pub(crate) fn report_failed_call(&self) {
         self.heard.call_failed.notify_one();
+    }
+
+    /// Reports that the connection to the leader broke under forwarded writes.
+    pub(super) fn report_broken_forwarding(&self) {
+        self.heard.forwarding_broke.notify_one();
+    }
+
+    /// Waits until [`Self::report_broken_forwarding`] is called.
+    pub(super) async fn forwarding_broke(&self) {
+        self.heard.forwarding_broke.notified().await;
     }
 
     /// While suspended, this member has no contact, follows no leader and grants no vote.

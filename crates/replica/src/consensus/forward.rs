@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Raft,
+    contact::Contact,
     lanes::FORWARDED_MAX,
     leader_of,
     peer_errors::from_wire,
@@ -48,6 +49,7 @@ pub(super) const BATCHES_MAX: usize = 4 * FORWARDED_MAX;
 #[derive(Clone)]
 pub(crate) struct Links {
     raft: Raft,
+    contact: Contact,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
     me: MemberId,
@@ -67,6 +69,7 @@ impl Links {
     /// `open_max`: how long a stream to the leader may take to open.
     pub(crate) fn new(
         raft: Raft,
+        contact: Contact,
         transport: Arc<dyn Transport>,
         (cluster, me): (ClusterId, MemberId),
         open_max: Duration,
@@ -74,7 +77,7 @@ impl Links {
         stop: CancellationToken,
     ) -> Self {
         let current = Arc::default();
-        Self { raft, transport, cluster, me, open_max, tasks, stop, current }
+        Self { raft, contact, transport, cluster, me, open_max, tasks, stop, current }
     }
 
     /// Sends commands to the leader.
@@ -105,8 +108,9 @@ impl Links {
         };
         let open_max = self.open_max;
         let (raft, stop) = (self.raft.clone(), self.stop.clone());
+        let contact = self.contact.clone();
         self.tasks.spawn(async move {
-            let link = LinkTask { raft, leader, sent: BTreeMap::new(), sequence: 0 };
+            let link = LinkTask { raft, contact, leader, sent: BTreeMap::new(), sequence: 0 };
             link.run(peer, header, waiting, open_max, stop).await;
         });
         Link { leader, address: address.to_owned(), batches }
@@ -124,6 +128,7 @@ fn not_sent(batch: Batch, leader: MemberId) {
 
 struct LinkTask {
     raft: Raft,
+    contact: Contact,
     leader: MemberId,
     /// Commands in flight, by id: the caller's response channel and the permit of the command's
     /// batch.
@@ -196,9 +201,9 @@ impl LinkTask {
                     Some(Err(error)) if !self.sent.is_empty() => {
                         log::warn!(
                             leader = %self.leader, writes = self.sent.len(), %error,
-                            "the connection to the leader broke under forwarded writes; if that \
-                             repeats while the leader stays, check the MTU between the members"
+                            "the connection to the leader broke under forwarded writes"
                         );
+                        self.contact.report_broken_forwarding();
                         break;
                     }
                     Some(Err(error)) => {

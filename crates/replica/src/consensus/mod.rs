@@ -88,12 +88,13 @@
 //! | `heartbeat`, `stall`, `retention`, `compaction` | heartbeats and the size of the log |
 //! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
-//! | `step_down`, `succession`, `reachability`, `takeover` | replacing a leader |
+//! | `step_down`, `succession`, `reachability`, `black_hole`, `takeover` | replacing a leader |
 //! | `readiness` | reporting stalled replication |
 //! | `peer`, `readmission` | the peer service, and when it may start |
 
 pub(crate) mod acknowledgements;
 mod append_guard;
+mod black_hole;
 pub(crate) mod clock_keeper;
 pub(crate) mod commit_delay;
 pub(crate) mod compaction;

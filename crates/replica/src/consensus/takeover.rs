@@ -8,6 +8,8 @@
 //! gains are a quorum, it takes over even if it loses fewer others. With stable links each takeover
 //! serves more voters, so takeovers converge. Links may also flap, so the pause after a takeover
 //! doubles each time.
+//!
+//! A voter whose large messages do not reach the leader asks for a transfer too (`black_hole`), with the same pauses.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -20,6 +22,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    black_hole::better_leader,
     membership::{Members, transfer_leadership},
     reachability::{Direction, reachable},
 };
@@ -61,15 +64,10 @@ impl Takeover {
         let watching = async {
             let (mut pause, mut last) = (self.members.contact_max, Instant::now());
             loop {
-                self.leaderless.requested.notified().await;
-                let Some(cut_off) = self.lasting_gain().await else { continue };
-                log::warn!(
-                    ?cut_off,
-                    "taking over leadership: voters that this member reaches are cut off from the leader"
-                );
-                let (me, limit) = (Some(self.members.me), 2 * self.members.contact_max);
+                let target = self.next_target().await;
+                let limit = 2 * self.members.contact_max;
                 if let Err(error) =
-                    transfer_leadership(&self.members, me, Instant::now() + limit).await
+                    transfer_leadership(&self.members, Some(target), Instant::now() + limit).await
                 {
                     log::warn!(%error, "the takeover failed");
                 }
@@ -81,6 +79,36 @@ impl Takeover {
             }
         };
         stop.run_until_cancelled(watching).await;
+    }
+
+    /// Waits until a voter would be a better leader, and returns it.
+    async fn next_target(&self) -> MemberId {
+        let for_cut_off_voters = async {
+            loop {
+                self.leaderless.requested.notified().await;
+                if let Some(cut_off) = self.lasting_gain().await {
+                    log::warn!(
+                        ?cut_off,
+                        "taking over leadership: voters that this member reaches are cut off from the leader"
+                    );
+                    return self.members.me;
+                }
+            }
+        };
+        let for_large_writes = async {
+            loop {
+                self.members.contact.forwarding_broke().await;
+                if let Some(to) = better_leader(&self.members).await {
+                    log::warn!(%to, "moving leadership to a voter that large messages reach");
+                    return to;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            target = for_cut_off_voters => target,
+            target = for_large_writes => target,
+        }
     }
 
     /// Returns the voters that remain cut off from the leader, if this member should take over.

@@ -237,6 +237,7 @@ impl Replica {
     ) -> Proposer {
         let links = Links::new(
             raft.clone(),
+            contact.clone(),
             self.environment.transport.clone(),
             (cluster, self.config.node.id),
             self.config.raft.call_max(),

@@ -48,6 +48,51 @@ async fn a_leader_that_loses_large_packets_is_replaced_and_not_elected_again() {
     }
 }
 
+/// Retries a large write at each of `members` for 20 s.
+async fn retry_large_writes(cluster: &SimCluster, members: &[MemberId]) {
+    let end = Instant::now() + 20 * SECOND;
+    while Instant::now() < end {
+        for id in members {
+            write(cluster, *id, 4_096, SECOND).await;
+        }
+        sleep(SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leadership_leaves_a_member_that_large_forwarded_writes_do_not_reach() {
+    for (members, bad_links, is_two_way) in
+        [(3, 2, false), (3, 2, true), (3, 1, true), (5, 4, true)]
+    {
+        let (cluster, leader, others) = start(members, 1).await;
+        let affected = &others[..bad_links];
+        limit_mtu(&cluster, affected, &[leader]);
+        if is_two_way {
+            limit_mtu(&cluster, &[leader], affected);
+        }
+        retry_large_writes(&cluster, affected).await;
+
+        let after = term(&cluster, others[0]);
+        retry_large_writes(&cluster, &[leader]).await;
+        for id in &others {
+            assert!(write(&cluster, *id, 4_096, SECOND).await, "{bad_links} of {members}");
+        }
+        assert_eq!(term(&cluster, others[0]), after);
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_whose_large_packets_reach_nobody_changes_no_leader() {
+    let (cluster, leader, others) = start(3, 1).await;
+    let before = term(&cluster, leader);
+    limit_mtu(&cluster, &others[..1], &[leader, others[1]]);
+    retry_large_writes(&cluster, &others).await;
+    assert!(write(&cluster, others[1], 4_096, SECOND).await);
+    assert_eq!(term(&cluster, leader), before);
+    cluster.shutdown().await;
+}
+
 /// The leader's neighbour has the longest log, and the same fault.
 #[tokio::test(start_paused = true)]
 async fn leadership_leaves_a_site_that_loses_large_packets() {
