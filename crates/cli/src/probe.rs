@@ -39,18 +39,15 @@ impl Probe {
     pub(crate) async fn probe_all(&self, timeout: Duration) -> Vec<StatusRow> {
         let asked = self.0.endpoints().iter().map(|endpoint| async move {
             let quotas = self.0.list_quotas().via(endpoint).local().timeout(timeout).into_future();
-            match tokio::join!(self.status(endpoint, timeout), quotas) {
-                (Ok(answer), quotas) => {
-                    // Coordinators of earlier releases have no quotas.
+            let stall = replication_stall(&self.0, endpoint).timeout(timeout).into_future();
+            match tokio::join!(self.status(endpoint, timeout), quotas, stall) {
+                (Ok(answer), quotas, stall) => {
+                    // Coordinators of earlier releases have no quotas, and report no stall.
                     let store = quotas.ok().and_then(|all| all.value.into_iter().next());
-                    let mut row = row(endpoint, answer, store.as_ref());
-                    if row.role == "leader" && row.last_log_index > row.applied_index {
-                        let stall = replication_stall(&self.0, endpoint).timeout(timeout).await;
-                        row.stall = stall.ok().and_then(|it| it.value);
-                    }
-                    row
+                    let stall = stall.ok().and_then(|it| it.value);
+                    StatusRow { stall, ..row(endpoint, answer, store.as_ref()) }
                 }
-                (Err(error), _) => StatusRow::unreachable(endpoint.as_str(), error.to_string()),
+                (Err(error), ..) => StatusRow::unreachable(endpoint.as_str(), error.to_string()),
             }
         });
         join_all(asked).await

@@ -180,7 +180,7 @@ impl Operation for GetStatusWithLog {
     }
 }
 
-/// Asks the leader at `endpoint` why its log entries reach no quorum. `None`: they do.
+/// Asks the coordinator at `endpoint` why replication from or to it has stalled. `None`: it has not.
 pub fn replication_stall(client: &Client, endpoint: &Endpoint) -> Call<GetStall> {
     Call::new(client, GetStall).via(endpoint)
 }
@@ -192,13 +192,17 @@ pub struct GetStall;
 
 impl Operation for GetStall {
     type Output = Option<String>;
-    rpc!(Probe, cluster_service_client::ClusterServiceClient.status(StatusRequest) -> StatusResponse);
+    rpc!(
+        Probe,
+        cluster_service_client::ClusterServiceClient.replication(ReplicationRequest)
+            -> ReplicationResponse
+    );
 
-    fn request(&self, carried: Carried) -> v1::StatusRequest {
-        GetStatus.request(carried)
+    fn request(&self, _carried: Carried) -> Self::Request {
+        v1::ReplicationRequest::default()
     }
 
-    fn read(&self, answer: v1::StatusResponse) -> Result<Self::Output, ConvertError> {
+    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
         Ok(answer.stall)
     }
 }

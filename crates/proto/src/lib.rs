@@ -27,6 +27,12 @@ pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
+/// Lists that the build derives from the descriptors, for Quorate's own crates. Not part of the released API.
+#[doc(hidden)]
+pub mod internal {
+    include!(concat!(env!("OUT_DIR"), "/lists.rs"));
+}
+
 /// Sorts records by `id`, which compares numbers numerically, unlike key order.
 #[doc(hidden)]
 pub fn sort_by_id<I: Ord>(records: &mut [v1::Record], id: fn(&quorate_core::Key) -> Option<I>) {

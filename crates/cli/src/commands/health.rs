@@ -49,6 +49,14 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     found.extend(
         stall.map(|cause| alert("replication_stalled", "cluster", Severity::Critical, cause)),
     );
+    for (id, cause) in survey.stalled_followers() {
+        found.push(alert(
+            "replication_stalled",
+            &id.to_string(),
+            Severity::Warning,
+            cause.to_owned(),
+        ));
+    }
     found.sort_by_key(|(_, alert)| std::cmp::Reverse(alert.severity));
     let critical = found.iter().any(|(_, alert)| alert.severity == Severity::Critical);
     if found.is_empty() && !context.output.is_json() {

@@ -1,6 +1,6 @@
 //! `ClusterService`: status, membership and leadership of the coordinators.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use quorate_control::coordinator::HasStore;
@@ -37,6 +37,18 @@ pub(super) struct Cluster {
     pub(super) shutdown: CancellationToken,
 }
 
+impl Cluster {
+    /// Returns the local state to any authenticated caller.
+    async fn local_view(&self, caller: &Caller) -> Result<Arc<View>, Status> {
+        let view = self.reader.coordinator().view();
+        if caller.identity.check(&view.state, &[]).is_err() {
+            // The account may be newer than the local state.
+            self.reader.view(None, caller, &[]).await?;
+        }
+        Ok(view)
+    }
+}
+
 #[async_trait]
 impl ClusterService for Cluster {
     async fn status(
@@ -45,11 +57,7 @@ impl ClusterService for Cluster {
     ) -> Result<Response<v1::StatusResponse>, Status> {
         let (_, caller) = self.reader.open(request);
         let status = self.reader.coordinator().status();
-        let view = self.reader.coordinator().view();
-        if caller.identity.check(&view.state, &[]).is_err() {
-            // The account may be newer than the local state.
-            self.reader.view(None, &caller, &[]).await?;
-        }
+        let view = self.local_view(&caller).await?;
         let header = header::of_view(self.reader.coordinator().member_id(), &view);
         let state = &view.state;
         Ok(Response::new(v1::StatusResponse {
@@ -69,9 +77,22 @@ impl ClusterService for Cluster {
             level: Some(state.level().get().into()),
             level_known: Some(self.reader.coordinator().level_known().get().into()),
             waits_for: String::new(),
-            stall: self.reader.coordinator().store().stall(),
             contacts: self.reader.coordinator().store().contacts().iter().map(contact).collect(),
         }))
+    }
+
+    async fn replication(
+        &self,
+        request: Request<v1::ReplicationRequest>,
+    ) -> Result<Response<v1::ReplicationResponse>, Status> {
+        let (_, caller) = self.reader.open(request);
+        let view = self.local_view(&caller).await?;
+
+        let coordinator = self.reader.coordinator();
+        let mut response = v1::ReplicationResponse::default();
+        response.header = Some(header::of_view(coordinator.member_id(), &view).into());
+        response.stall = coordinator.store().stall();
+        Ok(Response::new(response))
     }
 
     type VitalsStream = BoxStream<'static, Result<v1::VitalsResponse, Status>>;

@@ -101,6 +101,13 @@ impl ClusterService for Forming {
         }))
     }
 
+    async fn replication(
+        &self,
+        request: Request<v1::ReplicationRequest>,
+    ) -> Result<Response<v1::ReplicationResponse>, Status> {
+        self.refuse(&request)
+    }
+
     type VitalsStream = BoxStream<'static, Result<v1::VitalsResponse, Status>>;
 
     async fn vitals(

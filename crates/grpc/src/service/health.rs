@@ -4,6 +4,9 @@ use quorate_control::coordinator::{Coordinator, HasStore};
 use tokio_util::sync::CancellationToken;
 use tonic_health::{ServingStatus, server::HealthReporter};
 
+/// The name under which the health of the whole server is reported.
+const WHOLE_SERVER: &str = "";
+
 /// Returns whether a coordinator is ready: it is in contact with a quorum and is not stopping.
 /// After a start it must also have caught up, and have become a voter if it is due to.
 #[must_use]
@@ -47,14 +50,14 @@ pub(super) async fn report(
 
 /// Ends the health watch streams, which would otherwise block the server's shutdown.
 async fn end(mut reporter: HealthReporter, services: &[&str]) {
-    for service in services {
+    for service in [WHOLE_SERVER].iter().chain(services) {
         reporter.clear_service_status(service).await;
     }
 }
 
 async fn set(reporter: &HealthReporter, services: &[&str], serving: bool) {
     let status = if serving { ServingStatus::Serving } else { ServingStatus::NotServing };
-    for service in services {
+    for service in [WHOLE_SERVER].iter().chain(services) {
         reporter.set_service_status(service, status).await;
     }
 }

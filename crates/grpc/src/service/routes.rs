@@ -6,31 +6,21 @@ use quorate_control::coordinator::HasStore;
 use quorate_platform::task::inherit;
 use quorate_proto::{
     DESCRIPTORS,
+    internal::CLIENT_SERVICES,
     v1::{
-        access_service_server::{self, AccessServiceServer},
-        cluster_service_server::{self, ClusterServiceServer},
-        connection_service_server::{self, ConnectionServiceServer},
-        definition_service_server::{self, DefinitionServiceServer},
-        eviction_service_server::{self, EvictionServiceServer},
-        expiry_service_server::{self, ExpiryServiceServer},
-        export_service_server::{self, ExportServiceServer},
-        holder_service_server::{self, HolderServiceServer},
-        list_service_server::{self, ListServiceServer},
-        network_service_server::{self, NetworkServiceServer},
-        ownership_service_server::{self, OwnershipServiceServer},
-        partition_service_server::{self, PartitionServiceServer},
-        pool_service_server::{self, PoolServiceServer},
-        quota_service_server::{self, QuotaServiceServer},
-        replica_service_server::{self, ReplicaServiceServer},
-        resource_service_server::{self, ResourceServiceServer},
-        roster_service_server::{self, RosterServiceServer},
-        sender_service_server::{self, SenderServiceServer},
-        session_service_server::{self, SessionServiceServer},
-        snapshot_service_server::{self, SnapshotServiceServer},
-        store_service_server::{self, StoreServiceServer},
-        token_service_server::{self, TokenServiceServer},
-        watch_service_server,
-        worker_service_server::{self, WorkerServiceServer},
+        access_service_server::AccessServiceServer, cluster_service_server::ClusterServiceServer,
+        connection_service_server::ConnectionServiceServer,
+        definition_service_server::DefinitionServiceServer,
+        eviction_service_server::EvictionServiceServer, expiry_service_server::ExpiryServiceServer,
+        export_service_server::ExportServiceServer, holder_service_server::HolderServiceServer,
+        list_service_server::ListServiceServer, network_service_server::NetworkServiceServer,
+        ownership_service_server::OwnershipServiceServer,
+        partition_service_server::PartitionServiceServer, pool_service_server::PoolServiceServer,
+        quota_service_server::QuotaServiceServer, replica_service_server::ReplicaServiceServer,
+        resource_service_server::ResourceServiceServer, roster_service_server::RosterServiceServer,
+        sender_service_server::SenderServiceServer, session_service_server::SessionServiceServer,
+        snapshot_service_server::SnapshotServiceServer, store_service_server::StoreServiceServer,
+        token_service_server::TokenServiceServer, worker_service_server::WorkerServiceServer,
     },
 };
 use quorate_replica::{security::Security, vitals::Vitals};
@@ -74,35 +64,6 @@ use super::{
     write::Writer,
 };
 use crate::watch::{WatchServer, Watches};
-
-/// The services whose health is reported. The empty name stands for the whole server.
-const SERVICES: [&str; 25] = [
-    "",
-    store_service_server::SERVICE_NAME,
-    expiry_service_server::SERVICE_NAME,
-    list_service_server::SERVICE_NAME,
-    watch_service_server::SERVICE_NAME,
-    session_service_server::SERVICE_NAME,
-    eviction_service_server::SERVICE_NAME,
-    network_service_server::SERVICE_NAME,
-    definition_service_server::SERVICE_NAME,
-    partition_service_server::SERVICE_NAME,
-    ownership_service_server::SERVICE_NAME,
-    holder_service_server::SERVICE_NAME,
-    replica_service_server::SERVICE_NAME,
-    connection_service_server::SERVICE_NAME,
-    cluster_service_server::SERVICE_NAME,
-    roster_service_server::SERVICE_NAME,
-    snapshot_service_server::SERVICE_NAME,
-    worker_service_server::SERVICE_NAME,
-    resource_service_server::SERVICE_NAME,
-    pool_service_server::SERVICE_NAME,
-    access_service_server::SERVICE_NAME,
-    quota_service_server::SERVICE_NAME,
-    sender_service_server::SERVICE_NAME,
-    token_service_server::SERVICE_NAME,
-    export_service_server::SERVICE_NAME,
-];
 
 /// Maximum size of a health request, which needs no authentication.
 const HEALTH_BYTES_MAX: usize = 1 << 10;
@@ -255,7 +216,7 @@ fn start_watches(context: &Context) -> Watches {
 fn add_health(routes: Dispatch, context: &Context) -> Dispatch {
     let (reporter, server) = tonic_health::server::health_reporter();
     let (coordinator, shutdown) = (context.coordinator.clone(), context.shutdown.clone());
-    let reporting = health::report(coordinator, reporter, &SERVICES, shutdown);
+    let reporting = health::report(coordinator, reporter, CLIENT_SERVICES, shutdown);
     let reporting =
         context.coordinator.store().critical("health service", &context.shutdown, reporting);
     context.tasks.spawn(inherit(reporting));
@@ -270,10 +231,9 @@ fn add_reflection(routes: Dispatch) -> Dispatch {
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             // Error details, so that tools such as grpcurl can decode them.
             .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET);
-        SERVICES
+        CLIENT_SERVICES
             .iter()
             .chain([&tonic_health::pb::health_server::SERVICE_NAME])
-            .filter(|name| !name.is_empty())
             .fold(builder, |builder, name| builder.with_service_name(*name))
     };
     let v1 = builder().build_v1().expect("descriptors are made by the build");

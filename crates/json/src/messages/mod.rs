@@ -18,23 +18,11 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, ServiceDescriptor,
     prost_types::method_options::IdempotencyLevel,
 };
-use quorate_proto::{ConvertError, DESCRIPTORS};
+use quorate_proto::{ConvertError, DESCRIPTORS, internal::CLIENT_SERVICES};
 use serde::Serialize;
 use serde_json::Value;
 
 pub use self::query::from_query;
-
-/// Internal services, which are not exposed: those between coordinators, and those that workers
-/// serve.
-const INTERNAL_SERVICES: [&str; 7] = [
-    "RaftService",
-    "ForwardService",
-    "SeedService",
-    "DeadlineService",
-    "ReadmissionService",
-    "LineageService",
-    "LinkService",
-];
 
 /// All methods that clients may call.
 #[derive(Debug, Clone)]
@@ -61,7 +49,7 @@ impl Default for Methods {
     fn default() -> Self {
         let pool = DescriptorPool::decode(DESCRIPTORS).expect("the build has made the descriptors");
         let services =
-            pool.services().filter(|service| !INTERNAL_SERVICES.contains(&service.name()));
+            pool.services().filter(|service| CLIENT_SERVICES.contains(&service.full_name()));
         let of = |service: ServiceDescriptor| service.methods().collect::<Vec<_>>();
         Self(services.flat_map(of).map(|method| (path(&method), Method(method, None))).collect())
     }

@@ -24,9 +24,12 @@ pub struct PeerReport {
 }
 
 impl Store {
-    /// Returns why no write can commit, if this member leads and its log entries reach no quorum.
+    /// Returns the cause if this leader's log entries reach no quorum, or this follower gets none.
     pub fn stall(&self) -> Option<String> {
-        self.parts.deliveries.stall()
+        let starvation =
+            "it hears the leader, but gets no log entries; the leader's log has the cause";
+        let is_starved = *self.starved().borrow();
+        self.parts.deliveries.stall().or_else(|| is_starved.then(|| starvation.to_owned()))
     }
 
     /// Returns whether this member is not ready because replication from or to it has stalled.

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
-use quorate_client::{Start, WatchEvent, WatchOptions};
+use quorate_client::{Start, WatchEvent, WatchOptions, internal::replication_stall};
 use quorate_node::core::MemberId;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +20,12 @@ fn limit_mtu(cluster: &SimCluster, from: &[MemberId], to: &[MemberId]) {
 
 fn applied(cluster: &SimCluster, id: MemberId) -> u64 {
     cluster.coordinator(id).unwrap().view().index.get()
+}
+
+/// The cause that `quorate status` shows.
+async fn stall(cluster: &SimCluster, id: MemberId) -> Option<String> {
+    let client = cluster.client_through(id);
+    replication_stall(&client, &client.endpoints()[0]).await.unwrap().value
 }
 
 async fn write_megabytes(cluster: &SimCluster, leader: MemberId, count: usize, pause: Duration) {
@@ -119,6 +125,7 @@ async fn a_stalled_leader_without_a_successor_stays_and_is_not_ready() {
         sleep(SECOND).await;
     }
     assert_eq!(term(&cluster, leader), before);
+    assert!(stall(&cluster, leader).await.unwrap().contains("reach no quorum"));
 
     cluster.restart(others[1]).await.unwrap();
     sleep(10 * SECOND).await;
@@ -152,6 +159,8 @@ async fn a_follower_that_gets_no_entries_is_not_ready_and_changes_no_leader() {
     sleep(10 * SECOND).await;
     assert!(!is_ready(&cluster, others[0]));
     assert!(is_ready(&cluster, leader) && is_ready(&cluster, others[1]));
+    assert!(stall(&cluster, others[0]).await.unwrap().contains("gets no log entries"));
+    assert_eq!(stall(&cluster, leader).await, None);
 
     cluster.network().heal();
     sleep(3 * SECOND).await;

@@ -72,6 +72,7 @@ fn of_people(all: &mut Requests) {
         "Cluster/Members": MembersRequest {};
         "Cluster/PromoteMember": PromoteMemberRequest { id: 99 };
         "Cluster/RemoveMember": RemoveMemberRequest { id: 99 };
+        "Cluster/Replication": StatusRequest {};
         "Cluster/Status": StatusRequest {};
         "Cluster/TransferLeader": TransferLeaderRequest { target_id: 99 };
         "Cluster/Vitals": VitalsRequest {};

@@ -55,7 +55,7 @@ fn own(package: &Package) -> Vec<String> {
         let exempt = GENERATED.contains(&edge) || FEATURES.contains(&edge);
         let places: &[&str] = match dependency.kind {
             DependencyKind::Normal => &["src"],
-            DependencyKind::Build => &["build.rs"],
+            DependencyKind::Build => &["build.rs", "build"],
             _ => &["src", "tests", "benches", "examples"],
         };
         let imported = dependency.rename.as_ref().unwrap_or(&dependency.name);

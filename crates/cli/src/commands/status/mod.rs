@@ -50,6 +50,9 @@ pub(super) async fn run(context: &Context, args: &Status) -> Result<()> {
             note(&format!("warning: {} waits for {reason}", row.endpoint));
         }
     }
+    for (id, cause) in survey.stalled_followers() {
+        note(&format!("warning: member {id} has stalled: {cause}"));
+    }
     survey.note_tolerance(context);
     match survey.leader() {
         Some(StatusRow { stall: Some(cause), .. }) => {

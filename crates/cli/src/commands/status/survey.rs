@@ -86,6 +86,12 @@ impl Survey {
         self.runs(id) && self.rows_of(id).all(|row| row.term.is_none() || row.leader_id.is_some())
     }
 
+    /// Returns each follower that gets no log entries, with the cause.
+    pub(crate) fn stalled_followers(&self) -> impl Iterator<Item = (u64, &str)> {
+        let followers = self.rows.iter().filter(|row| row.role != "leader");
+        followers.filter_map(|row| row.member_id.zip(row.stall.as_deref()))
+    }
+
     fn rows_of(&self, id: MemberId) -> impl Iterator<Item = &StatusRow> {
         self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
     }
@@ -95,7 +101,8 @@ impl Survey {
     pub(crate) fn redundancy(&self) -> Option<Redundancy> {
         self.leader().filter(|_| !self.members.is_empty())?;
         let members = self.members.iter().filter(|it| it.state != MemberState::Joining);
-        Some(Redundancy::of(members.map(|it| (it.id.get(), it.voter, self.serves(it.id)))))
+        let replicates = |id| self.serves(id) && self.rows_of(id).all(|row| row.stall.is_none());
+        Some(Redundancy::of(members.map(|it| (it.id.get(), it.voter, replicates(it.id)))))
     }
 
     /// Prints how many failures the cluster tolerates, unless the output is JSON.

@@ -103,6 +103,7 @@ fn of_cluster() -> Vec<Row> {
         Operators "cluster/members" {}
         Operators "cluster/promote-member" { "id": 9 }
         Operators "cluster/remove-member" { "id": 9 }
+        Accounts "cluster/replication" {}
         Accounts "cluster/status" {}
         Operators "cluster/transfer-leader" {}
         Operators "cluster/vitals" {}

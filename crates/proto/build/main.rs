@@ -1,5 +1,7 @@
 //! Compiles `proto/` with protox, so that no protoc is needed.
 
+mod services;
+
 use std::{error::Error, fs, path::PathBuf};
 
 use prost::Message;
@@ -38,6 +40,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let descriptors = protox::compile(&files, [&root])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
+    fs::write(out.join("lists.rs"), services::lists(&descriptors))?;
+
     // Ordered maps, so that equal messages are equal bytes.
     let mut builder = tonic_prost_build::configure()
         .bytes(".")
@@ -57,6 +61,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         "PartitionStatus",
         "PoolUnits",
         "Replicas",
+        "ReplicationRequest",
+        "ReplicationResponse",
         "Standby",
         "UnitNames",
     ] {
@@ -70,5 +76,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
+
+    let generated = out.join("quorate.v1.rs");
+    let code = services::with_default_bodies(fs::read_to_string(&generated)?)?;
+    fs::write(generated, code)?;
     Ok(())
 }
