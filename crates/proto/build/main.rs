@@ -79,6 +79,6 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let generated = out.join("quorate.v1.rs");
     let code = services::with_default_bodies(fs::read_to_string(&generated)?)?;
-    fs::write(generated, code)?;
+    fs::write(generated, services::with_shared_unary_path(&code))?;
     Ok(())
 }

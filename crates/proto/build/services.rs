@@ -62,6 +62,14 @@ pub(crate) fn with_default_bodies(mut code: String) -> Result<String, String> {
     Ok(code)
 }
 
+/// Routes unary calls through `crate::unary`. Code of a tonic version that does not match is only larger.
+pub(crate) fn with_shared_unary_path(code: &str) -> String {
+    let client = "crate::unary::call(&mut self.inner, req, path, codec)";
+    let server = "grpc.unary(crate::unary::handler(method), req)";
+    code.replace("self.inner.unary(req, path, codec)", client)
+        .replace("grpc.unary(method, req)", server)
+}
+
 fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {

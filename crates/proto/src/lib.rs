@@ -12,6 +12,7 @@ pub mod decoded;
 pub mod encoded;
 pub mod errors;
 pub mod level;
+mod unary;
 
 pub use convert::ConvertError;
 pub use errors::{ErrorDetails, Reason, WriteOutcome};
