@@ -19,6 +19,7 @@
 
 mod attempts;
 pub(crate) mod direct;
+mod exchange;
 pub(crate) mod pages;
 mod probe;
 mod snapshot_read;
@@ -29,7 +30,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::future::BoxFuture;
 use quorate_core::Revision;
 use quorate_proto::{
     ConvertError,
@@ -40,7 +41,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::{
-    call::attempts::Attempts, client::Client, config::Endpoint, error::Error,
+    call::exchange::TypedExchange, client::Client, config::Endpoint, error::Error,
     sent_mark::MarkingChannel,
 };
 
@@ -159,7 +160,7 @@ macro_rules! rpc {
         }
     };
     (Read, in pages, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure Read, unary, $($procedure)+);
+        crate::call::rpc!(@procedure Read, [], $($procedure)+);
 
         fn run_call(
             call: crate::Call<Self>,
@@ -168,9 +169,9 @@ macro_rules! rpc {
         }
     };
     ($safety:ident, with others, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure $safety, pipelined, $($procedure)+);
+        crate::call::rpc!(@procedure $safety, [pipelined], $($procedure)+);
     };
-    (@procedure $safety:ident, $first:ident,
+    (@procedure $safety:ident, [$($first:ident)?],
         $module:ident::$client:ident.$method:ident($request:ident) -> $answer:ident) => {
         const SAFETY: crate::call::Safety = crate::call::Safety::$safety;
         type Request = quorate_proto::v1::$request;
@@ -181,10 +182,10 @@ macro_rules! rpc {
             message_bytes_max: usize,
             request: tonic::Request<Self::Request>,
         ) -> Result<tonic::Response<Self::Answer>, tonic::Status> {
-            let request = match channel.$first(request).await {
+            $(let request = match channel.$first(request).await {
                 Ok(answer) => return answer,
                 Err(request) => request,
-            };
+            };)?
             Box::pin(async move {
                 quorate_proto::v1::$module::$client::new(channel)
                     .max_decoding_message_size(message_bytes_max)
@@ -199,7 +200,7 @@ macro_rules! rpc {
         }
     };
     ($safety:ident, $($procedure:tt)+) => {
-        crate::call::rpc!(@procedure $safety, unary, $($procedure)+);
+        crate::call::rpc!(@procedure $safety, [], $($procedure)+);
     };
 }
 pub(crate) use rpc;
@@ -230,7 +231,13 @@ impl<O: Operation> Call<O> {
 
     /// Sends the operation's own request, with retries.
     pub(crate) fn run(self) -> BoxFuture<'static, Result<Response<O::Output>, Error>> {
-        async move { Attempts::new(&self)?.run().await }.boxed()
+        let Self { client, operation, options } = self;
+        let mut exchange = TypedExchange::new(operation);
+        Box::pin(async move {
+            let header = attempts::run(&client, &options, &mut exchange).await?;
+            let value = exchange.output.take().expect("a successful call has read its response");
+            Ok(Response { header, value })
+        })
     }
 
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.

@@ -58,17 +58,6 @@ impl MarkingChannel {
         Self { pipeline: Some((pipeline, timeout)), ..self }
     }
 
-    /// The counterpart of [`Self::pipelined`] for requests that are never pipelined.
-    ///
-    /// # Errors
-    /// Always returns the request, to be sent as a unary RPC.
-    pub(crate) async fn unary<M, A>(
-        &self,
-        request: tonic::Request<M>,
-    ) -> Result<Result<tonic::Response<A>, Status>, tonic::Request<M>> {
-        Err(request)
-    }
-
     /// Sends a request on the pipelining stream.
     ///
     /// # Errors

@@ -13,13 +13,9 @@
 //! Invariant: when a call ends, its sequence number (serial) is marked finished and so is never
 //! applied later.
 
-use std::{
-    future::Future,
-    pin::{Pin, pin},
-    time::Duration,
-};
+use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Revision, mutation::InternalMutation};
 use quorate_proto::{
     ConvertError, Reason,
@@ -28,8 +24,9 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Call, Carried, Operation, Response, Safety, probe};
+use super::{Carried, Options, Safety, exchange::Exchange, probe};
 use crate::{
+    client::Client,
     endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
     error::{DedupError, Effect, Error, ErrorKind},
     exactly_once::Ticket,
@@ -43,8 +40,11 @@ const STAGGERS_PER_ATTEMPT: u32 = 8;
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
 /// The retry state of one call.
-pub(super) struct Attempts<'a, O> {
-    call: &'a Call<O>,
+struct Attempts<'a> {
+    client: &'a Client,
+    options: &'a Options,
+    safety: Safety,
+    is_long: bool,
     effect: Effect,
     started: Instant,
     deadline: Instant,
@@ -73,23 +73,43 @@ enum Next {
     Fail(Error),
 }
 
-impl<'a, O: Operation> Attempts<'a, O> {
-    pub(super) fn new(call: &'a Call<O>) -> Result<Self, Error> {
-        let pool = call.client.channels();
-        let only = match &call.options.via {
+/// Makes attempts until `exchange` has its result, and returns the response's header.
+pub(super) fn run<'a>(
+    client: &'a Client,
+    options: &'a Options,
+    exchange: &'a mut dyn Exchange,
+) -> BoxFuture<'a, Result<Header, Error>> {
+    async move {
+        let mut attempts = Attempts::new(client, options, exchange)?;
+        attempts.run(exchange).await
+    }
+    .boxed()
+}
+
+impl<'a> Attempts<'a> {
+    fn new(
+        client: &'a Client,
+        options: &'a Options,
+        exchange: &dyn Exchange,
+    ) -> Result<Self, Error> {
+        let pool = client.channels();
+        let only = match &options.via {
             None => None,
             Some(endpoint) => Some(pool.find(endpoint).ok_or_else(|| {
                 Error::invalid("via", format!("{endpoint} is not one of the client's endpoints"))
             })?),
         };
-        let effect = match O::SAFETY {
+        let effect = match exchange.safety() {
             Safety::Read | Safety::Probe => Effect::None,
             Safety::Write | Safety::Control | Safety::Repeatable => Effect::Write,
         };
-        let started = call.options.started.unwrap_or_else(Instant::now);
-        let timeout = call.options.timeout.unwrap_or(call.client.config().timeout);
+        let started = options.started.unwrap_or_else(Instant::now);
+        let timeout = options.timeout.unwrap_or(client.config().timeout);
         Ok(Self {
-            call,
+            client,
+            options,
+            safety: exchange.safety(),
+            is_long: exchange.is_long(),
             effect,
             started,
             deadline: started + timeout,
@@ -98,16 +118,16 @@ impl<'a, O: Operation> Attempts<'a, O> {
             rounds: 0,
             retried_same_endpoint: false,
             maybe_applied: false,
-            attempt_timeout: call.client.config().attempt_timeout,
+            attempt_timeout: client.config().attempt_timeout,
             ticket: None,
         })
     }
 
-    pub(super) async fn run(mut self) -> Result<Response<O::Output>, Error> {
+    async fn run(&mut self, exchange: &mut dyn Exchange) -> Result<Header, Error> {
         let mut earlier: Option<Error> = None;
         loop {
             if self.is_exactly_once() && self.ticket.is_none() {
-                let Call { client, options, .. } = self.call;
+                let Self { client, options, .. } = *self;
                 let ticket = client.writes().begin(client, options.via.as_ref(), self.deadline);
                 self.ticket = Some(ticket.await?);
             }
@@ -115,11 +135,11 @@ impl<'a, O: Operation> Attempts<'a, O> {
                 Ok(index) => index,
                 Err(error) => return Err(self.in_doubt(error.or_more_informative(earlier))),
             };
-            let (pool, sent_at) = (self.call.client.channels(), Instant::now());
-            let error = match self.attempt(index).await {
-                Ok(response) => {
+            let (pool, sent_at) = (self.client.channels(), Instant::now());
+            let error = match self.attempt(index, exchange).await {
+                Ok(header) => {
                     pool.succeeded(index);
-                    return Ok(response);
+                    return Ok(header);
                 }
                 Err(error) => error.at(pool.endpoint(index)),
             };
@@ -141,7 +161,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Updates the endpoint's health and the attempt timeout after a failure.
     fn failed_at(&mut self, index: EndpointIndex, sent_at: Instant, error: &Error) {
-        let (pool, took) = (self.call.client.channels(), sent_at.elapsed());
+        let (pool, took) = (self.client.channels(), sent_at.elapsed());
         // The endpoint is alive: it reported a failure after waiting for another coordinator, such
         // as a dead leader.
         if !self.retried_same_endpoint && took >= self.stagger() && error.reason().is_some() {
@@ -160,13 +180,13 @@ impl<'a, O: Operation> Attempts<'a, O> {
     }
 
     fn is_exactly_once(&self) -> bool {
-        O::SAFETY == Safety::Write && self.call.client.config().exactly_once
+        self.safety == Safety::Write && self.client.config().exactly_once
     }
 
     /// Returns whether the next attempt gets the whole remaining timeout. If abandoned, a write
     /// without a sequence number could not be retried, and a long-running call would start over.
     fn uses_full_timeout(&self) -> bool {
-        O::IS_LONG || (self.effect == Effect::Write && self.ticket.is_none())
+        self.is_long || (self.effect == Effect::Write && self.ticket.is_none())
     }
 
     /// Chooses the endpoint for the next attempt. An attempt that gets the whole remaining timeout
@@ -175,7 +195,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         if let Some(index) = self.only {
             return Ok(index);
         }
-        let (index, client) = (self.pick(), &self.call.client);
+        let (index, client) = (self.pick(), self.client);
         if !self.uses_full_timeout() || client.channels().responded_recently(index) {
             return Ok(index);
         }
@@ -185,11 +205,11 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Returns how long an endpoint may be unresponsive before others are probed.
     fn stagger(&self) -> Duration {
-        self.call.client.config().attempt_timeout / STAGGERS_PER_ATTEMPT
+        self.client.config().attempt_timeout / STAGGERS_PER_ATTEMPT
     }
 
     fn pick(&mut self) -> EndpointIndex {
-        let pool = self.call.client.channels();
+        let pool = self.client.channels();
         if let Some(index) = pool.pick(&mut self.tried) {
             return index;
         }
@@ -210,7 +230,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
             }
             (ErrorKind::OutcomeUnknown, dedup_error) => {
                 self.maybe_applied = true;
-                let again = self.ticket.is_some() || O::SAFETY == Safety::Repeatable;
+                let again = self.ticket.is_some() || self.safety == Safety::Repeatable;
                 let elsewhere = error.reason() == Some(Reason::WrongCluster);
                 match dedup_error {
                     None if again && !elsewhere => Next::Retry,
@@ -237,10 +257,10 @@ impl<'a, O: Operation> Attempts<'a, O> {
     /// Backs off before the next attempt. There is no delay while untried endpoints remain, unless
     /// the coordinator requests one. Returns false if no time is left for another attempt.
     async fn pause(&mut self, error: &Error) -> bool {
-        let untried = self.only.is_none() && self.tried.len() < self.call.client.channels().len();
+        let untried = self.only.is_none() && self.tried.len() < self.client.channels().len();
         let mut wait = Duration::ZERO;
         if !untried {
-            wait = delay(self.call.client.config().backoff, self.rounds);
+            wait = delay(self.client.config().backoff, self.rounds);
             self.rounds += 1;
         }
         let now = Instant::now();
@@ -256,8 +276,12 @@ impl<'a, O: Operation> Attempts<'a, O> {
         true
     }
 
-    async fn attempt(&self, index: EndpointIndex) -> Result<Response<O::Output>, Error> {
-        let client = &self.call.client;
+    async fn attempt(
+        &self,
+        index: EndpointIndex,
+        exchange: &mut dyn Exchange,
+    ) -> Result<Header, Error> {
+        let client = self.client;
         let floor = client.watermark().revision();
         let now = Instant::now();
         let left = self.deadline.saturating_duration_since(now);
@@ -266,21 +290,19 @@ impl<'a, O: Operation> Attempts<'a, O> {
             false => now + left.min(self.attempt_timeout),
         };
         let carried = Carried { read: self.read_as(floor), context: self.context() };
-        let (request, timeout) =
-            (tonic::Request::new(self.call.operation.request(carried)), end - now);
         let mark = SentMark::default();
         let (channel, pipeline) = client.channels().connection(index);
-        let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, timeout);
-        let sent = pin!(O::send(channel, client.config().message_bytes_max, request));
+        let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, end - now);
+        let sent = exchange.send(carried, channel, client.config().message_bytes_max);
         let result = self.await_response(index, now, end, sent).await;
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
-        let answer = match result {
+        let header = match result {
             None => return Err(client.channels().timed_out(effect, self.started.elapsed())),
             Some(Err(status)) => return Err(Error::from_status(&status, effect)),
-            Some(Ok(answer)) => answer.into_inner(),
+            Some(Ok(header)) => header,
         };
-        self.accept(answer, floor)
+        self.accept(header, floor, exchange)
     }
 
     /// Waits for the response. Returns `None` at `end`, or once the endpoint is unresponsive while
@@ -290,7 +312,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         index: EndpointIndex,
         sent_at: Instant,
         end: Instant,
-        mut answer: Pin<&mut (dyn Future<Output = T> + Send)>,
+        mut answer: BoxFuture<'_, T>,
     ) -> Option<T> {
         if self.only.is_some() || self.uses_full_timeout() {
             return timeout_at(end, answer).await.ok();
@@ -299,7 +321,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         if let Ok(answer) = timeout_at(end.min(sent_at + stagger), &mut answer).await {
             return Some(answer);
         }
-        let client = &self.call.client;
+        let client = self.client;
         let read = self.read_as(client.watermark().revision());
         tokio::select! {
             biased;
@@ -313,7 +335,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
         if self.effect != Effect::Write {
             return None;
         }
-        let audit = self.call.client.config().audit(self.call.options.reason.as_deref());
+        let audit = self.client.config().audit(self.options.reason.as_deref());
         let Some(ticket) = &self.ticket else { return audit };
         let v1::WriteContext { label, reason, .. } = audit.unwrap_or_default();
         Some(v1::WriteContext { label, reason, ..ticket.context() })
@@ -321,7 +343,7 @@ impl<'a, O: Operation> Attempts<'a, O> {
 
     /// Returns the consistency level that keeps the response at revision `floor` or later.
     fn read_as(&self, floor: Revision) -> Consistency {
-        match self.call.options.consistency {
+        match self.options.consistency {
             Consistency::Linearizable => Consistency::Linearizable,
             Consistency::AtLeast(revision) => Consistency::AtLeast(revision.max(floor)),
             Consistency::Local if floor > Revision(0) => Consistency::AtLeast(floor),
@@ -329,17 +351,22 @@ impl<'a, O: Operation> Attempts<'a, O> {
         }
     }
 
-    fn accept(&self, answer: O::Answer, floor: Revision) -> Result<Response<O::Output>, Error> {
+    fn accept(
+        &self,
+        header: Option<v1::ResponseHeader>,
+        floor: Revision,
+        exchange: &mut dyn Exchange,
+    ) -> Result<Header, Error> {
         let unreadable = |error: ConvertError| Error::unreadable(self.effect, &error);
-        let header = Header::of(O::header(&answer)).map_err(unreadable)?;
-        if O::SAFETY != Safety::Probe {
-            let observed = self.call.client.watermark().observe(&header);
+        let header = Header::of(header).map_err(unreadable)?;
+        if self.safety != Safety::Probe {
+            let observed = self.client.watermark().observe(&header);
             observed.map_err(|message| Error::wrong_cluster(self.effect, message))?;
         }
-        if O::SAFETY == Safety::Read && header.revision < floor {
+        if self.safety == Safety::Read && header.revision < floor {
             return Err(Error::stale(header.revision, floor));
         }
-        let value = self.call.operation.read(answer).map_err(unreadable)?;
-        Ok(Response { header, value })
+        exchange.read().map_err(unreadable)?;
+        Ok(header)
     }
 }

@@ -15,7 +15,7 @@ use quorate_proto::{
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use super::{Call, Carried, Operation, Response, Safety, attempts::Attempts, snapshot_read};
+use super::{Call, Carried, Operation, Response, Safety, snapshot_read};
 use crate::{
     error::{Effect, Error},
     sent_mark::MarkingChannel,
@@ -141,7 +141,7 @@ pub(crate) async fn whole<O: Operation<Answer: Paged<O::Request>>>(
     call.options.started = Some(Instant::now());
     match at_one_revision(&call, usize::MAX).await? {
         Some(response) => Ok(response),
-        None => Attempts::new(&call)?.run().await,
+        None => call.run().await,
     }
 }
 
