@@ -11,6 +11,7 @@
 
 use std::borrow::Cow;
 
+use bincode::{BorrowDecode, de::BorrowDecoder, serde::BorrowCompat};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::level::Level;
@@ -111,23 +112,29 @@ pub fn check_version(version: u8, known: Level) -> Result<Level, DecodeError> {
 /// Fails with [`DecodeError::Damaged`] if the bytes do not start with a valid value.
 pub fn decode_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
     // bincode checks its limit before it allocates, and counts integers at their full width: up to
-    // eight times their encoded size. The limit is a const generic, hence the size classes.
-    match bytes.len() {
-        len if len <= SMALL => decode_within::<T, { 16 * SMALL }>(bytes),
-        len if len <= MIDDLE => decode_within::<T, { 16 * MIDDLE }>(bytes),
-        len if len <= LARGE => decode_within::<T, { 16 * LARGE }>(bytes),
-        _ => decode_within::<T, { u32::MAX as usize }>(bytes),
-    }
+    // sixteen times their encoded size.
+    let bytes_max = bytes.len().saturating_mul(16).clamp(LIMIT_MIN, LIMIT_MAX);
+    let config = bincode::config::standard().with_limit::<LIMIT_MAX>();
+    bincode::borrow_decode_from_slice_with_context(bytes, config, bytes_max)
+        .map(|(Limited(value), used)| (value, used))
+        .map_err(|error| DecodeError::Damaged(error.to_string()))
 }
 
-const SMALL: usize = 64 << 10;
-const MIDDLE: usize = 1 << 20;
-const LARGE: usize = 16 << 20;
+const LIMIT_MIN: usize = 1 << 20;
+const LIMIT_MAX: usize = u32::MAX as usize;
 
-fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
-    bytes: &[u8],
-) -> Result<(T, usize), DecodeError> {
-    let config = bincode::config::standard().with_limit::<LIMIT>();
-    bincode::serde::decode_from_slice(bytes, config)
-        .map_err(|error| DecodeError::Damaged(error.to_string()))
+/// A value whose limit is the decoder's context.
+///
+/// bincode's own limit is a const generic, so each one would compile all decoders again. This uses
+/// up the difference beforehand.
+struct Limited<T>(T);
+
+impl<'de, T: DeserializeOwned> BorrowDecode<'de, usize> for Limited<T> {
+    fn borrow_decode<D: BorrowDecoder<'de, Context = usize>>(
+        decoder: &mut D,
+    ) -> Result<Self, bincode::error::DecodeError> {
+        let unused = LIMIT_MAX - *decoder.context();
+        decoder.claim_bytes_read(unused)?;
+        BorrowCompat::borrow_decode(decoder).map(|BorrowCompat(value)| Self(value))
+    }
 }
