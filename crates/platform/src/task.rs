@@ -13,7 +13,7 @@ use std::{
     task::{Poll, Waker},
 };
 
-use futures::{FutureExt as _, future::Either};
+use futures::{FutureExt as _, future::BoxFuture};
 use rand::seq::SliceRandom as _;
 use tokio::task::JoinHandle;
 
@@ -34,17 +34,28 @@ pub fn spawn<F: Future<Output: Send> + Send + 'static>(task: F) -> JoinHandle<F:
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    spawn_boxed(Box::new(work))
+}
+
+#[track_caller]
+fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
     match CURRENT.with_borrow(Option::is_some) {
-        true => spawn(async move { work() }.boxed()),
+        true => spawn(async move { work() }),
         false => tokio::task::spawn_blocking(work),
     }
 }
 
 /// Prepares a task for a spawner other than [`spawn`], such as a runtime handle or a task tracker.
-pub fn inherit<F: Future + Send + 'static>(task: F) -> impl Future<Output = F::Output> + Send {
-    let Some(process) = CURRENT.with_borrow(Clone::clone) else { return Either::Left(task) };
+///
+/// The task is boxed, so that Tokio's code is compiled for each type of result and not for each task.
+pub fn inherit<F: Future + Send + 'static>(task: F) -> BoxFuture<'static, F::Output> {
+    inherit_boxed(Box::pin(task))
+}
+
+fn inherit_boxed<T: 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+    let Some(process) = CURRENT.with_borrow(Clone::clone) else { return task };
     HAS_INHERITED.set(true);
-    Either::Right(process.run(task.boxed()).boxed())
+    process.run(task).boxed()
 }
 
 /// Returns whether the task that is being spawned would keep running while its process is paused.

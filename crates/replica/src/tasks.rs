@@ -5,7 +5,7 @@
 
 use std::{panic::AssertUnwindSafe, time::Duration};
 
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use quorate_platform::task::inherit;
 use quorate_storage::Fatal;
 use tokio::{sync::watch, task::JoinHandle};
@@ -59,7 +59,16 @@ impl Tasks {
         name: &'static str,
         stop: CancellationToken,
         work: impl Future<Output = ()> + Send + 'static,
-    ) -> impl Future<Output = ()> + Send + 'static {
+    ) -> BoxFuture<'static, ()> {
+        self.supervise(name, stop, Box::pin(work))
+    }
+
+    fn supervise(
+        &self,
+        name: &'static str,
+        stop: CancellationToken,
+        work: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
         let (whole, failed) = (self.stop.clone(), self.failed.clone());
         async move {
             let ended = AssertUnwindSafe(work).catch_unwind().await;
@@ -79,7 +88,7 @@ impl Tasks {
                     });
                 }
             }
-        }
+        }.boxed()
     }
 
     /// Closes the set, so that `wait` returns once all tasks have ended.
