@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, path::Path};
 use prost_types::{
     DescriptorProto, FieldDescriptorProto, FileDescriptorProto, field_descriptor_proto::Label,
 };
+use quorate_proto::internal::ADDED_METHODS;
 
 use crate::released::{
     Release,
@@ -37,6 +38,20 @@ fn the_grpc_interface_stays() -> anyhow::Result<()> {
          it under a new number.",
             broken.collect(),
         );
+    }
+    Ok(())
+}
+
+/// Programs may implement the trait of a released service.
+#[test]
+fn only_calls_that_a_released_service_gains_have_a_default_body() -> anyhow::Result<()> {
+    let released = Release::ALL[Release::ALL.len() - 1].items(LIST)?;
+    let released: Vec<String> = released.into_iter().map(|(name, _)| name).collect();
+    for name in of_tree(&root()).keys().filter(|name| !released.contains(name)) {
+        let Some((service, call)) = name.split_once('/') else { continue };
+        let is_service_released = released.iter().any(|it| it.starts_with(&format!("{service}/")));
+        let has_default = ADDED_METHODS.contains(&(service, call));
+        assert_eq!(has_default, is_service_released, "{name}: see crates/proto/build/services.rs");
     }
     Ok(())
 }
