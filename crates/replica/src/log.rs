@@ -1,10 +1,11 @@
-//! `tracing`'s macros, with the log targets of `quorate-node`.
+//! `tracing`'s macros, with the log targets of `quorate-node` and of the `quorate` command.
 //!
 //! Operators filter by target, as in `info,quorate_node::consensus=debug`. A target is normally the
 //! module path, which begins with the name of the internal crate. These macros replace that name.
 
 /// The beginning of a module path, and the beginning of its target.
-const PREFIXES: [(&str, &str); 6] = [
+const PREFIXES: [(&str, &str); 7] = [
+    ("quorate_commands", "quorate"),
     ("quorate_replica", "quorate_node"),
     ("quorate_control", "quorate_node"),
     ("quorate_grpc", "quorate_node"),

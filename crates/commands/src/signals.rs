@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use quorate_replica::log;
 use tokio::{
     runtime::Builder,
     signal::unix::{Signal, SignalKind, signal},
@@ -68,7 +69,7 @@ fn exit_after_stop_signal() -> io::Result<()> {
 pub(crate) fn exit_after(limit: Duration, code: i32) -> io::Result<()> {
     let end = move || {
         thread::sleep(limit);
-        tracing::error!(seconds = limit.as_secs(), "graceful shutdown timed out; exiting");
+        log::error!(seconds = limit.as_secs(), "graceful shutdown timed out; exiting");
         logging::flush();
         process::exit(code);
     };

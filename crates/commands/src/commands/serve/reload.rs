@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Error, Result};
 use quorate_core::{setting::section_of, text_file};
 use quorate_node::{Node, internal};
+use quorate_replica::log;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     task::spawn_blocking,
@@ -45,7 +46,7 @@ impl Reloader {
         while self.hangup.recv().await.is_some() {
             node.read_certificates_again().await;
             if let Err(error) = self.reload(node).await {
-                tracing::error!(%error, "the configuration is not reloaded; the previous one stays in effect");
+                log::error!(%error, "the configuration is not reloaded; the previous one stays in effect");
             }
         }
         std::future::pending().await
@@ -67,15 +68,15 @@ impl Reloader {
             let variable = format!("QUORATE_{}", name.replace('.', "_").to_uppercase());
             match name.split_once('.').unwrap_or_default() {
                 _ if std::env::var_os(&variable).is_some() => {
-                    tracing::warn!("{name} has changed, but {variable} overrides it")
+                    log::warn!("{name} has changed, but {variable} overrides it")
                 }
                 ("log", "filter") if self.filter.is_some() => {
-                    tracing::warn!("{name} has changed, but --log overrides it")
+                    log::warn!("{name} has changed, but --log overrides it")
                 }
                 ("log", "filter") | ("security", "members") => applied.push(name),
                 ("cluster", "seeds" | "replace_voters_after_ms") if has_seeds => applied.push(name),
                 (section, key) if section_of(key) == Some(section) => {
-                    tracing::warn!(
+                    log::warn!(
                         "{name} is only an initial value: see `quorate settings set --help`"
                     );
                 }
@@ -84,9 +85,9 @@ impl Reloader {
         }
         self.in_effect.retain(|name, _| !applied.contains(name));
         self.in_effect.extend(keys.into_iter().filter(|(name, _)| applied.contains(name)));
-        tracing::info!(applied = applied.join(", "), "reloaded the configuration");
+        log::info!(applied = applied.join(", "), "reloaded the configuration");
         if !pending.is_empty() {
-            tracing::warn!(keys = pending.join(", "), "these changes need a restart");
+            log::warn!(keys = pending.join(", "), "these changes need a restart");
         }
         Ok(())
     }

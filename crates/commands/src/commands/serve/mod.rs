@@ -11,6 +11,7 @@ use quorate_node::{
     config::{self, Listeners, ServerConfig},
     internal,
 };
+use quorate_replica::log;
 use tokio::{
     runtime::{Builder, Handle},
     sync::{oneshot, watch},
@@ -69,7 +70,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     logging::install(args.logging.log.as_ref().unwrap_or(&config.log.filter), format)?;
     // Only `dev` passes `--stop-with-stdin`, and its cluster is not for production.
     if let Some(warning) = build_profile::unoptimised_warning().filter(|_| !args.stop_with_stdin) {
-        tracing::warn!("{warning}");
+        log::warn!("{warning}");
     }
     descriptors::raise_limit();
     use_small_pages();
@@ -87,7 +88,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
                 .hint(format!("its data directory is {dir}"))
         })?,
         why = stop.requested() => {
-            tracing::info!(why, "stopped before it joined a cluster");
+            log::info!(why, "stopped before it joined a cluster");
             return Ok(());
         }
     };
@@ -96,7 +97,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
         never = reloader.run(&node) => match never {},
         never = systemd::report_readiness(&node) => match never {},
         why = stop.requested() => {
-            tracing::info!(why, "shutdown requested");
+            log::info!(why, "shutdown requested");
             None
         }
     };
@@ -119,7 +120,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
 fn use_small_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "cannot disable transparent huge pages");
+        log::debug!(%error, "cannot disable transparent huge pages");
     }
 }
 

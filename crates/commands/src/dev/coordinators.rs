@@ -3,6 +3,7 @@
 use anyhow::Result;
 use quorate_core::MemberId;
 use quorate_node::{Node, config::ServerConfig};
+use quorate_replica::log;
 use tokio::{sync::oneshot, task::JoinSet};
 
 use super::{layout::Layout, processes::Processes};
@@ -66,7 +67,7 @@ impl Coordinators {
             },
             Self::Processes(processes) => loop {
                 let (id, status) = processes.ended().await;
-                tracing::info!(member = %id, %status, "a coordinator's process has ended");
+                log::info!(member = %id, %status, "a coordinator's process has ended");
                 if processes.running() == 0 {
                     return Failure::rejected(format!(
                         "all coordinators have stopped; the last one was member {id}, with {status}"
@@ -83,7 +84,7 @@ impl Coordinators {
                 drop(stops);
                 while let Some(ended) = tasks.join_next().await {
                     if let Ok(Err(error)) = ended {
-                        tracing::warn!(%error, "a coordinator did not stop cleanly");
+                        log::warn!(%error, "a coordinator did not stop cleanly");
                     }
                 }
             }

@@ -20,6 +20,7 @@ use quorate_client::{
     session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
+use quorate_replica::log;
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -116,7 +117,7 @@ impl Worker {
             }
             Step::Discard(_) => {
                 if let Some(cause) = self.unsaved.remove(id).filter(|it| !it.is_empty()) {
-                    tracing::error!(partition = %id, cause, "a partition's unsaved state is lost");
+                    log::error!(partition = %id, cause, "a partition's unsaved state is lost");
                     self.loss.get_or_insert(format!("the state of {id} is lost: {cause}"));
                 }
                 Event::Lost
@@ -161,7 +162,7 @@ impl Worker {
         match self.holder.advance(takes_events).await {
             Err(error) if is_transient(&error) => {
                 if self.log.is_due() {
-                    tracing::warn!(%error, "cannot take partitions; retrying");
+                    log::warn!(%error, "cannot take partitions; retrying");
                 }
                 Ok(())
             }
@@ -227,7 +228,7 @@ impl Worker {
             None => self.holder.lifecycle.preload_failed(id, &error, Instant::now()),
         }
         if self.log.is_due() {
-            tracing::warn!(partition = %id, error, "the program has failed with a partition");
+            log::warn!(partition = %id, error, "the program has failed with a partition");
         }
         self.forget_if_ended(id);
         Ok(())
@@ -258,7 +259,7 @@ impl Worker {
         let error =
             left.map_or(Some("timed out".to_owned()), |it| it.err().map(|it| it.to_string()));
         if let Some(error) = error {
-            tracing::warn!(error, "cannot leave; the partitions move when the session expires");
+            log::warn!(error, "cannot leave; the partitions move when the session expires");
         }
     }
 }

@@ -5,6 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::{Context as _, Result};
 use quorate_client::{Lock, LockError, Session, SessionOptions};
 use quorate_core::internal::LOCKS;
+use quorate_replica::log;
 use tokio::sync::watch;
 
 use super::{Context, leased::Leased};
@@ -24,7 +25,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
     let result = under_lock(context, &session, &args, &mut stop).await;
     // If closing fails, the session expires after its TTL.
     if let Err(error) = session.close().await {
-        tracing::debug!(%error, "cannot close the session");
+        log::debug!(%error, "cannot close the session");
     }
     result
 }
@@ -52,7 +53,7 @@ async fn under_lock(
     let code = leased.run(lock.lost(), stop).await?;
     if let Err(error) = lock.release().await {
         // Closing the session, which comes next, releases the lock too.
-        tracing::debug!(%error, "cannot release the lock");
+        log::debug!(%error, "cannot release the lock");
     }
     Ok(code)
 }

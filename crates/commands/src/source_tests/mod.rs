@@ -46,7 +46,7 @@ fn every_suggested_command_parses() {
 
 #[test]
 fn only_the_output_module_and_the_log_write_to_the_terminal() {
-    let dir = root().join("crates/cli/src");
+    let dir = root().join("crates/commands/src");
     for file in sources(&dir) {
         if file != dir.join("output/mod.rs") && file != dir.join("logging/mod.rs") {
             let text = fs::read_to_string(&file).unwrap().replace("stdout().is_terminal()", "");

@@ -7,6 +7,7 @@ use quorate_client::{
     internal::{LinkKeeper, when_some},
 };
 use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId, internal::link::broken};
+use quorate_replica::log;
 
 use super::protocol::{Event, LinkLine, parse_epoch};
 
@@ -36,7 +37,7 @@ impl Links {
         when_some(self.keeper.as_mut().map(|(_, keeper)| keeper.changed())).await;
         self.has_news = true;
         if self.keeper.as_ref().is_some_and(|(_, it)| it.is_unsupported()) {
-            tracing::warn!("the program gets no `dial` until the cluster is at feature level 10");
+            log::warn!("the program gets no `dial` until the cluster is at feature level 10");
         }
     }
 

@@ -29,6 +29,7 @@ use quorate_client::{
     Client,
     internal::{RunLock, when_some},
 };
+use quorate_replica::log;
 use quorate_worker::guard::{How, Pace};
 use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -191,14 +192,14 @@ impl Sidecar<'_> {
         // A signal to all processes of a service may end the program before it is noticed here.
         let has_crashed = has_failed && !is_stopping && stop.requested().now_or_never().is_none();
         if may_run && !program.end(Signal::KILL, args.ttl).await {
-            tracing::error!("the program's exit is not confirmed; letting the session expire");
+            log::error!("the program's exit is not confirmed; letting the session expire");
             worker.take().into_iter().for_each(|it| it.holder.abandon());
         }
         let loss = worker.as_mut().and_then(|it| it.loss.take());
         let exit = async {
             match end? {
                 End::Exited(how) => {
-                    tracing::warn!(status = ?how, "the program exited");
+                    log::warn!(status = ?how, "the program exited");
                     return Ok(how.exit_code());
                 }
                 End::Overdue(failure) => bail!(failure),
@@ -245,7 +246,7 @@ impl Sidecar<'_> {
         let pong_timeout = pong_timeout.unwrap_or(ttl);
         let count = std::mem::take(&mut self.errors).saturating_sub(ERRORS_PER_TICK_MAX);
         if count > 0 {
-            tracing::warn!(count, "ignored more malformed lines of the program");
+            log::warn!(count, "ignored more malformed lines of the program");
         }
         match self.probe {
             Probe::Starting(at) if at.elapsed() > start_timeout => {
@@ -279,7 +280,7 @@ impl Sidecar<'_> {
         if self.errors <= ERRORS_PER_TICK_MAX {
             let excerpt = |text: &str| text.chars().take(EXCERPT_CHARS_MAX).collect::<String>();
             let (error, line) = (excerpt(&error), excerpt(&String::from_utf8_lossy(line)));
-            tracing::warn!(error, line, "ignored a malformed line of the program");
+            log::warn!(error, line, "ignored a malformed line of the program");
             self.program.send(&Event::Error { message: error, line });
         }
     }

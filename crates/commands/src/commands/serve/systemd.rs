@@ -9,6 +9,7 @@ use std::{
 };
 
 use quorate_node::{Node, internal};
+use quorate_replica::log;
 
 /// Reports what the node waits for, until it is ready. So `systemctl restart` returns when the next member may stop.
 pub(super) async fn report_readiness(node: &Node) -> Infallible {
@@ -31,7 +32,7 @@ pub(super) fn notify(state: &str) {
         socket.send_to_addr(state.as_bytes(), &address(&name)?)
     });
     if let Err(error) = sent {
-        tracing::warn!(%error, state, "cannot notify the service manager");
+        log::warn!(%error, state, "cannot notify the service manager");
     }
 }
 

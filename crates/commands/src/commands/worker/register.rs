@@ -16,6 +16,7 @@ use quorate_client::{
     session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId};
+use quorate_replica::log;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
@@ -56,7 +57,7 @@ pub(super) async fn run(context: &Context, args: WorkerRegister) -> Result<()> {
             print_event(context, &WorkerEvent::Left { boot_ms: now_ms() })?;
         } else if let Err(error) = session.close().await {
             // The session expires after its TTL.
-            tracing::debug!(%error, "cannot close the session");
+            log::debug!(%error, "cannot close the session");
         }
     }
     result

@@ -8,6 +8,7 @@ use std::{io, path::Path, process::Stdio, time::Duration};
 use anyhow::{Context as _, Result};
 use quorate_client::{Client, network_file};
 use quorate_core::{Name, Record, internal::network_key};
+use quorate_replica::log;
 use serde::Serialize;
 use tokio::{
     process::{Child, ChildStdin, Command},
@@ -75,7 +76,7 @@ impl Workers {
         self.stdins.clear();
         for (name, mut child) in self.children {
             if timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
-                tracing::warn!(name, "a worker did not stop; killing it");
+                log::warn!(name, "a worker did not stop; killing it");
                 // An error means that it has already exited.
                 let _ = child.kill().await;
             }

@@ -8,6 +8,7 @@ use quorate_client::{
     internal::{HolderOptions, Loads, RunLock},
 };
 use quorate_core::internal::policy::shard_set_label;
+use quorate_replica::log;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{
@@ -42,7 +43,7 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
                     .await
                     .is_ok_and(|it| it.value.options.wait_for_grant)
                 {
-                    tracing::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
+                    log::warn!(%network, "the sidecar does not apply wait_for_grant; to hold a lease, see `quorate pool run --help`");
                 }
                 false
             }
@@ -51,7 +52,7 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
         },
     };
     if is_missing {
-        tracing::warn!(%network, "the network does not exist yet; waiting for it");
+        log::warn!(%network, "the network does not exist yet; waiting for it");
     }
     Ok(counts)
 }
@@ -90,7 +91,7 @@ pub(super) async fn worker(
         let ((name, profile), first, _) = loop {
             match internal::enroll(&set, &address, args.standbys).await {
                 Err(Error::Call(error)) if is_transient(&error) => {
-                    tracing::warn!(%error, "cannot join the shard set; retrying");
+                    log::warn!(%error, "cannot join the shard set; retrying");
                     sleep(RETRY_AFTER).await;
                 }
                 enrolled => break enrolled?,

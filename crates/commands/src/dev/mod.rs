@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_client::{Client, Start, WatchOptions};
 use quorate_core::{Filter, Kind, Name};
+use quorate_replica::log;
 use tokio::time::{self, Instant, MissedTickBehavior};
 
 use self::{
@@ -75,7 +76,7 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     let result = tokio::select! {
         result = follow(context, &layout, &mut coordinators, args.workers, &mut workers) => result,
         why = stop.requested() => {
-            tracing::info!(why, "stopping");
+            log::info!(why, "stopping");
             Ok(())
         }
     };
@@ -83,7 +84,7 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     coordinators.stop().await;
     let dir = layout.dir.clone();
     if let Err(error) = layout.close() {
-        tracing::warn!(dir = %dir.display(), %error, "the temporary directory was not removed");
+        log::warn!(dir = %dir.display(), %error, "the temporary directory was not removed");
     }
     result
 }
@@ -168,7 +169,7 @@ async fn report_owners(context: &Context, client: &Client) -> Result<()> {
             }
             // The watch outlasts outages, so this is permanent. The cluster is still of use.
             Err(error) => {
-                tracing::warn!(%error, "changes of ownership are no longer shown");
+                log::warn!(%error, "changes of ownership are no longer shown");
                 return std::future::pending().await;
             }
         }

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quorate_core::MemberId;
+use quorate_replica::log;
 use tokio::{
     process::{Child, ChildStdin, Command},
     task::JoinSet,
@@ -73,7 +74,7 @@ impl Processes {
         self.stdins.clear();
         let all = async { while self.waiting.join_next().await.is_some() {} };
         if time::timeout(STOP_TIMEOUT, all).await.is_err() {
-            tracing::warn!(left = self.waiting.len(), "coordinators did not stop; killing them");
+            log::warn!(left = self.waiting.len(), "coordinators did not stop; killing them");
             self.waiting.shutdown().await;
         }
     }

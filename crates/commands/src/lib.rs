@@ -1,0 +1,80 @@
+//! The `quorate` command: run and operate a cluster.
+//!
+//! ```text
+//! args -> commands -> (client library | node) -> output -> exit code
+//! ```
+//!
+//! A thin entry point: parses the command line, runs the command, and maps its result to an exit
+//! code. When the binary re-executes itself as the [guard](quorate_worker::guard), the supervisor
+//! process of a command, it runs only that.
+
+mod args;
+mod bench;
+mod build_profile;
+mod commands;
+mod compat;
+mod context;
+mod descriptors;
+mod dev;
+mod explain;
+mod failure;
+mod logging;
+mod output;
+mod pair;
+mod probe;
+mod profile;
+mod progress;
+mod signals;
+#[cfg(test)]
+mod source_tests;
+mod txn;
+
+use std::{env, io, process::ExitCode, thread, time::Duration};
+
+use anyhow::{Context as _, Result};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::args::{Cli, Command};
+
+/// How long the runtime's remaining tasks may delay the exit.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs the command line of this process. Only for the `quorate` binary.
+#[must_use]
+pub fn main() -> ExitCode {
+    if let Some(code) = quorate_worker::guard::serve_if_guard() {
+        return code;
+    }
+    let ran = run(args::parse());
+    logging::flush();
+    match ran {
+        Ok(code) => code,
+        Err(error) if failure::is_broken_pipe(&error) => ExitCode::SUCCESS,
+        Err(error) => {
+            let (exit, text) = failure::render(&error);
+            output::note(&text);
+            exit.into()
+        }
+    }
+}
+
+fn run(cli: Cli) -> Result<ExitCode> {
+    let runtime =
+        runtime(matches!(cli.command, Command::Serve(_))).context("cannot start the runtime")?;
+    let result = runtime.block_on(commands::run(cli));
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    result
+}
+
+/// Builds a multi-threaded runtime. Without the LIFO slot, woken tasks run in FIFO order: when a
+/// log entry is applied, all responses for a connection are queued before the connection's task
+/// runs, and go out in one write. A coordinator leaves one core to its consensus thread.
+fn runtime(is_coordinator: bool) -> io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    if is_coordinator && env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        builder.worker_threads(thread::available_parallelism().map_or(2, usize::from).max(2) - 1);
+    }
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    builder.enable_all().build()
+}
