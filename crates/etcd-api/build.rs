@@ -5,8 +5,8 @@ use std::{env, error::Error, fs, path::PathBuf};
 use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=../../proto/etcd");
-    let descriptors = protox::compile(["etcd/lock.proto", "etcd/election.proto"], ["../../proto"])?;
+    println!("cargo::rerun-if-changed=proto/etcd");
+    let descriptors = protox::compile(["etcd/lock.proto", "etcd/election.proto"], ["proto"])?;
     fs::write(
         PathBuf::from(env::var("OUT_DIR")?).join("descriptors.bin"),
         descriptors.encode_to_vec(),

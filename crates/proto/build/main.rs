@@ -1,4 +1,5 @@
-//! Compiles `proto/` with protox, so that no protoc is needed.
+//! Compiles `proto/` with protox, so that no protoc is needed. The crate links to the repository's folder, and
+//! its package contains the files.
 
 mod services;
 
@@ -28,7 +29,7 @@ const EXTENSIBLE: [&str; 17] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
+    let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("proto");
     let folder = root.join("quorate/v1");
     println!("cargo::rerun-if-changed={}", folder.display());
     let mut files: Vec<_> = fs::read_dir(&folder)?

@@ -14,7 +14,7 @@ use super::Context;
 use crate::{args::ConfigCommand, failure::Failure, output::note};
 
 /// The complete, commented sample configuration.
-const DEFAULT: &str = include_str!("../../../../config/full.toml");
+const DEFAULT: &str = include_str!("../../samples/full.toml");
 
 /// Runs a `config` subcommand.
 pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {

@@ -11,7 +11,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 /// The network's name.
 pub(super) const NETWORK: &str = "visits";
 /// The network's definition file.
-pub(super) const SPEC: &str = include_str!("../../../../config/networks/visits.toml");
+pub(super) const SPEC: &str = include_str!("../../samples/visits.toml");
 /// The process that counts.
 pub(super) const COUNT: &str = "count";
 /// The source process of the visits.

@@ -60,7 +60,8 @@ pub(crate) fn members(root: &Path) -> Vec<String> {
         for section in ["dependencies", "dev-dependencies", "build-dependencies"] {
             let table = manifest.get(section).and_then(toml::Value::as_table);
             for (name, value) in table.into_iter().flatten() {
-                if !inherits(Some(value)) {
+                let is_own = section == "dev-dependencies" && value.get("path").is_some();
+                if !inherits(Some(value)) && !is_own {
                     let name = format!("{}: {section}: {name}", package.name);
                     found.push(format!("{name} must take its version from the workspace"));
                 }

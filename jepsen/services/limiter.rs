@@ -1,0 +1,1 @@
+../../crates/quorate/examples/limiter.rs
