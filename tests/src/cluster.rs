@@ -24,6 +24,7 @@ use quorate_core::MemberId;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+pub use crate::programs::binary;
 use crate::{
     calls::{self, Coordinator, Status, agreed},
     wait::{NotYet, try_until, try_within_blocking},
@@ -564,19 +565,4 @@ fn addresses(port: u16, id: MemberId) -> [SocketAddr; 3] {
     let own = IpAddr::V4(Ipv4Addr::new(127, 1 + a % 250, b, c));
     let port = port + u16::try_from(id.get()).expect("member ids of tests are small");
     [port, port + PORTS / 3, port + 2 * (PORTS / 3)].map(|port| SocketAddr::new(own, port))
-}
-
-/// `QUORATE_BIN`, or the binary that was built beside this test.
-///
-/// # Errors
-/// When neither is there.
-pub fn binary() -> Result<PathBuf> {
-    if let Some(path) = env::var_os("QUORATE_BIN").map(PathBuf::from) {
-        ensure!(path.is_file(), "QUORATE_BIN names no file: {}", path.display());
-        return Ok(path);
-    }
-    let this = env::current_exe()?;
-    let folders = this.ancestors().skip(1).take(2);
-    let found = folders.map(|folder| folder.join("quorate")).find(|path| path.is_file());
-    found.context("the quorate binary is not built: cargo build --bin quorate, or set QUORATE_BIN")
 }

@@ -10,6 +10,7 @@ pub mod command;
 pub mod crash;
 pub mod ownership;
 pub mod pages;
+mod programs;
 pub mod story;
 pub mod upgrade;
 pub mod volume;

@@ -28,6 +28,7 @@ const EXTENSIBLE: [&str; 17] = [
     "quorate/v1/export.proto",
 ];
 
+#[expect(clippy::print_stdout, reason = "that is how a build script talks to Cargo")]
 fn main() -> Result<(), Box<dyn Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("proto");
     let folder = root.join("quorate/v1");

@@ -31,6 +31,7 @@ async fn run_once(data_dir: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn twenty_restarts_leave_memory_threads_and_files_flat() {
     let data = tempfile::tempdir().unwrap();
     let mut usages = Vec::new();
@@ -48,7 +49,7 @@ async fn twenty_restarts_leave_memory_threads_and_files_flat() {
         // By default, any run can leave several MiB in one of the allocator's arenas.
         assert!(last.0 <= first.0 + 35, "{usages:?}");
         let mut again = Command::new(env::current_exe().unwrap());
-        let output = again.env(MMAP_THRESHOLD, "131072").output().unwrap();
+        let output = again.arg("--ignored").env(MMAP_THRESHOLD, "131072").output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
 }

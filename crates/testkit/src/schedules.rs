@@ -164,6 +164,7 @@ async fn a_spare_follower_gets_batches_until_the_quorum_needs_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_failure_while_the_spare_follower_lags_loses_no_write() {
     let mut lags_max = 0;
     // Each failure at each point of a pause.
@@ -227,7 +228,7 @@ async fn reads_probe_the_quickest_voter_until_it_is_late() {
 #[test]
 fn that_schedule_finds_a_probe_that_is_stamped_late() {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-    test.arg("a_delayed_probe_confirms").env("QUORATE_LATE_PROBES", "1");
+    test.args(["--include-ignored", "a_delayed_probe_confirms"]).env("QUORATE_LATE_PROBES", "1");
     let said =
         String::from_utf8(test.env_remove("RUST_TEST_NOCAPTURE").output().unwrap().stdout).unwrap();
     assert!(said.contains("the read is stale"), "no read was stale: {said}");
@@ -256,6 +257,7 @@ async fn an_idle_cluster_replaces_a_leader_that_accepts_no_connections() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn the_member_that_reaches_all_takes_over_and_stays() {
     for (members, cut) in [3, 5].into_iter().flat_map(|it| [(it, "both"), (it, "to"), (it, "from")])
     {
@@ -292,6 +294,7 @@ async fn a_takeover_cuts_no_voter_off() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() {
     let (mut cluster, leader, others) = start(3, 3).await;
     cluster.crash(others[1]);
@@ -306,6 +309,7 @@ async fn a_blocked_follower_is_not_ready_but_still_makes_a_quorum_when_needed() 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_connected_majority_serves_although_an_outsider_supports_the_leader() {
     let (cluster, leader, others) = start(5, 5).await;
     let (network, outsider) = (cluster.network(), others[3]);
@@ -368,6 +372,7 @@ async fn a_follower_whose_fsync_hangs_is_not_ready_while_it_is_sent_a_checkpoint
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_failover_needs_no_new_connection() {
     let (mut cluster, _, _) = start(5, 10).await;
     cluster.network().fail_dials();

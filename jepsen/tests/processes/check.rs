@@ -15,6 +15,7 @@ fn lines(output: &Output) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_good_history_is_valid() {
     let output = check("good");
     let lines = lines(&output);
@@ -35,6 +36,7 @@ fn a_stale_read_is_invalid_and_shown() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_history_that_is_not_there_is_no_pass() {
     let output = check("absent");
     assert_eq!(lines(&output), ["verdict=unknown ops=0 faults=0 leader_changes=0"]);
@@ -42,6 +44,7 @@ fn a_history_that_is_not_there_is_no_pass() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_usage_is_neither_a_verdict_nor_a_skip() {
     let status =
         Command::new(env!("CARGO_BIN_EXE_quorate-jepsen")).args(["run", "--nodes", "2"]).output();

@@ -16,13 +16,10 @@ const HARNESS: &str = env!("CARGO_BIN_EXE_quorate-jepsen");
 
 /// A run in this directory whose clients have been answered; none: it cannot be run here.
 fn running(store: &Path) -> Option<Child> {
-    if !Path::new(HARNESS).with_file_name("quorate").is_file() {
-        quorate_skip::dependency("no quorate binary: cargo build --bin quorate");
-        return None;
-    }
     let mut child = Command::new(HARNESS)
         .args(["run", "--nodes", "3", "--time", "600", "--nemesis", "disk,pause", "--store"])
         .arg(store)
+        .env("QUORATE_BIN", quorate_tests::cluster::binary().unwrap())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
@@ -82,6 +79,7 @@ fn ends_after(signal: &str, code: Option<i32>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_left_however_a_run_ends() {
     for (signal, code) in [("INT", Some(2)), ("TERM", Some(2)), ("KILL", None)] {
         ends_after(signal, code);

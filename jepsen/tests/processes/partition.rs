@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 const CANNOT_RUN: i32 = 3;
 
 #[test]
-#[ignore = "needs a minimum of progress, so it runs alone: see tests/smoke.txt"]
 fn a_register_is_linearizable_under_network_partitions() {
     let store = tempfile::tempdir().unwrap();
     let mut run = Command::new(env!("CARGO_BIN_EXE_quorate-jepsen"));
     run.args("run --workload register --nemesis partition --time 30 --nodes 3 --seed 1".split(' '));
+    run.env("QUORATE_BIN", quorate_tests::cluster::binary().unwrap());
     let ran =
         run.arg("--store").arg(store.path().join("run")).stdin(Stdio::null()).output().unwrap();
     let [verdict, log] =

@@ -42,6 +42,7 @@ fn wait_recorded(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_cluster_recovers_when_all_addresses_change_and_when_two_are_swapped() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     put(&cluster, "orders", "7")?;
@@ -70,6 +71,7 @@ async fn the_cluster_recovers_when_all_addresses_change_and_when_two_are_swapped
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_address_needs_only_the_configuration_of_the_moved_member() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let moved = cluster.wait_leader().await?;

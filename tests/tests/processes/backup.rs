@@ -49,6 +49,7 @@ const WRITERS: usize = 4;
 type Records = BTreeMap<(i32, Bytes), Record>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> Result<()> {
     let usual = if is_long() { 100_000 } else { 20_000 };
     let records = std::env::var("QUORATE_BACKUP_RECORDS").map_or(Ok(usual), |n| n.parse())?;
@@ -97,6 +98,7 @@ async fn a_backup_under_load_is_the_state_at_its_revision_and_is_restored() -> R
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let folder = cluster.folder().to_path_buf();

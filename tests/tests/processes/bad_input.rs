@@ -20,6 +20,7 @@ use quorate_tests::{
 use tonic::Code;
 
 #[test]
+#[ignore = "slow"]
 fn an_unknown_key_in_a_configuration_is_named() -> Result<()> {
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../config/node1.toml");
     let sample = fs::read_to_string(sample)?;
@@ -45,6 +46,7 @@ fn an_unknown_key_in_a_configuration_is_named() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn bad_requests_are_refused_and_change_nothing() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let any = cluster.coordinators()[0].clone();

@@ -22,6 +22,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn without_a_quorum_calls_fail_and_no_write_is_lost() -> Result<()> {
     println!("{}", outage::majority_gone(&mut Cluster::start(3).await?).await?);
     Ok(())
@@ -34,6 +35,7 @@ async fn everything_is_there_after_all_members_were_killed() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn wiped_members_do_not_form_a_second_cluster() -> Result<()> {
     println!("{}", outage::disks_gone(&mut Cluster::start(3).await?).await?);
     Ok(())

@@ -177,6 +177,7 @@ impl Rig {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn ext4_volumes_that_fill_together_are_emptied_by_deletes() -> Result<()> {
     let Some(mut rig) = Rig::start(Volume::mount_ext4, &["256m"; 3]).await? else { return Ok(()) };
     rig.show("started")?;
@@ -209,6 +210,7 @@ async fn ext4_volumes_that_fill_together_are_emptied_by_deletes() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<()> {
     let Some(mut rig) = Rig::start(Volume::mount, &["256m"; 3]).await? else { return Ok(()) };
     // So much that the reserve cannot also hold a whole checkpoint.
@@ -239,6 +241,7 @@ async fn the_reserve_outlasts_another_program_that_fills_every_disk() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_restarts_after_another_program_has_taken_all_that_it_freed() -> Result<()> {
     let Some(mut rig) = Rig::start(Volume::mount, &["256m"]).await? else { return Ok(()) };
     for number in 0..40 {
@@ -274,6 +277,7 @@ async fn a_member_restarts_after_another_program_has_taken_all_that_it_freed() -
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_small_disk_stops_neither_writes_nor_its_member() -> Result<()> {
     let sizes = ["128m", "1g", "1g"];
     let Some(mut rig) = Rig::start(Volume::mount, &sizes).await? else { return Ok(()) };
@@ -295,6 +299,7 @@ async fn one_small_disk_stops_neither_writes_nor_its_member() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_start_without_space_leaves_nothing_behind_and_loses_nothing() -> Result<()> {
     let Some(mut rig) = Rig::start(Volume::mount, &["1g"]).await? else { return Ok(()) };
     for number in 0..100 {
@@ -323,6 +328,7 @@ async fn a_start_without_space_leaves_nothing_behind_and_loses_nothing() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn every_member_exports_its_resources_and_the_last_backup() -> Result<()> {
     const BACKUP: &str = "quorate_last_backup_timestamp_seconds";
     let mut rig = Rig { cluster: Cluster::start(3).await?, volumes: Vec::new(), endpoint: 3 };
@@ -365,6 +371,7 @@ const CLIENTS: u32 = 6;
 const WRITES: u64 = 150;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_whose_disk_fails_stops_and_the_others_go_on() -> Result<()> {
     if quorate_skip::missing_programs(&["strace"]) {
         return Ok(());

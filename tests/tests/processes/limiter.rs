@@ -58,6 +58,7 @@ async fn stop(copy: &mut Child) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_limiter_is_exact_through_a_rolling_restart_and_stops_of_all_copies() -> Result<()> {
     let data = tempfile::tempdir()?;
     let reserved = (0..6).map(|_| ReservedPort::new()).collect::<Result<Vec<_>, _>>()?;

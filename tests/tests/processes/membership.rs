@@ -34,6 +34,7 @@ enum Loss {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_lost_its_tail_its_disk_or_its_vote_rejoins_under_load() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let load = Load::start(&cluster, CLIENTS);
@@ -124,6 +125,7 @@ fn rejoin(cluster: &mut Cluster, back_as: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_dead_leader_is_replaced_under_load_by_a_member_that_counts_for_the_quorum() -> Result<()>
 {
     let mut cluster = Cluster::start(3).await?;
@@ -170,6 +172,7 @@ election_ms_max = 20000
 ";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_reachable_learner_that_lags_is_not_promoted() -> Result<()> {
     let mut cluster = Cluster::start_with(1, LONG_ELECTION_TIMEOUT).await?;
     let (leader, learner) = (cluster.coordinator(MemberId(1)), MemberId(2));

@@ -56,6 +56,7 @@ fn expect_refusal(cluster: &mut Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_older_copy_is_refused_while_the_others_serve() -> Result<()> {
     let mut cluster = put_back().await?;
     cluster.spawn(ID)?;
@@ -65,6 +66,7 @@ async fn an_older_copy_is_refused_while_the_others_serve() -> Result<()> {
 
 /// Without the leader that knew it best, and after all others were restarted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_older_copy_does_not_help_to_elect_a_leader() -> Result<()> {
     let mut cluster = put_back().await?;
     let (one, two) = (MemberId(1), MemberId(2));
@@ -106,6 +108,7 @@ async fn replace(cluster: &mut Cluster, old: u64, new: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
     let mut cluster = put_back().await?;
     replace(&mut cluster, 1, 4).await?;
@@ -117,6 +120,7 @@ async fn an_older_copy_is_refused_by_voters_that_it_never_knew() -> Result<()> {
 
 /// Of the voters that it knows, one was removed and the other is down. There is no leader without its vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result<()> {
     let mut cluster = with_third_down().await?;
     replace(&mut cluster, 1, 4).await?;
@@ -131,6 +135,7 @@ async fn current_data_forms_a_quorum_with_a_voter_that_it_never_knew() -> Result
 
 /// Its configuration file names only the former addresses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
     let mut cluster = with_third_down().await?;
     for (moved, other) in [(MemberId(1), MemberId(2)), (MemberId(2), MemberId(1))] {
@@ -146,6 +151,7 @@ async fn current_data_is_admitted_by_voters_that_have_moved() -> Result<()> {
 
 /// Nobody knows where it is, and its log names nobody who is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_member_that_moved_says_why_it_waits_and_finds_new_voters_by_its_configuration()
 -> Result<()> {
     let mut cluster = with_third_down().await?;

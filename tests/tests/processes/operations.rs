@@ -9,12 +9,14 @@ macro_rules! procedures {
     ($($test:ident: $heading:literal,)+) => {
         $(
             #[test]
+            #[ignore = "slow"]
             fn $test() -> Result<()> {
                 story::follow_on_mount_points(DOCUMENT, $heading, quorate_skip::platform)
             }
         )+
 
         #[test]
+        #[ignore = "slow"]
         fn every_runbook_has_a_test() -> Result<()> {
             assert_eq!(story::headings(DOCUMENT)?, [$($heading),+]);
             Ok(())

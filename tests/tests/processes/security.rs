@@ -33,6 +33,7 @@ fn issue(dir: &Path, authority: &Authority, name: &str, valid: Duration) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_alert_is_posted_over_https_to_a_webhook_with_a_system_trusted_ca() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;

@@ -11,7 +11,7 @@ use quorate_testkit::internal::{soon, until};
 use quorate_tests::{cluster::binary, command::finish, wait::until_ok};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::TcpStream,
 };
 
@@ -74,9 +74,17 @@ async fn carts_are_counted_through_a_graceful_stop_and_a_wiped_disk() -> Result<
             seeds.clone(),
             clients[copy].to_string(),
         ]);
-        command
-            .spawn()
-            .with_context(|| format!("cargo build --bin example_carts: {}", program.display()))
+        let spawned = command.stderr(Stdio::piped()).spawn();
+        let mut child = spawned.with_context(|| format!("start {}", program.display()))?;
+
+        // The test harness captures what is printed, but not a child's own output.
+        let mut log = BufReader::new(child.stderr.take().context("its log")?).lines();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = log.next_line().await {
+                eprintln!("{line}");
+            }
+        });
+        anyhow::Ok(child)
     };
     let mut copies = (0..3).map(start).collect::<Result<Vec<_>>>()?;
     let round = async |at: SocketAddr, expected: u64| {

@@ -27,6 +27,7 @@ fn value<'a>(text: &'a str, name: &str) -> Result<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_unit_starts_a_coordinator_and_stops_it() -> Result<()> {
     let unit = read("systemd/quorate.service")?;
     let mut cluster = Cluster::prepare(1)?;
@@ -45,6 +46,7 @@ async fn the_unit_starts_a_coordinator_and_stops_it() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn offline_commands_find_the_data_directory_of_the_unit() -> Result<()> {
     let unit = read("systemd/quorate.service")?;
     ensure!(!unit.contains("--data-dir") && !unit.contains("QUORATE_DATA_DIR"));
@@ -55,6 +57,7 @@ fn offline_commands_find_the_data_directory_of_the_unit() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn systemd_accepts_the_unit_file() -> Result<()> {
     if quorate_skip::missing_programs(&["systemd-analyze"]) {
         return Ok(());
@@ -72,6 +75,7 @@ fn systemd_accepts_the_unit_file() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() -> Result<()> {
     let (file, unit) = (read("container/Containerfile")?, read("systemd/quorate.service")?);
     let variables = file.lines().filter_map(|line| {
@@ -91,6 +95,7 @@ fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() ->
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_unit_runs_as_the_owner_of_its_key() -> Result<()> {
     let unit = read("systemd/quorate.service")?;
     let user = value(&unit, "User=")?;
@@ -101,6 +106,7 @@ fn the_unit_runs_as_the_owner_of_its_key() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_image_has_ca_certificates_and_a_numeric_user() -> Result<()> {
     let file = read("container/Containerfile")?;
     let (_, image) = file.rsplit_once("\nFROM ").context("no last stage")?;

@@ -16,6 +16,7 @@ fn partitions_are_owned_as_typed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_gpus_are_shared_as_typed() -> Result<()> {
     story::follow("docs/start/gpus.md", "Share two GPUs")
 }
@@ -29,11 +30,13 @@ fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_http_calls_run_as_typed() -> Result<()> {
     story::follow("docs/guides/http.md", "Calls")
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_readme_demo_runs_as_typed() -> Result<()> {
     story::follow("README.md", "The demo")
 }

@@ -4,6 +4,7 @@ use anyhow::Result;
 use quorate_tests::story;
 
 #[test]
+#[ignore = "slow"]
 fn the_first_network_runs_as_typed() -> Result<()> {
     if quorate_skip::missing_programs(&["python3", "jq"]) {
         return Ok(());

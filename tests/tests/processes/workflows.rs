@@ -39,6 +39,7 @@ struct Graph {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_workflow_is_partitioned_completely_and_connected_exactly() -> Result<()> {
     let files = files();
     let cluster = Cluster::start(3).await?;

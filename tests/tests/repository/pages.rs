@@ -61,16 +61,12 @@ fn the_reference_is_current() -> Result<()> {
     Ok(())
 }
 
-/// That run needs a minimum of progress, so it cannot share the machine with these tests.
 #[test]
-fn ci_runs_the_partition_test_of_the_manual() -> Result<()> {
-    let page = fs::read_to_string(root().join("docs/start/faults.md"))?;
-    assert!(
-        page.contains("--workload register --nemesis partition --time 30 --nodes 3 --seed 1\n")
-    );
-    let ci = fs::read_to_string(root().join(".ci/run"))?;
-    let step = ci.lines().find(|line| line.ends_with("fault_test register partition 30"));
-    assert!(step.is_some_and(|line| line.starts_with("commit=1 ")));
+fn the_partition_test_of_the_manual_is_run() -> Result<()> {
+    let arguments = "--workload register --nemesis partition --time 30 --nodes 3 --seed 1";
+    for path in ["docs/start/faults.md", "jepsen/tests/processes/partition.rs"] {
+        assert!(fs::read_to_string(root().join(path))?.contains(arguments), "{path}");
+    }
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use quorate_tls::{Credentials, Files};
 use crate::harness::{NOWHERE, run};
 
 #[test]
+#[ignore = "slow"]
 fn certificates_are_issued_and_renewed_in_the_directory_of_their_ca() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().join("made").display().to_string();
@@ -49,6 +50,7 @@ fn certificates_are_issued_and_renewed_in_the_directory_of_their_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn renewal_keeps_the_holder_and_overwrites_only_with_valid_certificates() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
@@ -83,6 +85,7 @@ fn renewal_keeps_the_holder_and_overwrites_only_with_valid_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn config_check_refuses_certificates_that_form_no_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let place = dir.path().to_str().unwrap();

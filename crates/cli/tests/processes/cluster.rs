@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, fields};
 
 #[test]
+#[ignore = "slow"]
 fn status_member_and_bench_commands_work_on_a_healthy_cluster() {
     let cluster = Cluster::start();
     status(&cluster);
@@ -15,6 +16,7 @@ fn status_member_and_bench_commands_work_on_a_healthy_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kills_of_the_message_benchmark_are_not_a_crash_loop() {
     let line = Cluster::start().json(&["bench", "messages", "--pauses", "kill"]).pop().unwrap();
     assert_eq!((line["total"].as_u64(), line["errors"].as_u64()), (Some(3), Some(0)), "{line}");

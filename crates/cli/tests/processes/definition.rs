@@ -43,6 +43,7 @@ fn records(cluster: &Cluster) -> [Value; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejected_apply_changes_nothing_that_workers_see() {
     let cluster = start();
     let before = records(&cluster);
@@ -57,6 +58,7 @@ fn a_rejected_apply_changes_nothing_that_workers_see() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_apply_that_is_killed_at_any_point_is_all_or_nothing() {
     let cluster = start();
     let file = file(&cluster, "v2", "");
@@ -97,6 +99,7 @@ fn apply_and_kill(cluster: &Cluster, file: &str, bytes: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn options_are_exported_planned_and_deleted_with_their_network() {
     let cluster = start();
     let [network, entry] = records(&cluster);

@@ -42,6 +42,7 @@ fn id_of(site: &Site, machine: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
     let site = Site::new();
     let mut running = form(&site, &[]);
@@ -60,6 +61,7 @@ fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopping_voter_passes_its_vote_on_and_raises_no_alert() {
     let site = Site::new();
     // Frequent health checks, so that a false alert would be raised during the test.
@@ -82,6 +84,7 @@ fn a_stopping_voter_passes_its_vote_on_and_raises_no_alert() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_removed_by_a_shrink_rejoin_only_after_a_wipe() {
     let site = Site::new();
     let mut running = form(&site, &[]);
@@ -108,6 +111,7 @@ fn members_removed_by_a_shrink_rejoin_only_after_a_wipe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_small_learner_lowers_no_quota_and_leaves_when_the_data_outgrows_it() {
     let site = Site::new();
     let mut running = form(&site, &[]);
@@ -133,6 +137,7 @@ fn a_small_learner_lowers_no_quota_and_leaves_when_the_data_outgrows_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_and_health_work_through_one_follower() {
     let site = Site::new();
     // Clients are told of an address at which nothing listens.

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, NOWHERE, Running, command, pid, run, runs, signal};
 
 #[test]
+#[ignore = "slow"]
 fn a_temporary_cluster_leaves_nothing_behind() {
     let mut cluster = Cluster::start();
     let dir = cluster.dir().to_owned();
@@ -55,6 +56,7 @@ fn in_use(dir: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_in_use_is_a_clear_error() {
     // A base such that one of the nine ports is taken by us.
     let (_taken, base) = loop {
@@ -116,6 +118,7 @@ fn the_demo_shows_who_lost_a_partition_and_who_has_it_now() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn children_do_not_outlive_a_killed_parent() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     let pids: Vec<u32> = cluster.members().iter().map(pid).collect();

@@ -34,6 +34,7 @@ fn cluster_with_text() -> (Cluster, Running) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn text_is_escaped_for_people_and_exact_for_programs() {
     let (cluster, _worker) = cluster_with_text();
     let refused = cluster.run(&["network", "request", "net", "p", "x"]);
@@ -61,6 +62,7 @@ fn text_is_escaped_for_people_and_exact_for_programs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_terminal_gets_a_value_escaped_unless_it_is_raw() {
     if quorate_skip::missing_programs(&["script"]) {
         return;

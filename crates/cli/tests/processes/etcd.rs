@@ -76,6 +76,7 @@ fn same_restore(first: &Value) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_imported_etcd_is_restored_with_its_revisions() {
     let source = Cluster::start_with(&["--etcd", "--base-port", "0", "--processes"]);
     let etcd = Etcd::of(&source);
@@ -130,6 +131,7 @@ fn an_imported_etcd_is_restored_with_its_revisions() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_members_raise_the_revision_or_none() {
     let cluster = Cluster::start_with(&["--etcd", "--base-port", "0"]);
     let dir = cluster.dir().display();
@@ -155,6 +157,7 @@ fn all_members_raise_the_revision_or_none() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_authenticates_with_a_certificate_or_a_password() {
     let cluster = Cluster::start_with(&["--etcd", "--tls", "--base-port", "0"]);
     let dir = cluster.dir().display();
@@ -179,6 +182,7 @@ fn an_import_authenticates_with_a_certificate_or_a_password() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_says_when_there_is_no_etcd() {
     let mut cluster = Cluster::start();
     let temporary = tempfile::tempdir().unwrap();

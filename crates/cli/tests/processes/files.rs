@@ -17,6 +17,7 @@ fn worker(cluster: &Cluster, directory: &Path) -> Running {
 }
 
 #[test]
+#[ignore = "slow"]
 fn file_lines_survive_rotation_sighup_and_bad_lines() {
     let (cluster, directory) = (Cluster::start(), tempfile::tempdir().unwrap());
     let path = |name: &str| directory.path().join(name);

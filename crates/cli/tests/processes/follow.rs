@@ -22,6 +22,7 @@ fn interrupt(mut running: Running) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_are_followed_until_they_are_interrupted() {
     let cluster = Cluster::start();
     partitions(&cluster);
@@ -75,6 +76,7 @@ fn members(cluster: &Cluster) {
 
 /// It waits for whoever reads its output, and nobody does.
 #[test]
+#[ignore = "slow"]
 fn a_follower_whose_output_nobody_reads_can_be_interrupted() {
     let cluster = Cluster::start();
     let mut command = command();

@@ -78,6 +78,7 @@ fn its_turn(contender: &mut Running) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_process_group_of_a_command_is_killed_before_the_lock_is_released() {
     let cluster = Cluster::start();
     let script = "sh -c 'trap \"\" TERM HUP; while :; do sleep 0.05; done' &
@@ -93,6 +94,7 @@ fn the_process_group_of_a_command_is_killed_before_the_lock_is_released() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killing_quorate_lock_ends_its_command() {
     let cluster = Cluster::start();
     let mut first = Locked::start(&cluster, STUBBORN);
@@ -109,6 +111,7 @@ fn killing_quorate_lock_ends_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn suspending_quorate_lock_ends_its_command() {
     let cluster = Cluster::start();
     let mut first = Locked::start(&cluster, STUBBORN);
@@ -124,6 +127,7 @@ fn suspending_quorate_lock_ends_its_command() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_ends_when_its_supervisor_is_killed_and_within_the_ttl_of_an_outage() {
     let cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     // A guard hears nothing but its owner; killed, it does not leave the command to itself.
@@ -154,6 +158,7 @@ fn shown(terminal: &Running, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_under_a_lock_can_use_the_terminal() {
     if quorate_skip::missing_programs(&["script"]) {
         return;

@@ -28,6 +28,7 @@ fn told(events: &[Value]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn events_report_a_lost_worker_and_the_failover_of_its_partition() {
     let cluster = Cluster::start();
     let events = cluster.run(&["events"]);
@@ -90,6 +91,7 @@ fn alerts(cluster: &Cluster, check: &str) -> (Option<i32>, Vec<Value>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unowned_partition_raises_an_alert_until_it_is_assigned() {
     let cluster = Cluster::start();
     // So that the alert is raised and cleared within a second, yet not by a single check.

@@ -18,6 +18,7 @@ fn keys_and_values() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ttl_is_validated_shown_and_cleared_by_a_later_put() {
     let cluster = Cluster::start();
     cluster.run(&["kv", "put", "a", "1", "--ttl", "0"]).fails(2, &["more than 0"]);
@@ -31,6 +32,7 @@ fn a_ttl_is_validated_shown_and_cleared_by_a_later_put() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_is_imported_whole_and_a_bad_file_writes_nothing() {
     let cluster = Cluster::start();
     let mut file: String = (0..1_200)

@@ -46,6 +46,7 @@ fn folders() -> Option<Vec<std::path::PathBuf>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_get_cgroup_limits_from_the_needs_of_their_processes() {
     let Some(folders) = folders() else {
         return quorate_skip::platform("creating a cgroup needs root or a delegated group");

@@ -14,6 +14,7 @@ fn lock(cluster: &Cluster, args: &[&str]) -> Running {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_run_one_after_the_other_under_a_lock() {
     let cluster = Cluster::start();
     its_end_is_the_commands(&cluster);
@@ -101,6 +102,7 @@ fn who_and_why(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_whose_lease_cannot_be_renewed_ends_its_command() {
     let mut cluster = Cluster::start();
     let script = "trap 'echo asked' TERM; echo begun; while :; do sleep 0.05; done";

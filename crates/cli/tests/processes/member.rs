@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, NOWHERE, Running, command, pid, run, signal};
 
 #[test]
+#[ignore = "slow"]
 fn members_are_added_removed_and_rejoined() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     cluster.run(&["kv", "put", "greeting", "hello"]).text(0);

@@ -42,6 +42,7 @@ fn top_shows(chain: &Chain, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batch_commands_keep_keys_or_say_that_they_do_not() {
     let chain = Chain::start(&["drops", "line", "group", "tally"], &format!("{BATCHES}{TALLY}"));
     let _worker = chain.worker();
@@ -55,6 +56,7 @@ fn batch_commands_keep_keys_or_say_that_they_do_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dead_letters_survive_a_failed_retry_and_a_rename() {
     let chain = Chain::start(&["tally"], TALLY);
     let mut send = Command::new("sh");

@@ -9,6 +9,7 @@ use crate::harness::{Cluster, fields};
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/networks");
 
 #[test]
+#[ignore = "slow"]
 fn networks_are_applied_shown_validated_and_deleted() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();

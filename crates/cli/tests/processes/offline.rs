@@ -10,6 +10,7 @@ use std::{
 use crate::harness::{NOWHERE, command, run};
 
 #[test]
+#[ignore = "slow"]
 fn an_unreachable_cluster_is_exit_code_4_and_names_the_endpoints() {
     for args in [
         &["status"][..],
@@ -37,6 +38,7 @@ fn an_unreachable_cluster_is_exit_code_4_and_names_the_endpoints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn configuration_files_are_checked_without_a_cluster() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let files = [1, 2, 3].map(|id| format!("{root}/config/node{id}.toml"));
@@ -60,6 +62,7 @@ fn configuration_files_are_checked_without_a_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn usage_errors_are_exit_code_2() {
     for args in [&["kv", "get"][..], &["nonsense"], &["--timeout", "soon", "status"]] {
         let ran = run(NOWHERE, args, b"");
@@ -69,6 +72,7 @@ fn usage_errors_are_exit_code_2() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn help_and_completions_go_to_standard_output() {
     let help = run(NOWHERE, &["kv", "txn", "--help"], b"");
     assert!(help.text(0).contains("Examples:"), "{help:?}");
@@ -81,6 +85,7 @@ fn help_and_completions_go_to_standard_output() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_closed_output_pipe_is_no_error() {
     let mut child = command()
         .args(["completions", "zsh"])

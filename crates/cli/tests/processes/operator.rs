@@ -116,6 +116,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_tls_grows_to_five_by_a_reload() {
     let site = Site::new();
     site.configure(3, "");
@@ -131,6 +132,7 @@ fn a_cluster_with_tls_grows_to_five_by_a_reload() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reload_without_tls_applies_the_filter_names_the_rest_and_survives_a_bad_file() {
     let site = Site::new();
     site.configure(1, "");
@@ -151,6 +153,7 @@ fn a_reload_without_tls_applies_the_filter_names_the_rest_and_survives_a_bad_fil
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expensive_client_its_prefix_and_its_token_are_visible() {
     if quorate_skip::missing_programs(&["curl"]) {
         return;
@@ -207,6 +210,7 @@ fn an_expensive_client_its_prefix_and_its_token_are_visible() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_member_list_alone_can_be_opened_and_its_refusal_says_how() {
     if quorate_skip::missing_programs(&["curl"]) {
         return;

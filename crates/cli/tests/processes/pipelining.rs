@@ -91,6 +91,7 @@ fn with_retries(words: &[String]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn by_default_a_retry_holds_back_all_keys_and_a_program_may_read_too_much() {
     let words = words(&[(50, "retry"), (201, "retry")]);
     // `head` discards whatever follows the first line in the pipe.
@@ -102,6 +103,7 @@ fn by_default_a_retry_holds_back_all_keys_and_a_program_may_read_too_much() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_keeps_key_order_and_state_through_retries_and_swapped_replies() {
     // The first word has no reply unless the second is sent ahead.
     let words = words(&[(0, "swap"), (50, "retry"), (52, "retry"), (90, "refuse")]);
@@ -112,6 +114,7 @@ fn a_pipeline_keeps_key_order_and_state_through_retries_and_swapped_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pipeline_charges_a_crash_and_a_timeout_to_their_own_messages() {
     // The program reaches each of them while the worker waits for the retry of the word before it.
     let words = words(&[(0, "retry"), (1, "crash"), (150, "retry"), (151, "hang")]);

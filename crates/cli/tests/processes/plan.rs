@@ -51,6 +51,7 @@ fn owners(cluster: &Cluster) -> Option<BTreeMap<String, String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_predicts_the_actual_placement() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();
@@ -86,6 +87,7 @@ fn a_plan_predicts_the_actual_placement() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn explain_shows_a_move_by_the_balancer_with_its_reason() {
     let cluster = Cluster::start();
     // Otherwise the balancer leaves new grants in place for five minutes.

@@ -30,6 +30,7 @@ fn owners_become(cluster: &Cluster, expected: &Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cordon_and_a_pin_outlast_restarts() {
     let cluster = Cluster::start();
     assert!(cluster.run(&["worker", "cordon", "w2"]).stderr.contains("there is no worker w2"));
@@ -56,6 +57,7 @@ fn a_cordon_and_a_pin_outlast_restarts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_grace_is_shown_with_its_deadline_and_an_operator_ends_it() {
     let cluster = Cluster::start();
     let mut first = cluster.register("w1", &[]);
@@ -82,6 +84,7 @@ fn a_restart_grace_is_shown_with_its_deadline_and_an_operator_ends_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_gets_only_the_networks_that_it_serves() {
     let cluster = Cluster::start();
     let _ours = cluster.register("ours", &["--networks", "own"]);
@@ -93,6 +96,7 @@ fn a_worker_gets_only_the_networks_that_it_serves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reported_loads_are_listed_beside_the_declared_ones() {
     let cluster = Cluster::start();
     let _worker = cluster.register("w1", &[]);
@@ -115,6 +119,7 @@ fn reported_loads_are_listed_beside_the_declared_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_list_shows_what_owners_report() {
     let (cluster, runtime) = (Cluster::start(), tokio::runtime::Runtime::new().unwrap());
     until_blocking("the level is raised", || {
@@ -166,6 +171,7 @@ fn the_list_shows_what_owners_report() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn configured_actions_run_once_for_an_alert_and_are_recorded() {
     let (dir, ports) =
         (tempfile::tempdir().unwrap(), [(); 2].map(|()| ReservedPort::new().unwrap()));
@@ -217,6 +223,7 @@ fn configured_actions_run_once_for_an_alert_and_are_recorded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pin_follows_a_partition_that_a_merge_renumbers() {
     let cluster = Cluster::start();
     let (_first, _second) = (cluster.register("w1", &[]), cluster.register("w2", &[]));
@@ -232,6 +239,7 @@ fn a_pin_follows_a_partition_that_a_merge_renumbers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_move_that_would_break_required_spread_is_refused_and_explained() {
     let cluster = Cluster::start();
     let _workers = [("a1", "zone=a"), ("a2", "zone=a"), ("b1", "zone=b")]

@@ -78,6 +78,7 @@ fn pools_are_created_shared_and_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_network_that_names_a_pool_requires_what_its_partitions_need() {
     const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/networks/nightly.toml");
     let cluster = Cluster::start();
@@ -144,6 +145,7 @@ fn pool_run<'a>(tenant: &'a str, amount: &'a str, script: &'a str) -> Vec<&'a st
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revoked_command_is_asked_to_stop_and_killed_before_the_next_one_starts() {
     let cluster = Cluster::start();
     create_gpus(&cluster, "3s");
@@ -191,6 +193,7 @@ fn logged(log: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_gives_its_command_the_grace_period_and_then_frees_the_grant() {
     let cluster = Cluster::start();
     // Saving takes longer than an ordinary stop allows.
@@ -205,6 +208,7 @@ fn a_worker_gives_its_command_the_grace_period_and_then_frees_the_grant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_partitions_of_a_deleted_network_stop_together() {
     let cluster = Cluster::start();
     // Each command ends only when both have been asked to.

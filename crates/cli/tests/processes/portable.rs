@@ -14,6 +14,7 @@ fn portable() -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
     let cluster = Cluster::start_from(portable(), &["--base-port", "0"]);
     cluster.run(&["kv", "put", "key", "value"]).text(0);

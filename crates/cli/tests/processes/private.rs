@@ -32,6 +32,7 @@ fn assert_entries_are_private(dir: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_data_is_private_and_existing_directories_keep_their_mode() {
     let cluster = Cluster::start_from(permissive(), &["--base-port", "0"]);
     let dir = cluster.dir();

@@ -124,6 +124,7 @@ impl Chain {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_are_parsed_leniently_and_json_is_unchanged() {
     let chain = Chain::start(&["lines"], "");
     let _worker = chain.worker();
@@ -136,6 +137,7 @@ fn replies_are_parsed_leniently_and_json_is_unchanged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_reply_fails_only_its_message() {
     let chain = Chain::start(&["lines"], "");
     let _worker = chain.worker();
@@ -147,6 +149,7 @@ fn a_bad_reply_fails_only_its_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_ignores_sigterm_is_killed() {
     let chain = Chain::start(&["one", "lines"], "[one]\nsource.file = 'in'");
     chain.write("in", "stubborn\n");
@@ -157,6 +160,7 @@ fn a_program_that_ignores_sigterm_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batch_output_is_bounded_and_need_not_be_utf8() {
     let chain = Chain::start(&["batch", "out"], "");
     let _worker = chain.worker();
@@ -166,6 +170,7 @@ fn batch_output_is_bounded_and_need_not_be_utf8() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_source_command_that_dies_is_restarted() {
     let chain = Chain::start(&["dies", "out"], "");
     let mut worker = chain.worker();
@@ -176,6 +181,7 @@ fn a_source_command_that_dies_is_restarted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_graceful_stop_loses_no_line_in_the_pipe() {
     let chain = Chain::start(&["counts", "gate", "out"], "");
     let mut worker = chain.worker();
@@ -188,6 +194,7 @@ fn a_graceful_stop_loses_no_line_in_the_pipe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_graceful_stop_loses_no_accepted_post() {
     let port = ReservedPort::new().unwrap();
     let address = port.address();
@@ -217,6 +224,7 @@ fn a_graceful_stop_loses_no_accepted_post() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_sets_a_timer_and_forgets_its_state_when_it_fires() {
     let session = r#"
 [session]

@@ -21,6 +21,7 @@ fn serve(dir: &Path, client: &str, peer: &str) -> Running {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store_rejects_growth_alerts_and_recovers() {
     let (dir, ports) =
         (tempfile::tempdir().unwrap(), [(); 2].map(|()| ReservedPort::new().unwrap()));

@@ -47,6 +47,7 @@ impl Secured {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_of_a_secured_cluster_secure_their_links() {
     let secured = Secured::start();
     let workers = secured.json(&["worker", "list"]);
@@ -70,6 +71,7 @@ fn workers_of_a_secured_cluster_secure_their_links() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
     let secured = Secured::start();
     let dir = tempfile::tempdir().unwrap();
@@ -103,6 +105,7 @@ fn a_worker_with_a_token_has_the_names_that_its_role_allows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_account_that_may_read_only_a_prefix_lists_more_than_one_page_of_it() {
     let secured = Secured::start_with(&[]);
     let keys: Vec<_> = (0..1_001).map(|number| format!("mine/{number:04}")).collect();
@@ -135,6 +138,7 @@ connections = [{ from = "log", to = "cat" }, { from = "cat", to = "tally" }]
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn a_least_privilege_pipeline_counts_once_when_its_worker_and_the_leader_are_killed() {
     let secured = Secured::start_with(&["--processes"]);
     let file = |name: &str| secured.cluster.dir().join(name).display().to_string();

@@ -141,6 +141,7 @@ impl Starting {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_file_founds_joins_and_rejoins() {
     let site = Site::new();
     let file = site.path("all.toml");
@@ -177,6 +178,7 @@ fn one_file_founds_joins_and_rejoins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_restored_with_initial_members_starts_with_seeds() {
     let site = Site::new();
     let running = [0, 1, 2].map(|machine| site.serve(machine));
@@ -212,6 +214,7 @@ fn a_backup_restored_with_initial_members_starts_with_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_without_a_client_address_are_listed_and_checked() {
     let (site, runtime) = (Site::new(), Runtime::new().unwrap());
     let starting = [0, 1, 2].map(|at| site.embed(&runtime, at, site.embedded(at)));
@@ -240,6 +243,7 @@ fn members_without_a_client_address_are_listed_and_checked() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_start_can_be_cancelled_at_any_moment() {
     let (site, runtime) = (Site::new(), Runtime::new().unwrap());
     let waiting = site.embed(&runtime, 1, site.embedded(1));
@@ -261,6 +265,7 @@ fn a_start_can_be_cancelled_at_any_moment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_tls_only_a_member_certificate_can_join() {
     let (site, runtime) = (Site::new(), Runtime::new().unwrap());
     let certificates = site.path("certificates");

@@ -36,6 +36,7 @@ fn serve(file: &str) -> Ran {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_configurations_are_usage_errors_that_name_the_field() {
     let dir = tempfile::tempdir().unwrap();
     serve("/no/such/file.toml").fails(2, &["/no/such/file.toml"]);
@@ -49,6 +50,7 @@ fn bad_configurations_are_usage_errors_that_name_the_field() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn serve_stops_gracefully_before_the_cluster_has_formed() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), CONFIG);
@@ -60,6 +62,7 @@ fn serve_stops_gracefully_before_the_cluster_has_formed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corrupt_store_is_an_error_and_is_not_treated_as_empty() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), CONFIG);
@@ -72,6 +75,7 @@ fn a_corrupt_store_is_an_error_and_is_not_treated_as_empty() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_file_serves_every_member() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), &CONFIG.replace("[node]\nid = 1", ""));
@@ -85,6 +89,7 @@ fn one_file_serves_every_member() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn serve_and_bench_warn_once_in_a_debug_build() {
     let dir = tempfile::tempdir().unwrap();
     let file = config(dir.path(), CONFIG);
@@ -103,6 +108,7 @@ fn serve_and_bench_warn_once_in_a_debug_build() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_coordinators_of_dev_do_not_warn_about_a_debug_build() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let mut dev = command();

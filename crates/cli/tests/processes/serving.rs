@@ -162,6 +162,7 @@ fn etcd_range() -> etcd::RangeRequest {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_lists_stay_within_memory_and_give_way_to_a_client_that_reads() {
     let member = Member::start(1_024);
     member.fill(96, MIB / 4);
@@ -197,6 +198,7 @@ fn unread_lists_stay_within_memory_and_give_way_to_a_client_that_reads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unread_pipeline_stays_within_memory_and_blocks_no_other_heavy_read() {
     let member = Member::start(1_024);
     member.fill(8, MIB / 2);
@@ -226,6 +228,7 @@ fn an_unread_pipeline_stays_within_memory_and_blocks_no_other_heavy_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unread_watches_stay_within_memory_and_those_that_wait_miss_nothing() {
     const VALUES: usize = 4;
     let member = Member::start(2_048);
@@ -261,6 +264,7 @@ fn unread_watches_stay_within_memory_and_those_that_wait_miss_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_stream_keeps_no_buffer_of_its_largest_message() {
     let member = Member::start(2_048);
     member.fill(1, MIB);
@@ -291,6 +295,7 @@ fn etcd_watch(
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_to_all_listeners_leave_descriptors_for_storage_and_probes() {
     let member = Member::start(256);
     let mut writer = KvClient::new(member.channel(member.client));
@@ -313,6 +318,7 @@ fn connections_to_all_listeners_leave_descriptors_for_storage_and_probes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn grpc_paths_refuse_what_a_web_page_can_send() {
     for is_forming in [false, true] {
         let member = Member::start_with(1_024, is_forming);

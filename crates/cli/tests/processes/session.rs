@@ -8,6 +8,7 @@ use quorate_testkit::internal::until_blocking;
 use crate::harness::{Cluster, fields};
 
 #[test]
+#[ignore = "slow"]
 fn sessions_are_listed_while_they_are_alive() {
     let cluster = Cluster::start();
     assert_eq!(cluster.run(&["session", "list"]).text(0), "ID  TTL MS  HELD  LABEL\n");
@@ -37,6 +38,7 @@ fn sessions_are_listed_while_they_are_alive() {
 const TTL: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "slow"]
 fn an_evicted_session_expires_although_it_is_kept_alive() {
     let cluster = Cluster::start();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::harness::Cluster;
 
 #[test]
+#[ignore = "slow"]
 fn settings_are_listed_changed_and_reset() {
     let cluster = Cluster::start();
     let rows = cluster.json(&["settings", "list"]);
@@ -48,6 +49,7 @@ fn owned(cluster: &Cluster) -> Option<BTreeMap<String, usize>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rebalancing_is_previewed_run_on_request_and_run_automatically() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();

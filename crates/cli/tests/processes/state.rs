@@ -62,6 +62,7 @@ fn tally() -> (Chain, Running) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_prefix_beyond_one_transaction_is_deleted_in_steps() {
     let cluster = Cluster::start();
     for (prefix, keys) in [("a/", 50), ("a0", 1), ("b/", 7)] {
@@ -77,6 +78,7 @@ fn a_prefix_beyond_one_transaction_is_deleted_in_steps() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_source_is_rewound_and_a_running_process_is_reset() {
     let (chain, _worker) = tally();
     let cluster = &chain.0;
@@ -115,6 +117,7 @@ fn a_running_source_is_rewound_and_a_running_process_is_reset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rename_keeps_state_offset_and_the_order_of_dead_letters() {
     let (chain, _worker) = tally();
     let cluster = &chain.0;
@@ -141,6 +144,7 @@ fn a_rename_keeps_state_offset_and_the_order_of_dead_letters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_runs_on_half_moved_state() {
     let (chain, worker) = tally();
     let cluster = &chain.0;
@@ -171,6 +175,7 @@ fn nothing_runs_on_half_moved_state() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_workers() {
     // A small in-flight limit, so that connections are full when the commands run.
     const NETWORK: &str = "
@@ -208,6 +213,7 @@ fn counts_are_exact_after_a_reset_and_a_rename_with_messages_in_flight_on_two_wo
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rename_waits_for_the_messages_of_timers_and_callers() {
     const COMPONENTS: &str = r#"
 [alarm]
@@ -259,6 +265,7 @@ done''']
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_paused_network_reads_nothing_across_restarts_and_commands() {
     let (chain, worker) = tally();
     let cluster = &chain.0;

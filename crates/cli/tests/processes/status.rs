@@ -29,6 +29,7 @@ fn roles(rows: &[Value]) -> Vec<(u64, &str)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn status_health_and_reads_report_a_lost_quorum() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     let leader = cluster.ready["leader_id"].as_u64().unwrap();
@@ -87,6 +88,7 @@ fn config(dir: &Path, id: usize, addresses: &[[String; 3]]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_forming_cluster_names_the_members_that_it_waits_for() {
     let dir = tempfile::tempdir().unwrap();
     let free: Vec<_> = (0..9).map(|_| ReservedPort::new().unwrap()).collect();

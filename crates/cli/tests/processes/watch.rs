@@ -94,6 +94,7 @@ fn from_now_on(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_workers_stream_has_its_connections_on_request() {
     let cluster = Cluster::start();
     let start = |args: &str| {

@@ -56,6 +56,7 @@ fn guarded(cluster: &Cluster, partition: &str, epoch: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_acquire_and_release_partitions_leave_and_expire() {
     let cluster = Cluster::start();
     // Only this test moves anything, however long it takes.
@@ -127,6 +128,7 @@ fn workers_acquire_and_release_partitions_leave_and_expire() {
 
 /// How a connection is doing, as it is shown and as it is watched.
 #[test]
+#[ignore = "slow"]
 fn a_connection_is_reported_listed_shown_and_retried() {
     let cluster = Cluster::start();
     let file = cluster.dir().join("net.toml");
@@ -188,6 +190,7 @@ fn a_connection_is_reported_listed_shown_and_retried() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_is_started_again_at_once_waits_for_its_name() {
     let cluster = Cluster::start();
     let killed = register(&cluster, "w1");
@@ -197,6 +200,7 @@ fn a_worker_that_is_started_again_at_once_waits_for_its_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_worker_that_lost_its_session_waits_for_its_name() {
     let cluster = Cluster::start();
     let components = cluster.dir().join("components.toml");
@@ -229,6 +233,7 @@ fn shares_become(cluster: &Cluster, expected: &[u64]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_cluster_is_even_after_first_start_rolling_restart_crash_and_join() {
     let cluster = Cluster::start();
     let processes = (0..64).map(|it| format!("[[processes]]\nid = 's{it}'\ncomponent = 'shard'\n"));

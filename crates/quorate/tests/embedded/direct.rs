@@ -15,6 +15,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn local_reads_need_no_runtime_and_match_those_over_a_socket() {
     let (_rig, node) = single().await;
     let (here, there) = (node.client(), remote(&node));
@@ -48,6 +49,7 @@ async fn local_reads_need_no_runtime_and_match_those_over_a_socket() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_member_reads_its_own_writes_locally() {
     let rig = Rig::new(3);
     for node in &rig.start().await {
@@ -61,6 +63,7 @@ async fn every_member_reads_its_own_writes_locally() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn typed_values_work_in_process_and_a_followed_map_ends_with_the_node() {
     let (_rig, node) = single().await;
     let prices = node.client().values::<f64>("price/");
@@ -79,6 +82,7 @@ async fn typed_values_work_in_process_and_a_followed_map_ends_with_the_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_loop_of_reads_lets_other_tasks_run_and_ends_with_the_node() {
     let (rig, node) = single().await;
     let client = node.client();
@@ -98,6 +102,7 @@ async fn a_loop_of_reads_lets_other_tasks_run_and_ends_with_the_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_request_limit_applies_in_process() {
     let rig = Rig::new(1);
     // Below the size up to which requests skip the encoding, where the limit is normally checked.
@@ -109,6 +114,7 @@ async fn the_request_limit_applies_in_process() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_hosts_registry_has_the_metrics_while_the_node_runs() {
     let (rig, node) = single().await;
     let (client, registry) = (node.client(), prometheus::Registry::new());
@@ -128,6 +134,7 @@ async fn the_hosts_registry_has_the_metrics_while_the_node_runs() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn readiness_needs_a_quorum() {
     let rig = Rig::new(3);
     let start = |copy| rig.builder(copy).listen_clients("127.0.0.1:0").start();

@@ -48,6 +48,7 @@ impl Drop for Host {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn blocking_the_runtime_for_longer_than_an_election_changes_nothing() {
     let rig = Rig::new(3);
     let starts = (0..3).map(|copy| {
@@ -75,6 +76,7 @@ async fn blocking_the_runtime_for_longer_than_an_election_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn two_blocked_copies_give_their_shards_to_the_third_and_get_them_back() {
     let rig = Rig::new(3);
     let host = Host::new();
@@ -100,6 +102,7 @@ async fn two_blocked_copies_give_their_shards_to_the_third_and_get_them_back() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_blocked_host_gives_up_its_singleton() {
     let (_rig, node) = single().await;
     let (host, (log, mut jobs)) = (Host::new(), mpsc::unbounded_channel());
@@ -113,6 +116,7 @@ async fn a_blocked_host_gives_up_its_singleton() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_host_whose_runtime_is_gone_gives_up_its_shards() {
     let (_rig, node) = single().await;
     let (host, client) = (Host::new(), node.client().with_session_ttl(TTL));

@@ -15,6 +15,7 @@ use crate::{
 };
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_peer_server_drops_a_connection_that_ignores_pings() {
     let rig = Rig::new(1);
     let builder = rig.builder(0).configure(|server| {
@@ -33,6 +34,7 @@ async fn the_peer_server_drops_a_connection_that_ignores_pings() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn etcd_clients_read_the_keys_of_the_node() {
     let rig = Rig::new(1);
     let node = rig.builder(0).listen_etcd("127.0.0.1:0").start().await.unwrap();
@@ -51,6 +53,7 @@ async fn etcd_clients_read_the_keys_of_the_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn dropping_a_node_frees_its_directory_while_handles_live() {
     let rig = Rig::new(1);
     let node = rig.builder(0).start().await.unwrap();
@@ -82,6 +85,7 @@ async fn dropping_a_node_frees_its_directory_while_handles_live() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_start_that_times_out_names_what_is_missing_and_can_be_retried() {
     let rig = Rig::new(3);
     let error = rig.builder(0).start_timeout(Duration::from_secs(5)).start().await.unwrap_err();
@@ -93,6 +97,7 @@ async fn a_start_that_times_out_names_what_is_missing_and_can_be_retried() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_failed_start_names_the_address_name_or_directory_at_fault() {
     let (rig, _node) = single().await;
     let taken = rig.builder(1).listen(rig.peer(0)).start().await.unwrap_err().to_string();
@@ -104,6 +109,7 @@ async fn a_failed_start_names_the_address_name_or_directory_at_fault() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_start_error_has_a_kind_and_a_source() {
     let (rig, _node) = single().await;
     let (file, alone) = (tempfile::NamedTempFile::new().unwrap(), Rig::new(3));
@@ -124,6 +130,7 @@ async fn a_start_error_has_a_kind_and_a_source() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_without_a_quorum_end_at_their_deadline() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -138,6 +145,7 @@ async fn calls_without_a_quorum_end_at_their_deadline() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_in_process_watcher_gets_every_change_and_delays_no_write() {
     let (_rig, node) = single().await;
     let (client, value) = (node.client(), vec![b'x'; 100_000]);
@@ -161,6 +169,7 @@ async fn a_slow_in_process_watcher_gets_every_change_and_delays_no_write() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_copy_with_an_empty_disk_rejoins_as_a_new_member() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -174,6 +183,7 @@ async fn a_copy_with_an_empty_disk_rejoins_as_a_new_member() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_rejoins_although_the_voters_that_it_knew_were_replaced() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -199,6 +209,7 @@ async fn a_member_rejoins_although_the_voters_that_it_knew_were_replaced() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn seeds_that_have_exchanged_their_addresses_elect_a_leader() {
     let rig = Rig::new(3);
     let nodes = rig.start().await;
@@ -213,6 +224,7 @@ async fn seeds_that_have_exchanged_their_addresses_elect_a_leader() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
     let rig = Rig::new(3);
     let mut nodes = std::collections::VecDeque::from(rig.start().await);

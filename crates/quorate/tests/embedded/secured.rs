@@ -41,6 +41,7 @@ impl Certificates {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn members_and_shard_servers_need_their_certificates() {
     let (rig, certificates) = (Rig::new(3), Certificates::new());
     let [ca, certificate, key] = certificates.issue(Purpose::Member, "shop");

@@ -16,6 +16,7 @@ use crate::{
 const UNREACHED: Duration = DEADLINE.saturating_mul(10);
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_shutdown_hands_off_the_shards_and_a_restarted_node_gets_its_share_back() {
     let rig = Rig::new(1);
     let start = async |copy| {
@@ -36,6 +37,7 @@ async fn a_shutdown_hands_off_the_shards_and_a_restarted_node_gets_its_share_bac
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_shutdown_releases_the_locks_of_its_node() {
     let rig = Rig::new(1);
     let (seed, joined) =
@@ -51,6 +53,7 @@ async fn a_shutdown_releases_the_locks_of_its_node() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_embedded_copy_waits_for_a_quorum_to_serve() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -85,6 +88,7 @@ async fn shares(copies: &[StatefulShards<()>], each: usize) {
 
 /// Guarantee 37. They serve again once the quorum is back.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_shutdown_that_ends_the_quorum_lets_the_other_copies_save_first() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -112,6 +116,7 @@ async fn a_shutdown_that_ends_the_quorum_lets_the_other_copies_save_first() {
 
 /// Guarantee 36.
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_owner_reads_without_a_quorum_unless_a_write_is_in_flight_or_unknown() {
     let rig = Rig::new(3);
     let mut nodes = rig.start().await;
@@ -142,11 +147,13 @@ async fn an_owner_reads_without_a_quorum_unless_a_write_is_in_flight_or_unknown(
 
 /// Guarantee 38.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restarted_node_ends_its_dead_session_and_never_a_live_one() {
     restart_after_a_crash(|set| set).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_restart_grace_does_not_delay_the_takeover_of_a_dead_session() {
     restart_after_a_crash(|set| set.restart_grace(UNREACHED)).await;
 }

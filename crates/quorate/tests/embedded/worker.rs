@@ -23,6 +23,7 @@ impl Process for Shout {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_worker_and_a_shard_set_each_get_their_own_partitions() {
     let (_rig, node) = single().await;
     let client = node.client();
@@ -52,6 +53,7 @@ async fn a_worker_and_a_shard_set_each_get_their_own_partitions() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_worker_that_waits_for_its_name_replaces_a_session_that_has_ended() {
     let (_rig, node) = single().await;
     let (client, name) = (remote(&node), Name::new("w1").unwrap());

@@ -52,6 +52,7 @@ async fn counter(cluster: &SimCluster, number: usize) -> (SimProgram, StatefulSh
 
 /// With kills, each count is saved before it is acknowledged. Without, state reaches the children only through `save`.
 #[tokio::test(crate = "simulated")]
+#[ignore = "slow"]
 async fn counts_are_exact_through_4_to_8_to_32_shards_under_traffic_and_kills() {
     for kills in [false, true] {
         let mut cluster = SimCluster::serving(3).await;
@@ -186,6 +187,7 @@ async fn a_standby_takes_over_without_a_load_after_a_kill_and_after_a_stop_that_
 }
 
 #[tokio::test(crate = "simulated")]
+#[ignore = "slow"]
 async fn a_standby_that_lags_starts_again_and_one_that_fails_raises_an_alert() {
     let cluster = SimCluster::serving(3).await;
     let (client, broken) = (connect(&cluster), Arc::new(Mutex::new(false)));

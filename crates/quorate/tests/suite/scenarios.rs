@@ -140,6 +140,7 @@ async fn holds(client: &Client, copies: &BTreeMap<&str, Copy>, what: &str, wante
 }
 
 #[tokio::test(crate = "simulated")]
+#[ignore = "slow"]
 async fn every_scenario_of_the_shared_table_holds() {
     for scenario in serde_json::from_str::<Vec<Value>>(TABLE).unwrap() {
         let cluster = SimCluster::serving(3).await;

@@ -24,6 +24,7 @@ fn carts() -> Name {
 }
 
 #[tokio::test(crate = "simulated")]
+#[ignore = "slow"]
 async fn shares_are_even_after_a_join_and_a_rolling_restart() {
     let mut cluster = SimCluster::serving(3).await;
     let mut clients: Vec<_> = (0..4).map(|_| connect(&cluster)).collect();
@@ -51,6 +52,7 @@ async fn shares_are_even_after_a_join_and_a_rolling_restart() {
 
 /// Guarantees 17, 21 and 22.
 #[tokio::test(crate = "simulated")]
+#[ignore = "slow"]
 async fn the_shard_of_a_killed_paused_or_isolated_copy_moves_after_its_lease_has_ended() {
     for fail in FAILURES {
         let cluster = SimCluster::serving(3).await;

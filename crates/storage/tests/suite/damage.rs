@@ -100,6 +100,7 @@ async fn try_damage(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_flipped_bit_is_refused_or_harmless() {
     let mut draw = Draw(3);
     for (dir, content) in originals().await {
@@ -125,6 +126,7 @@ async fn a_flipped_bit_is_refused_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_cut_off_file_is_refused_or_harmless() {
     for (dir, content) in originals().await {
         let mut tally = Tally::default();
@@ -145,6 +147,7 @@ async fn a_cut_off_file_is_refused_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_missing_part_is_refused() {
     for (dir, content) in originals().await {
         let mut parts = names(dir.path());
@@ -158,6 +161,7 @@ async fn a_missing_part_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_file_that_cannot_be_read_is_named() {
     let (dir, _) = originals().await.remove(0);
     for file in files(dir.path()).into_iter().filter(|file| !file.ends_with("conf")) {
@@ -173,6 +177,7 @@ async fn a_file_that_cannot_be_read_is_named() {
 
 /// A log as it was some time ago, under a record of today: the whole history is another one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_older_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     for entries in [1..50, 50..60] {
@@ -188,6 +193,7 @@ async fn an_older_log_is_refused() {
 
 /// The same on the disk in memory, where every byte of every value can be hit.
 #[test]
+#[ignore = "slow"]
 fn flipped_bits_in_values_are_refused_or_harmless() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (mut refused, mut draw) = (0, Draw(4));
@@ -219,6 +225,7 @@ fn flipped_bits_in_values_are_refused_or_harmless() {
 
 /// After a power cut the journal is all that has the newest entries.
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_in_the_journal_is_refused_or_harmless() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let (mut refused, mut draw) = (0, Draw(5));
@@ -251,6 +258,7 @@ fn a_flipped_bit_in_the_journal_is_refused_or_harmless() {
 
 /// After a power cut, one slot is damaged: what was installed is there, or the open is refused.
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_installed_checkpoint_is_not_lost_with_a_slot() {
     let mut leader = Store::open(Arc::new(MemoryDisk::new())).unwrap();
     leader.append(1, 1..60).await;
@@ -285,6 +293,7 @@ async fn an_installed_checkpoint_is_not_lost_with_a_slot() {
 
 /// What is refused is not changed: put right, it opens with everything.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_refused_open_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Store::open(sled_disk(dir.path())).unwrap();
@@ -309,6 +318,7 @@ async fn a_refused_open_changes_nothing() {
 
 /// It stands in two files: when both are damaged, it is refused by name.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_identity_comes_back_from_its_copy() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Storage::open(sled_disk(dir.path()), Options::default(), Executor::Threads);

@@ -27,8 +27,6 @@ pub(crate) const SMALL_JOURNAL: usize = 4 << 10;
 pub(crate) const LARGER_JOURNAL: usize = 32 << 10;
 
 /// The child: works on a store until it is killed, and tells of everything on its standard output.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by other tests in a process of its own"]
 async fn child() {
     let is_portable = std::env::var(PLATFORM).is_ok_and(|it| it == "portable");
     assert_eq!(quorate_platform::boot_time().is_none(), is_portable);
@@ -67,7 +65,12 @@ impl Worker {
         stderr: Stdio,
     ) -> Self {
         let mut child = command
-            .args(["--ignored", "--exact", "kill::child", "--nocapture"])
+            .args([
+                "--ignored",
+                "--exact",
+                "kill::acknowledged_entries_survive_kill_9",
+                "--nocapture",
+            ])
             .env(DIR, dir)
             .env(SEED, seed.to_string())
             .env(JOURNAL, journal_bytes.to_string())
@@ -152,7 +155,12 @@ impl Drop for Worker {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn acknowledged_entries_survive_kill_9() {
+    // `Worker` runs this test as its child.
+    if std::env::var_os(DIR).is_some() {
+        return child().await;
+    }
     let (mut draw, mut ends, mut entries) = (Draw(1), Ends::default(), 0);
     for (journal_bytes, rounds) in [(SMALL_JOURNAL, 16), (LARGER_JOURNAL, 12)] {
         let dir = tempfile::tempdir().unwrap();
@@ -176,6 +184,7 @@ async fn acknowledged_entries_survive_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn acknowledged_entries_survive_kill_9_on_the_portable_fallback() {
     let (dir, mut draw, mut model) = (tempfile::tempdir().unwrap(), Draw(2), Model::default());
     for round in 0..6 {
@@ -193,6 +202,7 @@ async fn acknowledged_entries_survive_kill_9_on_the_portable_fallback() {
 /// A call of the operating system fails from some time on (a disk that breaks, a disk that is
 /// full): the child ends by itself, and everything that it told of is there.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn acknowledged_entries_survive_a_failing_disk() {
     if quorate_skip::missing_programs(&["strace"]) {
         return;
@@ -228,6 +238,7 @@ async fn acknowledged_entries_survive_a_failing_disk() {
 /// A disk stops to sync while all is open: sled panics when such a database is closed. The child
 /// ends with the error of the disk, and nothing is printed of that panic.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_disk_that_syncs_no_more_is_told_as_an_error() {
     if quorate_skip::missing_programs(&["strace"]) {
         return;

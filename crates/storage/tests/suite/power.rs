@@ -139,8 +139,8 @@ async fn migrating(data: &Path, draw: &mut Draw, model: &mut Model) -> Worker {
 
 /// Runs in a mount namespace of its own: whoever copied the mounts of this one would keep the file
 /// system that was shut down alive, and mounting it again would give the same dead one.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "run by the other test in a mount namespace of its own"]
+#[tokio::main]
+#[expect(clippy::print_stdout, reason = "the parent reads the result")]
 async fn cuts() {
     let cuts: u64 = std::env::var(CUTS).unwrap().parse().unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -189,7 +189,12 @@ async fn cuts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_entries_survive_power_cuts_of_a_file_system() {
+    const INSIDE: &str = "QUORATE_POWER_CUTS_INSIDE";
+    if std::env::var_os(INSIDE).is_some() {
+        return cuts();
+    }
     if quorate_skip::missing_programs(&["unshare", "mount", "mkfs.ext4", "python3"]) {
         return;
     }
@@ -197,8 +202,14 @@ fn acknowledged_entries_survive_power_cuts_of_a_file_system() {
     let output = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .arg(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "power::cuts", "--nocapture"])
+        .args([
+            "--ignored",
+            "--exact",
+            "power::acknowledged_entries_survive_power_cuts_of_a_file_system",
+            "--nocapture",
+        ])
         .env(CUTS, cuts)
+        .env(INSIDE, "1")
         .stdin(Stdio::null())
         .output()
         .unwrap();

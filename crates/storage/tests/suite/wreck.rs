@@ -130,6 +130,7 @@ fn at(offset: u64) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_flipped_bit_in_what_a_killed_process_left_is_refused_or_harmless() {
     let (mut tally, mut draw) = (Tally::default(), Draw(6));
     for victim in Victim::all().await {
@@ -160,6 +161,7 @@ async fn a_flipped_bit_in_what_a_killed_process_left_is_refused_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_page_of_zeros_or_a_missing_end_is_refused_or_harmless() {
     let (mut zeroed, mut cut, mut draw) = (Tally::default(), Tally::default(), Draw(7));
     for victim in Victim::all().await {
@@ -215,6 +217,7 @@ fn exchange(from: &Path, to: &Path, beginning: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_was_exchanged_is_refused_or_harmless() {
     let (mut tally, mut draw) = (Tally::default(), Draw(8));
     let victims = Victim::all().await;

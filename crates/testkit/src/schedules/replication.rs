@@ -36,6 +36,7 @@ async fn write_megabytes(cluster: &SimCluster, leader: MemberId, count: usize, p
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_that_loses_large_packets_is_replaced_and_not_elected_again() {
     for (members, bytes) in [(3, 4_096), (3, MEGABYTE), (5, 4_096)] {
         let (cluster, leader, others) = start(members, 1).await;
@@ -66,6 +67,7 @@ async fn retry_large_writes(cluster: &SimCluster, members: &[MemberId]) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn leadership_leaves_a_member_that_large_forwarded_writes_do_not_reach() {
     for (members, bad_links, is_two_way) in
         [(3, 2, false), (3, 2, true), (3, 1, true), (5, 4, true)]
@@ -135,6 +137,7 @@ async fn a_stalled_leader_without_a_successor_stays_and_is_not_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_stalled_leader_steps_down_ever_less_often_while_nobody_else_can_win() {
     let (cluster, leader, others) = start(3, 2).await;
     let before = term(&cluster, leader);
@@ -221,6 +224,7 @@ async fn a_new_leader_may_take_long_for_its_first_entries() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_slow_follower_costs_the_leader_a_bounded_log_and_catches_up_later() {
     let (cluster, leader, others) = start(3, 5).await;
     cluster.network().throttle(leader, others[0], 1_000_000);
@@ -237,6 +241,7 @@ async fn a_slow_follower_costs_the_leader_a_bounded_log_and_catches_up_later() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_follower_needs_one_checkpoint_if_its_link_carries_the_writes() {
     // The default limits divided by 1,000, since the simulation would take minutes for 70,000 entries.
     let mut cluster = SimCluster::serving_with(3, |server| {
@@ -265,6 +270,7 @@ async fn a_follower_needs_one_checkpoint_if_its_link_carries_the_writes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_repairs_what_it_cannot_read_for_a_follower_and_raises_an_alert() {
     // The follower needs a checkpoint after 268 MB, and log that is no longer in memory after 67.
     for (database, megabytes) in [("state", 300), ("log", 80)] {

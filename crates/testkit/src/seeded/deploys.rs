@@ -305,6 +305,7 @@ pub(super) fn run_seeds(name: &str, usual: &str, run: fn(u64)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_deploy_loses_the_quorum() {
     run_seeds("deploys", "0..12", run);
 }

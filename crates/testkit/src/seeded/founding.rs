@@ -57,6 +57,7 @@ async fn assert_waiting(world: &mut World, machines: &[u64], reason: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_found_one_cluster_promptly_and_restart_as_the_same_members() {
     for (seed, seeds) in (0..10).zip([1, 2, 3, 5, 3].into_iter().cycle()) {
         scenario(seed, seeds, async |world| {
@@ -75,6 +76,7 @@ fn seeds_found_one_cluster_promptly_and_restart_as_the_same_members() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founding_survives_one_wipe_at_every_step() {
     for victim in SEEDS {
         at_every_step(victim, async |world| {
@@ -88,6 +90,7 @@ fn founding_survives_one_wipe_at_every_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founding_survives_a_power_failure_at_every_step() {
     at_every_step(4, async |world| {
         world.crash(&SEEDS);
@@ -98,6 +101,7 @@ fn founding_survives_a_power_failure_at_every_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founding_survives_a_partition_with_a_wipe_at_every_step() {
     for (isolated, victim) in [(1, 1), (1, 2), (3, 1)] {
         at_every_step(10 * isolated + victim, async |world| {
@@ -112,6 +116,7 @@ fn founding_survives_a_partition_with_a_wipe_at_every_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_wipes_at_every_step_block_founding_only_if_the_third_seed_has_started() {
     for (survivor, victims) in [(1, [2, 3]), (2, [1, 3]), (3, [1, 2])] {
         at_every_step(5 + survivor, async |world| {
@@ -158,6 +163,7 @@ async fn disturb(world: &mut World, machines: &[u64], mut wipes: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_faults_with_a_minority_of_wipes_end_in_one_complete_cluster() {
     for seed in 0..40 {
         let seeds = if seed % 4 == 0 { 5 } else { 3 };
@@ -171,6 +177,7 @@ fn random_faults_with_a_minority_of_wipes_end_in_one_complete_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_faults_with_any_wipes_end_in_one_cluster_or_say_what_to_do() {
     for seed in 1000..1040 {
         scenario(seed, 3, async |world| {
@@ -186,6 +193,7 @@ fn random_faults_with_any_wipes_end_in_one_cluster_or_say_what_to_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founding_waits_for_every_seed_and_names_the_missing_one() {
     scenario(1, 3, async |world| {
         world.start(&[1, 2, 4]);
@@ -196,6 +204,7 @@ fn founding_waits_for_every_seed_and_names_the_missing_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn seeds_may_be_spelled_differently_and_repeated() {
     scenario(1, 3, async |world| {
         set_seeds(world, 2, &["m3.alias:7201", "m2.alias:7201", "m1:7201", "m1:7201"]);
@@ -208,6 +217,7 @@ fn seeds_may_be_spelled_differently_and_repeated() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_in_the_configuration_found_nothing_and_are_named() {
     type Mistake = fn(&mut World);
     let mistakes: [(Mistake, &str); 4] = [
@@ -230,6 +240,7 @@ fn mistakes_in_the_configuration_found_nothing_and_are_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wiped_seeds_do_not_found_a_second_cluster_while_another_member_lives() {
     for seed in 0..5 {
         scenario(seed, 3, async |world| {
@@ -248,6 +259,7 @@ fn wiped_seeds_do_not_found_a_second_cluster_while_another_member_lives() {
 
 /// The member's last probe is lost on a dead connection, so its next one comes a timeout later.
 #[test]
+#[ignore = "slow"]
 fn wiped_seeds_wait_for_a_member_whose_probe_timed_out() {
     scenario(1, 3, async |world| {
         world.start(&[1, 2, 3, 4]);

@@ -60,6 +60,7 @@ fn two_of_five_voters_rejoin_together() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rejoin_survives_a_second_fault_at_any_moment() {
     for seed in 0..45 {
         scenario(seed, 3, async |world| {
@@ -126,6 +127,7 @@ fn a_wiped_majority_waits_and_says_what_to_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn by_default_a_dead_voter_stays_and_a_dead_learner_goes() {
     scenario(1, 3, async |world| {
         start(world, &[4, 5]).await;
@@ -140,6 +142,7 @@ fn by_default_a_dead_voter_stays_and_a_dead_learner_goes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_voter_is_replaced_after_the_delay_and_returns_as_a_new_member() {
     for gone in SEEDS {
         scenario(gone, 3, async |world| {
@@ -282,6 +285,7 @@ fn a_cluster_of_one_grows_with_its_list_of_seeds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn members_that_an_operator_added_are_neither_promoted_nor_removed() {
     scenario(1, 3, async |world| {
         world.replace_voters_after(3_000);

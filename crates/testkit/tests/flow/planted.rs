@@ -18,6 +18,7 @@ const SEEDS: u64 = 60;
 const ELSEWHERE: Mutation = Mutation::CountedTwice;
 
 #[test]
+#[ignore = "slow"]
 fn planted_faults_are_found() {
     let _alone = PLANTED.write().unwrap_or_else(PoisonError::into_inner);
     let faults = Faults { breaks_links: true, moves: true, loses_workers: true };

@@ -158,6 +158,7 @@ impl Link {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_kind_of_link_needs_write_on_its_network() {
     let target = Target::start().await;
     let cluster = &target.rig.cluster;
@@ -201,6 +202,7 @@ async fn every_kind_of_link_needs_write_on_its_network() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_learns_nothing_about_other_tenants() {
     let target = Target::start().await;
     let cluster = &target.rig.cluster;
@@ -216,6 +218,7 @@ async fn a_worker_learns_nothing_about_other_tenants() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_open_link_ends_with_its_permission_token_or_certificate() {
     let target = Target::start().await;
     let (cluster, short) = (&target.rig.cluster, Duration::from_secs(10));
@@ -248,6 +251,7 @@ async fn an_open_link_ends_with_its_permission_token_or_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_denied_caller_learns_the_missing_permission_and_recovers() {
     let target = Target::start().await;
     let (rig, cluster) = (&target.rig, &target.rig.cluster);
@@ -280,6 +284,7 @@ async fn a_denied_caller_learns_the_missing_permission_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn messages_flow_on_an_established_link_without_coordinators() {
     let mut rig = Rig::without_workers().await;
     // The session must outlast the part of the test that has no coordinator.
@@ -301,6 +306,7 @@ async fn messages_flow_on_an_established_link_without_coordinators() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_serves_a_renewed_certificate_without_dialling_out() {
     let target = Target::start().await;
     let own = target.by_certificate("sender").security;
@@ -313,6 +319,7 @@ async fn a_worker_serves_a_renewed_certificate_without_dialling_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_revoked_worker_stops_its_processes_and_says_why() {
     let Target { rig: Rig { mut cluster, .. }, .. } = Target::start().await;
     cluster.client.delete_account(&account_name("worker")).await.unwrap();

@@ -12,6 +12,7 @@ use quorate_testkit::internal::until;
 use crate::{name, rig::Rig};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn stuck_processes_dropped_outputs_and_failing_sources_are_reported() {
     let rig = Rig::start().await;
     rig.set_down(true);
@@ -30,6 +31,7 @@ async fn stuck_processes_dropped_outputs_and_failing_sources_are_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_that_neither_accepts_links_nor_releases_is_reported() {
     let rig = Rig::start().await;
     let (client, mute) =

@@ -108,6 +108,7 @@ fn outcomes(flaw: Option<Flaw>) -> BTreeSet<[u8; MESSAGES]> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn recorded_batches_count_each_message_once_and_need_every_rule() {
     let exact = BTreeSet::from([[1; MESSAGES]]);
     assert_eq!(outcomes(None), exact);

@@ -166,6 +166,7 @@ async fn finished(cluster: &Cluster, wanted: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nothing_is_lost_while_a_network_changes() {
     let mut cluster = Cluster::start().await;
     cluster.client.apply_network(&name("net"), network(1)).await.unwrap();

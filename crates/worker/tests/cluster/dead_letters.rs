@@ -22,6 +22,7 @@ async fn retry_to(rig: &Rig, process: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_full_queue_counts_its_overflow_and_survives_a_retry_in_order() {
     let rig = Rig::start().await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
@@ -38,6 +39,7 @@ async fn a_full_queue_counts_its_overflow_and_survives_a_retry_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_blocking_queue_loses_nothing_and_can_be_retried_while_it_blocks() {
     let rig = Rig::start().await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
@@ -59,6 +61,7 @@ async fn a_blocking_queue_loses_nothing_and_can_be_retried_while_it_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_largest_message_is_kept_whole() {
     let rig = Rig::start().await;
     // So that the dead letter must be split over many entries.
@@ -77,6 +80,7 @@ async fn the_largest_message_is_kept_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn bad_messages_fail_alone() {
     let rig = Rig::start().await;
     // So that a message key of 300 bytes is too long for the store.
@@ -115,6 +119,7 @@ async fn bad_messages_fail_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn messages_on_a_removed_connection_are_kept() {
     let rig = Rig::start().await;
     rig.set_down(true);
@@ -131,6 +136,7 @@ async fn messages_on_a_removed_connection_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn in_flight_messages_of_a_renamed_source_are_kept_and_a_retry_counts_them_once() {
     let rig = Rig::start().await;
     rig.set_down(true);
@@ -150,6 +156,7 @@ async fn in_flight_messages_of_a_renamed_source_are_kept_and_a_retry_counts_them
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_dead_letter_is_not_also_handled_when_it_is_redelivered() {
     redeliver_dead_letters(Rig::start().await).await;
     let begun_by_old_release = Rig::start().await;

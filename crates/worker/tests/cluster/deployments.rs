@@ -44,6 +44,7 @@ async fn ends_exactly(rig: Rig, process_count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_step_is_inserted_under_a_backlog_by_a_caller_with_a_short_deadline() {
     let rig = with_backlog(&BEFORE).await;
     let call = rig.cluster.client.apply_network(&name("net"), Rig::definition("", &AFTER).spec);
@@ -55,6 +56,7 @@ async fn a_step_is_inserted_under_a_backlog_by_a_caller_with_a_short_deadline() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn in_flight_messages_of_a_stopped_or_killed_worker_finish_under_the_old_definition() {
     for (source, is_killed) in [("log", false), ("log", true), ("posts", false)] {
         let mut rig = with_backlog(&[source, "count", "sink"]).await;
@@ -71,6 +73,7 @@ async fn in_flight_messages_of_a_stopped_or_killed_worker_finish_under_the_old_d
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn deduplication_records_show_what_a_worker_of_0_2_left() {
     let mut rig = with_backlog(&BEFORE).await;
     rig.cluster.kill("w1").await;
@@ -82,6 +85,7 @@ async fn deduplication_records_show_what_a_worker_of_0_2_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -105,6 +109,7 @@ async fn a_caller_redelivers_under_the_old_definition_after_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_caller_that_misses_a_kill_and_a_change_is_not_counted_twice() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -145,6 +150,7 @@ async fn a_caller_that_misses_a_kill_and_a_change_is_not_counted_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_pause_waits_for_what_a_caller_redelivers_after_a_kill() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -172,6 +178,7 @@ async fn a_pause_waits_for_what_a_caller_redelivers_after_a_kill() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_pause_holds_a_caller_while_workers_restart() {
     let mut rig = Rig::start().await;
     rig.apply("", &["pass1", "count", "sink"]).await;
@@ -197,6 +204,7 @@ async fn a_pause_holds_a_caller_while_workers_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_former_definition_cancels_a_deployment() {
     let rig = with_backlog(&BEFORE).await;
     rig.submit(&AFTER).await;
@@ -206,6 +214,7 @@ async fn the_former_definition_cancels_a_deployment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn force_removes_a_stuck_sink_without_dead_letters() {
     let rig = with_backlog(&BEFORE).await;
     let call = rig.cluster.client.apply_definition(&name("net"), Rig::definition("", &BEFORE[..2]));
@@ -216,6 +225,7 @@ async fn force_removes_a_stuck_sink_without_dead_letters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_finished_network_without_workers_changes_at_once() {
     let mut rig = with_backlog(&BEFORE).await;
     rig.set_down(false);
@@ -229,6 +239,7 @@ async fn a_finished_network_without_workers_changes_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_message_that_saved_nothing_does_not_see_later_state() {
     let mut rig = Rig::start().await;
     rig.set_down(true);

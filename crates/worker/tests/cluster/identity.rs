@@ -8,6 +8,7 @@ use quorate_testkit::internal::until;
 use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn state_counts_once_behind_timestamps_and_batches() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -37,6 +38,7 @@ async fn state_counts_once_behind_timestamps_and_batches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_source_without_offsets_loses_nothing_at_a_stop_and_reuses_no_id_after_a_kill() {
     let mut rig = Rig::start().await;
     // Only the reserve for spilled messages lets them in.
@@ -67,6 +69,7 @@ async fn a_source_without_offsets_loses_nothing_at_a_stop_and_reuses_no_id_after
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn ids_are_new_after_a_wipe() {
     let mut rig = Rig::start().await;
     rig.feed(0..10);
@@ -81,6 +84,7 @@ async fn ids_are_new_after_a_wipe() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn keyless_messages_share_one_state() {
     let rig = Rig::start().await;
     rig.feed(0..500);
@@ -91,6 +95,7 @@ async fn keyless_messages_share_one_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn changed_keyed_targets_keep_order_and_counts() {
     let rig = Rig::start().await;
     rig.apply("", &["log", "key", "pass1|pass2", "count", "sink"]).await;

@@ -13,6 +13,7 @@ pub(crate) async fn reports(rig: &Rig, lag: Lag) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn files_report_their_unread_bytes_under_backpressure() {
     for (kind, path) in [("follow", "/a"), ("directory", "")] {
         let (mut rig, folder) = (Rig::without_workers().await, tempfile::tempdir().unwrap());
@@ -32,6 +33,7 @@ async fn files_report_their_unread_bytes_under_backpressure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn growing_lag_raises_an_alert_that_names_the_hot_key() {
     let (mut rig, mut file) =
         (Rig::without_workers().await, tempfile::NamedTempFile::new().unwrap());

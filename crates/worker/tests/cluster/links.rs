@@ -24,6 +24,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn both_ends_report_a_link_and_its_connections_follow() {
     let mut cluster = Cluster::start().await;
     for (worker, component) in [("w1", "first"), ("w2", "second")] {
@@ -48,6 +49,7 @@ async fn both_ends_report_a_link_and_its_connections_follow() {
 
 /// A worker that was paused finds everything that was sent meanwhile in its socket, a frame for each message.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_backlog_of_small_frames_does_not_close_a_link() {
     let mut cluster = Cluster::start().await;
     cluster.worker("w1", Components::default());

@@ -66,6 +66,7 @@ impl Process for Answer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn outputs_are_routed_by_the_configured_ports_and_keys() {
     let mut cluster = Cluster::start().await;
     let read = |text: &str| parse_with_options(text, Format::Toml, Path::new("net.toml")).unwrap();

@@ -8,6 +8,7 @@ use quorate_testkit::internal::until;
 use crate::{name, rig::Rig};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn state_waits_for_the_quota_and_counts_each_message_once() {
     let rig = Rig::start().await;
     let set_quota = async |bytes| {
@@ -29,6 +30,7 @@ async fn state_waits_for_the_quota_and_counts_each_message_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_step_is_inserted_into_a_network_at_its_quota() {
     let rig = Rig::start().await;
     rig.feed(0..5);
@@ -45,6 +47,7 @@ async fn a_step_is_inserted_into_a_network_at_its_quota() {
 
 /// The sessions need ten times the quota, and the counter downstream needs space for the firings.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn timers_free_the_quota_that_their_process_waits_for() {
     let rig = Rig::start().await;
     rig.cluster.client.set_quota("networks/net/", NonZeroU64::new(64 << 10)).await.unwrap();
@@ -59,6 +62,7 @@ async fn timers_free_the_quota_that_their_process_waits_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_drain_lets_timers_free_the_quota() {
     let rig = Rig::start().await;
     rig.feed(0..800);

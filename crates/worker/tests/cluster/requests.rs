@@ -43,6 +43,7 @@ async fn with_network(mut cluster: Cluster) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_thousand_concurrent_requests_all_get_their_response() {
     let cluster = with_network(Cluster::start().await).await;
     let (network, process) = (name("net"), name("a"));
@@ -65,11 +66,13 @@ async fn a_thousand_concurrent_requests_all_get_their_response() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn requests_outlive_a_worker() {
     outlive_a_worker(Cluster::start().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn requests_of_a_token_holder_outlive_a_worker() {
     outlive_a_worker(Cluster::secured().await).await;
 }

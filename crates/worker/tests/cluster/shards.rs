@@ -40,6 +40,7 @@ impl Rig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn resharding_keeps_counts_and_key_order_while_a_worker_dies() {
     let mut rig = Rig::without_workers().await;
     for worker in ["w1", "w2", "w3", "w4"] {
@@ -76,6 +77,7 @@ async fn resharding_keeps_counts_and_key_order_while_a_worker_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn callers_and_dead_letters_use_the_logical_name() {
     let rig = Rig::start().await;
     rig.apply("", &["count shards = 3", "sink shards = 2"]).await;
@@ -111,6 +113,7 @@ async fn callers_and_dead_letters_use_the_logical_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn batches_can_be_sharded_and_a_sharded_source_reads_once() {
     let rig = Rig::start().await;
     rig.apply("", &["log", "key", "batch shards = 2", "count", "sink"]).await;

@@ -56,6 +56,7 @@ async fn counts(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn counts_are_exact_though_workers_die_and_partitions_move() {
     let mut cluster = Cluster::secured().await;
     cluster

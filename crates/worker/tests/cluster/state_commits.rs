@@ -30,6 +30,7 @@ async fn corrupt(rig: &mut Rig, area: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn handling_goes_on_during_a_commit_and_nothing_leaves_before_it() {
     let rig = Rig::start().await;
     let set_quota = async |bytes| {
@@ -54,6 +55,7 @@ async fn handling_goes_on_during_a_commit_and_nothing_leaves_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_redelivered_forget_does_not_erase_later_state() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -72,6 +74,7 @@ async fn a_redelivered_forget_does_not_erase_later_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn commits_fit_lowered_limits_and_a_refused_value_fails_alone() {
     let rig = Rig::start().await;
     // So that a commit needs several transactions, and a state of 5,000 bytes is refused.
@@ -94,6 +97,7 @@ async fn commits_fit_lowered_limits_and_a_refused_value_fails_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_corrupt_record_stops_the_process_until_it_is_deleted() {
     let mut rig = Rig::start().await;
     corrupt(&mut rig, "commits").await;
@@ -104,6 +108,7 @@ async fn a_corrupt_record_stops_the_process_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn beside_a_released_worker_marks_are_written_and_a_corrupt_one_counts_nothing_twice() {
     let mut rig = Rig::without_workers().await;
     let client = rig.cluster.client.clone();

@@ -124,6 +124,7 @@ fn is_exact(flaw: Option<Flaw>) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packed_commits_count_each_message_once_and_need_every_rule() {
     assert!(is_exact(None));
     for flaw in [

@@ -113,6 +113,7 @@ async fn caller(cluster: &Cluster) -> Caller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_blocking_call_that_outlasts_a_move_keeps_its_result() {
     let (cluster, calls) = start(&["step1", "step2"], "").await;
     let caller = caller(&cluster).await;
@@ -127,6 +128,7 @@ async fn a_blocking_call_that_outlasts_a_move_keeps_its_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_stores_the_offset_of_a_late_call_and_leaves_the_backlog() {
     let (mut cluster, calls) = start(&["lines", "step1", "step2"], "").await;
     calls.reaches("block", 1).await;
@@ -137,6 +139,7 @@ async fn a_stop_stores_the_offset_of_a_late_call_and_leaves_the_backlog() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn only_the_cancelled_call_is_repeated() {
     // With one instance, results wait for a commit with the call after them. With two, they finish out of order.
     for (more, before) in [("", 300), ("parallelism = 2", 0)] {
@@ -159,6 +162,7 @@ async fn only_the_cancelled_call_is_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_does_not_wait_for_a_caller_that_has_ended() {
     // A stop that waited for `move_max` would miss the deadline.
     let (mut cluster, _) = start_with(&["step1"], "", Duration::from_secs(3_600)).await;

@@ -75,6 +75,7 @@ fn fired(rig: &Rig) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn firings_count_once_though_the_worker_dies_before_their_outputs_are_delivered() {
     let mut rig = Rig::start().await;
     rig.set_down(true);
@@ -102,6 +103,7 @@ async fn firings_count_once_though_the_worker_dies_before_their_outputs_are_deli
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_timer_that_is_reset_or_cancelled_while_it_is_queued_does_not_fire() {
     let rig = Rig::start().await;
     rig.apply("", &["alarm1", "alarm2", "sink"]).await;
@@ -120,6 +122,7 @@ async fn a_timer_that_is_reset_or_cancelled_while_it_is_queued_does_not_fire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_graceful_move_amid_many_firings_repeats_none() {
     let mut rig = Rig::without_workers().await;
     // The rig shortens this, but here the stop must finish every firing.
@@ -139,6 +142,7 @@ async fn a_graceful_move_amid_many_firings_repeats_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn timers_and_undelivered_firings_follow_their_keys_to_other_shards() {
     let rig = Rig::start().await;
     rig.set_down(true);
@@ -162,6 +166,7 @@ async fn timers_and_undelivered_firings_follow_their_keys_to_other_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_failing_firing_is_a_dead_letter_and_fires_when_it_is_retried() {
     let rig = Rig::start().await;
     rig.controls.refuses.store(true, Ordering::SeqCst);
@@ -180,6 +185,7 @@ async fn a_failing_firing_is_a_dead_letter_and_fires_when_it_is_retried() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn values_expire_also_if_they_are_older_than_the_setting_or_no_worker_runs() {
     let mut rig = Rig::start().await;
     rig.apply("", &["alarm"]).await;

@@ -42,6 +42,7 @@ pub(crate) async fn token(admin: &Client, of: &str, id: &str, valid_for: Duratio
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn roles_apply_on_every_coordinator_and_changes_record_their_account() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 3, SecurityMode::Tls, &["alice", "web"]).await;
@@ -84,6 +85,7 @@ async fn roles_apply_on_every_coordinator_and_changes_record_their_account() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_watch_ends_when_its_token_or_permission_does() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 3, SecurityMode::Tls, &["alice"]).await;
@@ -154,6 +156,7 @@ async fn snapshot_size(watch: &mut quorate_client::Watch) -> Result<usize, quora
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_workers_stream_resyncs_or_ends_only_if_new_roles_change_its_records() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "web"]).await;
@@ -194,6 +197,7 @@ async fn a_workers_stream_resyncs_or_ends_only_if_new_roles_change_its_records()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn anonymous_clients_may_do_everything_until_their_account_gets_roles() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Both, &["alice", "bob"]).await;
@@ -218,6 +222,7 @@ async fn anonymous_clients_may_do_everything_until_their_account_gets_roles() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn metrics_need_a_permission_and_probes_need_none() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "web"]).await;

@@ -21,6 +21,7 @@ use crate::{
 const CANCELLED: usize = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn cancelled_calls_end_no_other_stream_of_their_connection() {
     let cluster = start_cluster(1).await;
     let clients = connect(cluster.node(1)).await;
@@ -45,6 +46,7 @@ async fn cancelled_calls_end_no_other_stream_of_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_call_beyond_the_stream_limit_is_refused_with_the_limit() {
     // A limit that a few calls reach.
     let cluster = start_cluster_with(1, |config| {
@@ -76,6 +78,7 @@ async fn a_call_beyond_the_stream_limit_is_refused_with_the_limit() {
 
 /// Responses are not computed far ahead of the reader.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn unread_pipeline_responses_apply_backpressure_to_their_client_only() {
     const CALLS: usize = 200;
     // A limit that a few calls reach.

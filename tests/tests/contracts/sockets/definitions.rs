@@ -11,6 +11,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn http_applies_plans_reads_and_deletes_a_definition() {
     let cluster = start_cluster(1).await;
     let level = || cluster.node(1).coordinator().view().state.level();

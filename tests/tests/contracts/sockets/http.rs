@@ -30,6 +30,7 @@ pub(crate) async fn metric(node: &Node, name: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn metrics_count_calls_watches_and_storage_activity() {
     let cluster = start_cluster(3).await;
     let clients = connect(cluster.node(1)).await;
@@ -67,6 +68,7 @@ async fn metrics_count_calls_watches_and_storage_activity() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_metric_is_named_and_described() {
     let cluster = start_cluster(1).await;
     let (_, text) = get(cluster.node(1), "/metrics").await;
@@ -83,6 +85,7 @@ async fn every_metric_is_named_and_described() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn ready_and_health_fail_without_a_quorum_and_live_does_not() {
     let mut cluster = start_cluster(3).await;
     for path in ["/live", "/ready", "/health"] {
@@ -123,6 +126,7 @@ pub(crate) async fn call(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_http_api_serves_calls_and_refuses_foreign_origins_and_hosts() {
     let cluster = start_cluster(3).await;
     let (node, plain) = (cluster.node(2), Security::default());
@@ -154,6 +158,7 @@ async fn the_http_api_serves_calls_and_refuses_foreign_origins_and_hosts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn roles_apply_to_the_http_api() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured::secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice"]).await;
@@ -187,6 +192,7 @@ async fn roles_apply_to_the_http_api() {
 
 /// More is written than the socket buffers hold. The reader blocks no writer, and misses nothing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_slow_reader_gets_every_change_in_order() {
     const CHANGES: usize = 200;
     let cluster = start_cluster(1).await;

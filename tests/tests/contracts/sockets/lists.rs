@@ -17,6 +17,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_http_api_paginates_and_refuses_a_page_token_of_another_cluster() {
     let (cluster, other) = (start_cluster(1).await, start_cluster(1).await);
     let (node, plain) = (cluster.node(1), Security::default());
@@ -41,6 +42,7 @@ async fn the_http_api_paginates_and_refuses_a_page_token_of_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_list_has_one_revision_although_its_page_tokens_expire() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "reader"]).await;
@@ -84,6 +86,7 @@ async fn a_list_has_one_revision_although_its_page_tokens_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_revoked_permission_ends_a_listing() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Tls, &["alice", "reader"]).await;

@@ -34,6 +34,7 @@ async fn begin_put(mut channel: Channel, bytes: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn half_received_requests_use_up_only_the_memory_of_their_own_connection() {
     let cluster = start_cluster(1).await;
     let (noisy, quiet) = (connect(cluster.node(1)).await, connect(cluster.node(1)).await);

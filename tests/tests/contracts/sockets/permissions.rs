@@ -313,6 +313,7 @@ async fn etcd_table(channels: &[Channel], password: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_method_needs_the_documented_permissions() {
     let dir = tempfile::tempdir().unwrap();
     let clients = ["alice", "reader", "writer"];

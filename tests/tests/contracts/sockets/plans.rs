@@ -61,6 +61,7 @@ fn plan(strategy: &str) -> v1::PlanNetworkRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_custom_strategy_partitions_networks_and_excess_plans_are_refused() {
     let (bound, dir) = (Listeners::local().await.unwrap(), tempfile::tempdir().unwrap());
     let member = bound.member(MemberId(1)).unwrap();

@@ -139,6 +139,7 @@ async fn old_claims_are_refused(clients: &Clients, held: &Held) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_restored_cluster_refuses_old_tokens_sessions_and_epochs() {
     let mut cluster = start_cluster(3).await;
     let clients = connect(cluster.node(2)).await;

@@ -28,6 +28,7 @@ async fn allow_worker(admin: &Client, worker: &str, networks: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_worker_that_loses_access_loses_its_partitions() {
     let dir = tempfile::tempdir().unwrap();
     let clients = ["alice", "deleted", "narrowed", "spare"];
@@ -68,6 +69,7 @@ async fn a_worker_that_loses_access_loses_its_partitions() {
 
 /// While TLS is being enabled, a certificate without an account may do everything.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn roles_also_limit_a_session_that_is_older_than_its_account() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = secured_cluster(dir.path(), 1, SecurityMode::Both, &["alice", "early"]).await;

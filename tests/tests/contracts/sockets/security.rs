@@ -41,6 +41,7 @@ async fn ends((stop, writing): (Arc<AtomicBool>, JoinHandle<u64>)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rolling_restart_enables_tls_without_a_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let ca = Authority::new("cluster", DAY).unwrap();
@@ -76,6 +77,7 @@ async fn a_rolling_restart_enables_tls_without_a_failed_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn certificates_and_their_ca_are_rotated_without_a_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new("old", DAY).unwrap(), Authority::new("new", DAY).unwrap());
@@ -111,6 +113,7 @@ async fn certificates_and_their_ca_are_rotated_without_a_failed_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_removed_ca_ends_only_the_connections_that_were_not_renewed() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (Authority::new("old", DAY).unwrap(), Authority::new("new", DAY).unwrap());

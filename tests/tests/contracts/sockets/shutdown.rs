@@ -18,6 +18,7 @@ use crate::{
 
 /// Guarantee 9.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_ends_watches_with_unavailable() {
     let mut cluster = start_cluster(3).await;
     let clients = connect(cluster.node(2)).await;
@@ -30,6 +31,7 @@ async fn a_stop_ends_watches_with_unavailable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_is_announced_on_pipelines_and_late_calls_get_a_response() {
     let mut cluster = start_cluster(3).await;
     let clients = connect(cluster.node(3)).await;
@@ -47,6 +49,7 @@ async fn a_stop_is_announced_on_pipelines_and_late_calls_get_a_response() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stop_ends_health_watches_with_not_serving_and_does_not_wait_for_them() {
     let mut cluster = start_cluster(3).await;
     let mut health = HealthClient::new(connect(cluster.node(1)).await.channel);

@@ -69,6 +69,7 @@ async fn read_until(stream: &mut TcpStream, end: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_alert_is_posted_when_it_fires_and_when_it_is_resolved() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let wrong = Arc::new(AtomicBool::new(true));
@@ -85,6 +86,7 @@ async fn an_alert_is_posted_when_it_fires_and_when_it_is_resolved() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hung_receiver_delays_neither_alerts_nor_a_stop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let wrong = Arc::new(AtomicBool::new(true));

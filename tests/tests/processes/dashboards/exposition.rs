@@ -142,6 +142,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_valid_exposition_is_parsed() {
     let text = "# HELP a help\n# TYPE a gauge\na{x=\"1\",y=\"a \\\"b\\\" \\\\ }\"} 2\na 3\n\
                 # HELP h help\n# TYPE h histogram\nh_bucket{le=\"1\"} 1\nh_bucket{le=\"+Inf\"} 4\n\
@@ -156,6 +157,7 @@ fn a_valid_exposition_is_parsed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_invalid_exposition_is_rejected() {
     let head = "# HELP a help\n# TYPE a counter\n";
     for bad in

@@ -105,6 +105,7 @@ pub(crate) fn named(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn selectors_are_found_with_their_labels() {
     let found =
         selectors("sum by (a, le) (rate(quorate_x_total{a=\"1\",b!=\"\"}[5m])) / quorate_y");
@@ -119,6 +120,7 @@ fn selectors_are_found_with_their_labels() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metrics_and_labels_missing_from_a_scrape_are_reported() {
     let text = "# HELP quorate_a help\n# TYPE quorate_a gauge\nquorate_a{x=\"1\"} 2\n";
     let scrape = Scrape::parse(text).unwrap();

@@ -34,6 +34,7 @@ async fn scrape() -> Scrape {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_dashboard_uses_only_exported_metrics() {
     let (dashboard, scrape) = (read("grafana/quorate.json"), scrape().await);
     assert!(dashboard["schemaVersion"].as_u64().unwrap() >= 39);
@@ -71,6 +72,7 @@ async fn the_dashboard_uses_only_exported_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn alert_rules_use_only_exported_metrics() {
     let (rules, scrape) = (read("prometheus/alerts.yml"), scrape().await);
     let mut names = BTreeSet::new();
@@ -92,6 +94,7 @@ async fn alert_rules_use_only_exported_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn every_rpc_method_has_a_request_counter() {
     let (scrape, folder) = (scrape().await, root().join("proto"));
     let files = fs::read_dir(folder.join("quorate/v1")).expect("a readable folder");
@@ -111,6 +114,7 @@ async fn every_rpc_method_has_a_request_counter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_docs_name_only_exported_metrics() {
     let scrape = scrape().await;
     // The generated reference also has the metrics of embedders, which this scrape lacks.

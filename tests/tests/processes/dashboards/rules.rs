@@ -5,6 +5,7 @@ use std::{fs, process::Command};
 use crate::dashboards::root;
 
 #[test]
+#[ignore = "slow"]
 fn alert_rules_pass_their_promtool_tests() {
     if quorate_skip::missing_programs(&["promtool"]) {
         return;

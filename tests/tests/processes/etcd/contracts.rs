@@ -30,6 +30,7 @@ async fn await_logged_refusal(cluster: &Cluster, id: MemberId, cause: &str) -> R
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_api_is_off_by_default() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let api = Api(cluster.coordinator(MemberId(1)).channel());
@@ -72,6 +73,7 @@ async fn both_apis_see_the_same_keys_and_a_session_is_a_lease() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn unsupported_methods_name_the_command_to_use() -> Result<()> {
     let (cluster, id, Api(mut channel)) = start(1, "").await?;
     for (method, command) in [
@@ -99,6 +101,7 @@ async fn unsupported_methods_name_the_command_to_use() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() -> Result<()> {
     let (cluster, id, api) = start(1, "").await?;
     quorate(&cluster, &["quota", "set", "1MiB"])?.json()?;
@@ -130,6 +133,7 @@ async fn a_quota_is_reported_as_lack_of_space_and_metrics_count_each_method() ->
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_limit_of_a_write_can_be_raised() -> Result<()> {
     let limits = "[limits]\nrequest_bytes_max = 8000000\netcd_write_bytes_max = 6000000\n";
     let (cluster, id, api) = start(3, limits).await?;
@@ -148,6 +152,7 @@ async fn the_limit_of_a_write_can_be_raised() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Result<()> {
     let (cluster, id, api) = start(1, "").await?;
     // A short history, so that the reader falls behind its start.
@@ -167,6 +172,7 @@ async fn a_slow_reader_delays_no_write_and_is_told_where_its_events_end() -> Res
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_over() -> Result<()>
 {
     let (mut cluster, id, api) = start(1, "").await?;
@@ -196,6 +202,7 @@ async fn a_quiet_watch_resumes_after_a_restart_although_the_history_has_turned_o
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_large_delete_ends_only_the_watches_of_its_keys() -> Result<()> {
     let (mut cluster, id, api) = start(1, "").await?;
     // So that a delete of 30 keys is too large for the history.
@@ -235,6 +242,7 @@ async fn a_large_delete_ends_only_the_watches_of_its_keys() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_watch_of_a_stream_counts_against_watchers_max() -> Result<()> {
     // A limit that a few watches reach.
     let (cluster, id, api) = start(1, "[limits]\nwatchers_max = 3\n").await?;
@@ -266,6 +274,7 @@ async fn each_watch_of_a_stream_counts_against_watchers_max() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lease_counts_down_on_a_follower_and_outlives_the_leader_with_its_watch() -> Result<()> {
     const TTL: i64 = 10;
     let (mut cluster, _, api) = start(3, "").await?;

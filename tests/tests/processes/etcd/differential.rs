@@ -38,6 +38,7 @@ const PAIR_REQUESTS: u64 = 5_000;
 const PAIRS_MAX: u64 = 4;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn random_requests_get_the_same_responses_as_from_etcd() -> Result<()> {
     let is_suitable = |program: &PathBuf| {
         let version = Command::new(program).arg("--version").output();

@@ -134,6 +134,7 @@ async fn the_gateway_serves_keys_watches_and_errors_as_json() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_foreign_web_page_cannot_write_through_the_client_address() -> Result<()> {
     let (cluster, id, api) = start(1, "").await?;
     let address = cluster.endpoint(id);

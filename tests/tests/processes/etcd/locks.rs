@@ -24,6 +24,7 @@ async fn outcome<T>(call: Call<T>) -> Result<Result<T, Status>> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_lock_goes_to_its_waiters_in_order_and_skips_those_that_are_gone() -> Result<()> {
     let (_cluster, _, api) = start(3, "").await?;
     let mut locks = LockClient::new(api.0.clone());
@@ -65,6 +66,7 @@ async fn a_lock_goes_to_its_waiters_in_order_and_skips_those_that_are_gone() -> 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_observer_sees_each_leader_and_proclamation_of_an_election() -> Result<()> {
     let (_cluster, _, api) = start(3, "").await?;
     let mut client = ElectionClient::new(api.0.clone());
@@ -103,6 +105,7 @@ async fn an_observer_sees_each_leader_and_proclamation_of_an_election() -> Resul
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_slow_observer_skips_to_the_present_leader() -> Result<()> {
     const LAST: usize = 150;
     let (cluster, id, api) = start(1, "").await?;

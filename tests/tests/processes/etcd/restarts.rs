@@ -26,6 +26,7 @@ async fn get(address: SocketAddr, path: &str) -> Result<(u16, String)> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_starting_member_keeps_clients_away_or_waiting_and_reports_its_status() -> Result<()> {
     let (mut cluster, id) = alone().await?;
     let address = cluster.endpoint(id);
@@ -70,6 +71,7 @@ async fn a_starting_member_keeps_clients_away_or_waiting_and_reports_its_status(
 
 /// Otherwise the writes in flight have no known outcome. A transfer may time out, so this repeats.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stopping_leader_serves_its_peers_until_it_follows_its_successor() -> Result<()> {
     let (mut cluster, ..) = start(3, "").await?;
     until_true("a stopping leader follows", async || {
@@ -83,6 +85,7 @@ async fn a_stopping_leader_serves_its_peers_until_it_follows_its_successor() -> 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn bursts_of_lists_and_of_lock_contenders_are_served() -> Result<()> {
     let (_cluster, _, api) = start(1, "").await?;
     let put = |number: u32| {

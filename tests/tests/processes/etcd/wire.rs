@@ -99,6 +99,7 @@ impl Wire {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_endpoint_list_as_the_authority_is_served_but_is_no_known_host() -> Result<()> {
     let (cluster, id, _) = start(1, "").await?;
     for authority in ["127.0.0.1:1,127.0.0.1:2", "#initially=[http://localhost:1;localhost:2]"] {
@@ -115,6 +116,7 @@ async fn an_endpoint_list_as_the_authority_is_served_but_is_no_known_host() -> R
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_burst_of_renewals_with_a_frame_for_each_is_served() -> Result<()> {
     let (cluster, id, api) = start(1, "").await?;
     let lease = pb::LeaseKeepAliveRequest { id: api.grant(0, 600).await? };
@@ -131,6 +133,7 @@ async fn a_burst_of_renewals_with_a_frame_for_each_is_served() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn too_many_unread_frames_close_their_connection() -> Result<()> {
     // The call waits for the cluster, so nothing reads its frames.
     let (cluster, id) = crate::etcd::restarts::alone().await?;

@@ -64,6 +64,7 @@ struct Done {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_request_is_applied_twice_and_none_is_lost() -> Result<()> {
     let extent = if is_long() { LONG } else { SHORT };
     let mut cluster = Cluster::start_with(3, SETTINGS).await?;

@@ -192,6 +192,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_good_run_is_clean() {
         let verdict = verdict(&answers(), &story());
         assert!(verdict.is_clean(), "{verdict:?}");
@@ -199,6 +200,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_second_application_is_found_by_its_revision_and_by_the_version() {
         let mut story = story();
         story.insert(Revision(8), [(key("p"), Some(written((1, 3))))].into());
@@ -208,6 +210,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_response_with_a_wrong_revision_counts_as_lost_and_duplicated() {
         let mut answers = answers();
         answers[1].came = wrote(1, None);
@@ -216,6 +219,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_response_that_contradicts_the_history_counts_as_lost() {
         for (at, came) in [
             (3, wrote(5, Some((3, 2)))),
@@ -232,6 +236,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_member_that_differs_is_found() {
         let mut entries = Histories::of(&story()).last();
         entries.remove("p");

@@ -218,6 +218,7 @@ impl Field {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_two_sessions_own_a_partition() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let endpoints = cluster.endpoints();

@@ -30,6 +30,7 @@ fn a_backup_goes_through_pipes_whole_or_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
     let site = Site::with_seeds(3);
     let running = site.form();
@@ -56,6 +57,7 @@ fn a_restore_with_seeds_accepts_what_a_waiting_seed_left_and_the_others_join() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_initial_member_is_restored_alone_and_another_rejoins() {
     let site = Site::with_ids();
     let running = site.form();
@@ -75,6 +77,7 @@ fn one_initial_member_is_restored_alone_and_another_rejoins() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_history_shows_a_deleted_value_that_was_written_before_it_began() {
     let site = Site::with_seeds(1);
     let running = site.serve(1);

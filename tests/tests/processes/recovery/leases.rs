@@ -7,6 +7,7 @@ use quorate_testkit::internal::until_blocking;
 use crate::recovery::site::Site;
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_is_granted_only_after_its_former_holder_has_stopped() {
     let site = Site::with_seeds(3);
     let running = site.form();

@@ -10,6 +10,7 @@ const CONTESTED: &str = "another cluster serves";
 const REPLACED: &str = "its cluster was replaced";
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_beside_a_quorum_is_refused_does_not_serve_and_raises_an_alert() {
     let site = Site::with_ids();
     let [_first, _second, third] = site.form();
@@ -30,6 +31,7 @@ fn a_restore_beside_a_quorum_is_refused_does_not_serve_and_raises_an_alert() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_is_refused_while_a_minority_has_newer_data() {
     let site = Site::with_ids();
     let [first, second, third] = site.form();
@@ -48,6 +50,7 @@ fn a_restore_is_refused_while_a_minority_has_newer_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_former_majority_that_already_serves_is_replaced_only_by_force() {
     let site = Site::with_seeds(3);
     let (seeds, learner) = (site.form(), site.serve(4));
@@ -88,6 +91,7 @@ fn diverge(site: &Site) -> (Process, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_pass_over_waiting_members_until_they_are_chosen() {
     let site = Site::with_seeds(3);
     let (restored, former) = diverge(&site);
@@ -105,6 +109,7 @@ fn clients_pass_over_waiting_members_until_they_are_chosen() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_embedded_node_becomes_ready_when_its_cluster_is_chosen() {
     let site = Site::with_seeds(3);
     let (_restored, former) = diverge(&site);

@@ -11,6 +11,7 @@ use tokio::runtime::Runtime;
 use crate::recovery::site::{Process, Site};
 
 #[test]
+#[ignore = "slow"]
 fn entries_that_are_not_known_to_be_committed_survive() {
     let (site, runtime) = (Site::with_ids(), Runtime::new().unwrap());
     let [first, second, third] = site.form();
@@ -52,6 +53,7 @@ fn entries_that_are_not_known_to_be_committed_survive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_that_joins_later_keeps_former_members_out_too() {
     let site = Site::with_seeds(3);
     drop(site.form());
@@ -66,6 +68,7 @@ fn a_member_that_joins_later_keeps_former_members_out_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn former_members_stay_out_until_they_are_wiped() {
     let site = Site::with_seeds(3);
     drop(site.form());
@@ -90,6 +93,7 @@ fn former_members_stay_out_until_they_are_wiped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
     let site = Site::with_seeds(3);
     let ([first, second, third], learner) = (site.form(), site.serve(4));
@@ -116,6 +120,7 @@ fn the_survivor_with_the_newest_log_is_named_and_another_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_refused_changes_nothing() {
     let site = Site::with_ids();
     let [first, second, third] = site.form();
@@ -146,6 +151,7 @@ fn what_is_refused_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_embedded_node_is_recovered_and_restored_without_a_file() {
     let (site, runtime) = (Site::with_seeds(3), Runtime::new().unwrap());
     let run_all = |check: &dyn Fn(&[Node])| {

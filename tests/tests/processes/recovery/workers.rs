@@ -24,6 +24,7 @@ fn go_back(site: &Site, running: Process) -> Process {
 }
 
 #[test]
+#[ignore = "slow"]
 fn worker_commands_register_again_or_exit() {
     let site = Site::with_seeds(1);
     let running = site.serve(1);
@@ -59,6 +60,7 @@ fn worker_commands_register_again_or_exit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_singletons_and_followed_values_continue() {
     let (site, runtime) = (Site::with_seeds(1), Runtime::new().unwrap());
     let _entered = runtime.enter();

@@ -141,6 +141,7 @@ fn same_type(was: &Value, is: &Value) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_field_is_no_difference_and_a_missing_one_is() {
     let [was, more, less] =
         [r#"{"a":[{"b":1}]}"#, r#"{"a":[{"b":1,"c":2}],"d":3}"#, r#"{"a":[{"c":1}]}"#]

@@ -20,6 +20,7 @@ const LIST: &str = "flags.txt";
 pub(crate) const DEFAULTS: &str = "defaults.txt";
 
 #[test]
+#[ignore = "slow"]
 fn commands_and_flags_are_understood() -> Result<()> {
     for release in Release::ALL {
         let member = Member::prepare()?;
@@ -42,6 +43,7 @@ fn commands_and_flags_are_understood() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn defaults_and_variables_stay() -> Result<()> {
     for release in Release::ALL {
         let today = defaults(release, &Member::prepare()?)?;

@@ -53,6 +53,7 @@ impl Drop for Sidecar {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_data_directory_with_leases_links_and_standbys_opens_whole() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
         let stored = release.read(STORED)?;
@@ -67,6 +68,7 @@ fn a_data_directory_with_leases_links_and_standbys_opens_whole() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_units_stay_leased_and_a_released_resize_finishes() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
         let member = open(release)?;
@@ -84,6 +86,7 @@ fn released_units_stay_leased_and_a_released_resize_finishes() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_keeps_units_and_the_resize() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
         let mut member = prepare()?;

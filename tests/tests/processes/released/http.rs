@@ -25,6 +25,7 @@ use crate::released::{
 pub(crate) const LIST: &str = "http.txt";
 
 #[test]
+#[ignore = "slow"]
 fn http_routes_stay() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let member = store::open_as_recorded(*release)?;

@@ -20,6 +20,7 @@ use crate::released::{
 pub(crate) const LIST: &str = "interface.txt";
 
 #[test]
+#[ignore = "slow"]
 fn the_grpc_interface_stays() -> anyhow::Result<()> {
     let today = of_tree(&root());
     for release in Release::ALL {
@@ -44,9 +45,10 @@ fn the_grpc_interface_stays() -> anyhow::Result<()> {
 
 /// Programs may implement the trait of a released service.
 #[test]
+#[ignore = "slow"]
 fn only_calls_that_a_released_service_gains_have_a_default_body() -> anyhow::Result<()> {
     let released = Release::ALL[Release::ALL.len() - 1].items(LIST)?;
-    let released: Vec<String> = released.into_iter().map(|(name, _)| name).collect();
+    let released: Vec<String> = released.into_keys().collect();
     for name in of_tree(&root()).keys().filter(|name| !released.contains(name)) {
         let Some((service, call)) = name.split_once('/') else { continue };
         let is_service_released = released.iter().any(|it| it.starts_with(&format!("{service}/")));

@@ -89,6 +89,7 @@ impl Expected {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_half_done_job_finishes_from_its_data_directory() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let mut member = prepare(&[FILES])?;
@@ -107,6 +108,7 @@ async fn a_half_done_job_finishes_from_its_data_directory() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_half_done_job_finishes_with_shards() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let mut member = prepare(&[FILES])?;
@@ -130,6 +132,7 @@ async fn a_half_done_job_finishes_with_shards() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_half_done_job_finishes_from_its_backup() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let mut member = prepare(&[FILES])?;

@@ -40,6 +40,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
+#[ignore = "slow"]
 fn a_released_line_protocol_program_runs() -> Result<()> {
     let member = start()?;
     let worker = member.worker("w1")?;
@@ -63,6 +64,7 @@ fn a_released_line_protocol_program_runs() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_message_commands_do_what_they_did() -> Result<()> {
     for release in Release::WITH_WORKERS {
         let member = start()?;

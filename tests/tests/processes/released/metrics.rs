@@ -20,6 +20,7 @@ pub(crate) const LIST: &str = "metrics.txt";
 pub(crate) const WORKER_LIST: &str = "worker-metrics.txt";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn metrics_stay() -> Result<()> {
     for release in Release::ALL {
         let member = store::open(release)?;

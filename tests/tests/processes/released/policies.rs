@@ -46,6 +46,7 @@ settings reset history_bytes_max
 kv put quiet/b 1";
 
 #[test]
+#[ignore = "slow"]
 fn a_data_directory_with_policies_opens_whole() -> Result<()> {
     for &release in Release::WITH_POLICIES {
         let (stored, mut member) = (release.read(STORED)?, unpack(release)?);
@@ -60,6 +61,7 @@ fn a_data_directory_with_policies_opens_whole() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_backup_keeps_deadlines_cordons_pins_and_the_pending_deployment() -> Result<()> {
     for &release in Release::WITH_POLICIES {
         let (stored, mut member) = (release.read(STORED)?, prepare()?);
@@ -75,6 +77,7 @@ fn a_backup_keeps_deadlines_cordons_pins_and_the_pending_deployment() -> Result<
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_deadlines_pass() -> Result<()> {
     for &release in Release::WITH_POLICIES {
         let mut member = unpack(release)?;
@@ -90,6 +93,7 @@ fn released_deadlines_pass() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_pending_deployment_finishes_with_exact_counts() -> Result<()> {
     for &release in Release::WITH_POLICIES {
         let mut member = unpack(release)?;

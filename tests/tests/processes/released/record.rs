@@ -1,11 +1,13 @@
 //! Records the last release of `Release::ALL`, from its protos in the git history and its binary:
 //!
 //! ```text
-//! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --test processes released:: -- --ignored
+//! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --features record --test processes record_the
 //! ```
 //!
 //! The lists of commands keep their commands and get the answers of that binary. Afterwards, set the release's
 //! `recorded_ms` to the present time. CONTRIBUTING.md has the steps for a new release.
+
+#![cfg_attr(not(feature = "record"), expect(dead_code, reason = "these overwrite released data"))]
 
 use std::{fs, process::Command};
 
@@ -62,8 +64,7 @@ kv put tail/1 a
 kv delete many/2
 kv put tail/2 b";
 
-#[test]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", test)]
 fn record_the_interface() -> Result<()> {
     let tree = tempfile::tempdir()?;
     let mut extract = Command::new("sh");
@@ -73,33 +74,28 @@ fn record_the_interface() -> Result<()> {
     RELEASE.write(interface::LIST, &interface::of_tree(tree.path()))
 }
 
-#[tokio::test]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", tokio::test)]
 async fn record_the_workers() -> Result<()> {
     job::record(RELEASE).await?;
     lines::record(RELEASE)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", tokio::test(flavor = "multi_thread"))]
 async fn record_the_seeded_cluster() -> Result<()> {
     seeded::record(RELEASE).await
 }
 
-#[test]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", test)]
 fn record_the_policies() -> Result<()> {
     policies::record(RELEASE)
 }
 
-#[test]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", test)]
 fn record_the_holders() -> Result<()> {
     holders::record(RELEASE)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "makes the data of a release, see the module"]
+#[cfg_attr(feature = "record", tokio::test(flavor = "multi_thread"))]
 async fn record_the_stored_data() -> Result<()> {
     let mut member = Member::prepare()?;
     member.start()?;

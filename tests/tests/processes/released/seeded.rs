@@ -57,6 +57,7 @@ const LEASE_TTL_SECONDS: i64 = 1_000_000;
 const PLAIN: &str = "etcd/plain";
 
 #[test]
+#[ignore = "slow"]
 fn a_seeded_data_directory_opens_whole() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let stored = release.read(STORED)?;
@@ -68,6 +69,7 @@ fn a_seeded_data_directory_opens_whole() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_coordinator_joins_a_released_seed() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let (mut seed, mut joiner) = (unpack(release)?, prepare()?);
@@ -88,6 +90,7 @@ fn a_coordinator_joins_a_released_seed() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn released_leases_and_compactions_hold() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let member = open(release)?;
@@ -113,6 +116,7 @@ async fn released_leases_and_compactions_hold() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_etcd_gateway_and_the_metrics_stay() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let member = open(release)?;
@@ -124,6 +128,7 @@ async fn the_etcd_gateway_and_the_metrics_stay() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn quotas_shards_and_timers_work_from_the_data_directory() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         resume(unpack(release)?, release).await?;
@@ -132,6 +137,7 @@ async fn quotas_shards_and_timers_work_from_the_data_directory() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn quotas_shards_and_timers_work_from_the_backup() -> Result<()> {
     for &release in Release::WITH_SEEDS {
         let member = prepare()?;

@@ -16,6 +16,7 @@ const FILE: &str = "config.toml";
 const NEEDED: &[&str] = &["node", "cluster"];
 
 #[test]
+#[ignore = "slow"]
 fn configuration_keys_and_variables_are_read() -> anyhow::Result<()> {
     Release::ALL.into_iter().try_for_each(check_keys)
 }

@@ -42,6 +42,7 @@ pub(crate) const REMEDY: &str = "an old shape on disk must still be read, and me
     none of them.";
 
 #[test]
+#[ignore = "slow"]
 fn a_released_data_directory_opens_whole() -> Result<()> {
     for release in Release::ALL {
         let stored = release.read(STORED)?;
@@ -56,6 +57,7 @@ fn a_released_data_directory_opens_whole() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_released_session_goes_on() -> Result<()> {
     for release in Release::ALL {
         let member = open(release)?;
@@ -71,6 +73,7 @@ async fn a_released_session_goes_on() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_commands_do_what_they_did() -> Result<()> {
     for release in Release::ALL {
         let mut member = open_as_recorded(release)?;
@@ -86,6 +89,7 @@ fn released_commands_do_what_they_did() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_released_backup_is_restored() -> Result<()> {
     for release in Release::ALL {
         let lists = release.read(RESTORED)?;

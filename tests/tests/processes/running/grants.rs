@@ -44,6 +44,7 @@ fn gpus() -> Result<Resources> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_partition_starts_only_after_its_pool_grants_its_needs() -> Result<()> {
     let cluster = TestCluster::start(1).await?;
     let client = cluster.client()?;

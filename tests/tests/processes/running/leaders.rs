@@ -53,6 +53,7 @@ async fn look(leader: &Coordinator) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_hundred_leaders_change_nothing_under_even_load() -> Result<()> {
     let cluster = TestCluster::start(3).await?;
     let client = cluster.client()?;

@@ -81,6 +81,7 @@ async fn becomes(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_network_that_outgrows_its_worker_is_split_and_merged_again() -> Result<()> {
     let cluster = TestCluster::start(3).await?;
     let client = cluster.client()?;

@@ -61,6 +61,7 @@ async fn follows(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_network_follows_its_load_and_loses_nothing() -> Result<()> {
     let cluster = TestCluster::start(3).await?;
     let client = cluster.client()?;

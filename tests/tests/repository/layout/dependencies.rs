@@ -6,15 +6,16 @@ use std::{collections::BTreeSet, fs, path::Path, process::Command};
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
 /// Dependencies that only generated code names.
-const GENERATED: &[(&str, &str)] =
-    &[("quorate-proto", "tonic-prost"), ("quorate-etcd-api", "tonic-prost")];
+const GENERATED: &[(&str, &str)] = &[("quorate-etcd-api", "tonic-prost")];
 
 /// Dependencies that only enable features: see [`features_of_tests`].
 const FEATURES: &[(&str, &str)] = &[
     ("quorate-tests", "cargo_metadata"),
+    ("quorate-tests", "getrandom"),
     ("quorate-tests", "protox"),
     ("quorate-tests", "regex"),
     ("quorate-tests", "rustls"),
+    ("quorate-tests", "time"),
 ];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {

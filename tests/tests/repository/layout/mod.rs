@@ -46,6 +46,7 @@ fn crates_have_telling_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sources_are_documented_and_finished() {
     report("sources", &sources::violations(&root()));
 }

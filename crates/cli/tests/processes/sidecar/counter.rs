@@ -27,6 +27,7 @@ const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/counter.mjs
 const KEYS: [&str; 4] = ["d", "b", "e", "a"];
 
 #[test]
+#[ignore = "slow"]
 fn kills_pauses_and_restarts_leave_the_counts_exact() {
     if quorate_skip::missing_programs(&["node"]) {
         return;

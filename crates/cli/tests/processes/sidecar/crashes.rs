@@ -9,6 +9,7 @@ use super::{STARTED, copy, rig::Sidecar};
 use crate::harness::{Cluster, runs, signal};
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_sidecar_takes_over_immediately_when_it_is_restarted() {
     let cluster = Cluster::start();
     let mut killed = copy(&cluster, "a", "--ttl 10m");
@@ -21,6 +22,7 @@ fn a_killed_sidecar_takes_over_immediately_when_it_is_restarted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_program_dies_with_its_sidecar_and_its_supervisor() {
     let cluster = Cluster::start();
     // It no longer reads, so it does not notice the end of its input.

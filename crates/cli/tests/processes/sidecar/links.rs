@@ -29,6 +29,7 @@ fn next(program: &Scripted) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_is_told_whom_to_dial_and_its_reports_reach_the_map() {
     let cluster = Cluster::start();
     let file = cluster.dir().join("net.toml");

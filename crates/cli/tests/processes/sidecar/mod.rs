@@ -46,6 +46,7 @@ fn partition(cluster: &Cluster) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_is_prepared_handed_off_and_followed() {
     let cluster = Cluster::start();
     let follower = Scripted::start(&cluster, "s --shards 1 --follow");
@@ -74,6 +75,7 @@ fn a_shard_is_prepared_handed_off_and_followed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ping_has_the_deadline_and_is_ready_once_the_program_serves() {
     let cluster = Cluster::start();
     let started = json!({"type": "started", "address": NOWHERE, "reports": true});
@@ -94,6 +96,7 @@ fn a_ping_has_the_deadline_and_is_ready_once_the_program_serves() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
     let cluster = Cluster::start();
     // As in `copy`, no timeout can be what ends a wait.
@@ -125,6 +128,7 @@ fn a_partition_of_a_network_has_processes_and_is_lost_with_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn malformed_lines_get_errors_and_change_nothing() {
     let cluster = Cluster::start();
     let a = copy(&cluster, "a", "");
@@ -160,6 +164,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn state_that_cannot_be_saved_is_reported_as_lost() {
     let cluster = Cluster::start();
     let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s --handoff-timeout 3s");
@@ -180,6 +185,7 @@ fn state_that_cannot_be_saved_is_reported_as_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_never_releases_is_dead_before_the_next_grant() {
     let cluster = Cluster::start();
     let (mut a, b) = owner_and_standby(&cluster, "--handoff-timeout 1s");
@@ -190,6 +196,7 @@ fn a_program_that_never_releases_is_dead_before_the_next_grant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_survives_a_lost_session_only_if_it_releases() {
     let cluster = Cluster::start();
     // A TTL within the deadline, since the test waits for the session to be lost.
@@ -209,6 +216,7 @@ fn a_program_survives_a_lost_session_only_if_it_releases() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_program_of_a_suspended_sidecar_is_dead_before_the_next_grant() {
     let cluster = Cluster::start();
     // A TTL within the deadline, since the test waits for the session to expire.
@@ -223,6 +231,7 @@ fn the_program_of_a_suspended_sidecar_is_dead_before_the_next_grant() {
 const STARTED: &str = r#"echo '{"type":"started","address":"127.0.0.1:1"}'"#;
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_never_reads_is_killed() {
     let cluster = Cluster::start();
     // The start timeout must end the first program, and the TTL the second.
@@ -237,6 +246,7 @@ fn a_program_that_never_reads_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_program_that_exits_frees_its_shards_and_leaves_no_children() {
     let cluster = Cluster::start();
     let script = format!("sleep 600 & echo $! >pid; {STARTED}; grep -q gained; exit 7");

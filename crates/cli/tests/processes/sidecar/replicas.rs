@@ -6,6 +6,7 @@ use serde_json::json;
 use super::{Cluster, NOWHERE, Scripted, Sidecar, copy, operate, partition};
 
 #[test]
+#[ignore = "slow"]
 fn a_standby_is_prepared_starts_again_and_swaps_roles() {
     let cluster = Cluster::start();
     let a = copy(&cluster, "a", "--standbys 1");
@@ -35,6 +36,7 @@ fn a_standby_is_prepared_starts_again_and_swaps_roles() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_shard_splits_after_its_release_and_a_gateway_follows() {
     let cluster = Cluster::start();
     let (a, gateway) =

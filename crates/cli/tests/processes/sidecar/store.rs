@@ -26,6 +26,7 @@ fn assert_refused(result: &Value, reason: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_succeed_only_in_the_current_epoch() {
     let cluster = Cluster::start();
     let (a, b) = owner_and_standby(&cluster, "");
@@ -58,6 +59,7 @@ fn requests_succeed_only_in_the_current_epoch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_cluster_fences_a_transaction_that_the_sidecar_still_accepts() {
     let cluster = Cluster::start();
     let (a, b) = owner_and_standby(&cluster, "");

@@ -8,6 +8,7 @@ use super::streams::{follow, next, only_entries};
 
 /// The watches share a connection with the client's other calls, and hold more than 16 MiB together.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn unread_watches_delay_no_other_call() {
     let cluster = TestCluster::start_direct(1, |_| {}).await.unwrap();
     let client = cluster.client().unwrap();

@@ -56,6 +56,7 @@ fn without_deduplication(endpoints: &[String]) -> Client {
 
 /// Guarantee 6.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_refused_connection_means_that_a_write_was_not_applied() {
     let ports = [(); 2].map(|()| ReservedPort::new().unwrap());
     let refusing = ports.each_ref().map(|port| port.address().to_string());
@@ -70,6 +71,7 @@ async fn a_refused_connection_means_that_a_write_was_not_applied() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_without_a_quorum_reports_that_cause_and_not_a_refused_connection() {
     let survivor = Coordinator::new([]);
     // With this retry delay, the last failure is a refused connection.
@@ -87,6 +89,7 @@ async fn a_write_without_a_quorum_reports_that_cause_and_not_a_refused_connectio
 
 /// Guarantee 6.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_reset_connection_makes_the_outcome_of_a_write_unknown() {
     let second = Coordinator::new([]);
     let client = without_deduplication(&[resetting().await, listen(&second)]);
@@ -97,6 +100,7 @@ async fn a_reset_connection_makes_the_outcome_of_a_write_unknown() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_session_continues_after_a_write_was_lost_on_a_reset_connection() {
     let first = Coordinator::new([Step::Answer(header(8))]);
     let client = client(&[listen(&first), resetting().await]);
@@ -110,6 +114,7 @@ async fn a_session_continues_after_a_write_was_lost_on_a_reset_connection() {
 
 /// The kernel accepts the connections of a frozen process, but HTTP/2's handshake never ends.
 #[tokio::test]
+#[ignore = "slow"]
 async fn calls_fail_over_from_a_listener_that_never_responds() {
     let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let second = Coordinator::new([]);

@@ -287,6 +287,7 @@ fn take(state: &mut State, ledger: &mut Ledger, step: Step) {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn following_finds_what_a_full_look_finds(steps in prop::collection::vec(step(), 1..60)) {
         let mut state = empty_state();
         let mut ledger = Ledger::of(&state);

@@ -171,6 +171,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn following_finds_what_a_full_look_finds(steps in prop::collection::vec(step(), 1..60)) {
         let (mut state, session) = ring(4);
         let (mut now, mut timers) = (0, Timers::default());

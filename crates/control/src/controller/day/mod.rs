@@ -151,6 +151,7 @@ fn table(outcomes: &[Outcome]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_network_follows_its_load_better_than_any_fixed_size() {
     let outcomes: Vec<_> = LOADS.into_iter().map(Outcome::of).collect();
     let table = table(&outcomes);

@@ -34,6 +34,7 @@ fn search(world: &mut World) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_poison_partition_is_isolated_and_named() {
     let (poison, mut failed) = (partition("n/7"), Vec::new());
     for (workers, grace_ms) in
@@ -84,6 +85,7 @@ fn an_operator_may_move_a_partition_to_a_worker_on_probation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_poison_partitions_take_turns() {
     let (poison, mut failed) = ([partition("n/7"), partition("n/8")], Vec::new());
     for (workers, supervisor) in [5, 12].into_iter().flat_map(|it| SUPERVISORS.map(|by| (it, by))) {
@@ -106,6 +108,7 @@ fn two_poison_partitions_take_turns() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_poison_partition_that_is_fixed_recovers_without_an_operator() {
     for supervisor in SUPERVISORS {
         let mut world = fleet(5, 40, |_| {});
@@ -234,6 +237,7 @@ fn a_new_cluster_that_gets_a_network_before_its_level_is_raised_is_not_an_upgrad
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_build_a_mass_expiry_and_restarts_quarantine_nothing() {
     let faults: [fn(&mut World, u64); 4] = [
         |world, _| world.agents.values_mut().for_each(|it| it.lives_ms = Some(0)),

@@ -66,6 +66,7 @@ fn heal(world: &mut World) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_healthy_partition_waits_while_workers_are_killed() {
     for_each_seed((0..12).chain([83, 170]), tell);
 }

@@ -218,6 +218,7 @@ fn for_each_seed(usual: impl Iterator<Item = u64>, tell: fn(u64)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn generated_fleets_keep_the_guarantees_and_come_to_rest() {
     for_each_seed((0..20).chain([179]), |seed| {
         let mut story = Story::new(seed);

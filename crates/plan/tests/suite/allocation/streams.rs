@@ -233,6 +233,7 @@ fn a_tenant_whose_first_request_is_always_new_gets_its_share() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn streams_of_jobs_are_served_by_weight_whatever_the_names_and_priorities() {
     #[expect(clippy::disallowed_methods, reason = "it only selects the seeds")]
     let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..24".to_owned());

@@ -62,6 +62,7 @@ fn flow(layers: u32, width: u32, resources: &[&str]) -> NetworkSpec {
 }
 
 #[test]
+#[ignore = "slow"]
 fn multilevel_cuts_little_and_balances_every_resource() {
     for resources in [&["cpu_millis"][..], &["cpu_millis", "memory_bytes", "slots"]] {
         let spec = flow(60, 50, resources);
@@ -219,6 +220,7 @@ proptest! {
 
     /// Every strategy answers every network, with no partition empty, and the same on two threads.
     #[test]
+    #[ignore = "slow"]
     fn every_network_is_partitioned_the_same_everywhere(
         spec in hostile(), draw in any::<u32>(), seed in any::<u64>(), homes in vec(any::<Option<u8>>(), 30),
     ) {

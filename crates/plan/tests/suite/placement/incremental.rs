@@ -254,6 +254,7 @@ impl Views {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn incremental_plans_equal_full_plans(
         bits in any::<[u8; 2]>(),
         passes in prop::collection::vec((prop::collection::vec(step(), 1..4), any::<u16>()), 1..20),

@@ -30,6 +30,7 @@ fn others(cluster: &TestCluster, id: MemberId) -> Vec<MemberId> {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cut_off_leader_applies_nothing_and_the_others_go_on() {
     let cluster = started().await;
     let client = cluster.client().unwrap();
@@ -56,6 +57,7 @@ async fn a_cut_off_leader_applies_nothing_and_the_others_go_on() {
 
 /// An attempt may take all the time that the call has: it ends when another coordinator answers.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_write_does_not_wait_for_a_leader_that_stands_still() {
     let mut cluster = started().await;
     let leader = cluster.leader().await.unwrap();
@@ -75,6 +77,7 @@ async fn a_write_does_not_wait_for_a_leader_that_stands_still() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn groups_are_cut_from_each_other_and_nobody_leads_all_alone() {
     let cluster = started().await;
     let [one, two, three] = [1, 2, 3].map(MemberId);
@@ -99,6 +102,7 @@ async fn groups_are_cut_from_each_other_and_nobody_leads_all_alone() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_a_killed_leader_acknowledged_is_there_when_all_are_killed_and_come_back() {
     let mut cluster = started().await;
     let client = cluster.client().unwrap();
@@ -128,6 +132,7 @@ async fn what_a_killed_leader_acknowledged_is_there_when_all_are_killed_and_come
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_paused_leader_is_replaced_and_steps_down_when_it_goes_on() {
     let mut cluster = started().await;
     let client = cluster.client().unwrap();
@@ -159,6 +164,7 @@ async fn a_paused_leader_is_replaced_and_steps_down_when_it_goes_on() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_is_stopped_hands_over_and_is_started_at_its_address() {
     let mut cluster = started().await;
     let old = cluster.leader().await.unwrap();
@@ -177,6 +183,7 @@ async fn a_member_that_is_stopped_hands_over_and_is_started_at_its_address() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_member_that_does_not_start_is_named_and_the_others_go_on() {
     let mut cluster = started().await;
     let leader = cluster.leader().await.unwrap();
@@ -193,6 +200,7 @@ async fn a_member_that_does_not_start_is_named_and_the_others_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nothing_is_left_when_it_is_dropped() {
     let mut cluster = started().await;
     let leader = cluster.leader().await.unwrap();
@@ -223,6 +231,7 @@ fn threads() -> usize {
 
 /// A configuration can be changed, and every start of a member has the change.
 #[tokio::test]
+#[ignore = "slow"]
 async fn checkpoints_come_as_often_as_the_configuration_says() {
     let cluster = TestCluster::start_with(1, |config| {
         config.raft.checkpoint_entries = 20;

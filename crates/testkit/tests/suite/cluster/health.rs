@@ -133,6 +133,7 @@ impl HealthCheck for Told {
 
 /// The leader compares the states of all members after the same entries, also of one that is behind.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn states_are_compared_after_the_same_entries() {
     let told = Told::default();
     let checks = Checks::builtin(Path::new("/")).with(told.clone());

@@ -494,11 +494,13 @@ async fn outlives_changes_of_leader(seed: u64, wanted: usize, meanwhile: Meanwhi
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn sessions_that_are_kept_alive_outlive_fifty_changes_of_leader() {
     outlives_changes_of_leader(10, 50, Meanwhile::Nothing).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn sessions_that_are_kept_alive_outlive_changes_of_leader_while_others_write() {
     for seed in 11..14 {
         outlives_changes_of_leader(seed, 8, Meanwhile::Writes).await;

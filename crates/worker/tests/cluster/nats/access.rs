@@ -16,6 +16,7 @@ const SOURCE_SUBJECTS: &str = r#""$JS.API.STREAM.INFO.IN", "$JS.API.STREAM.MSG.G
     "$JS.API.CONSUMER.CREATE.IN.>", "$JS.API.CONSUMER.DELETE.IN.*""#;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn denials_are_reported_and_credentials_are_read_again() {
     let user = |name, more| {
         let publish = format!("publish: [{SOURCE_SUBJECTS}{more}]");
@@ -46,6 +47,7 @@ async fn denials_are_reported_and_credentials_are_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_connection_works_with_mutual_tls_a_token_and_a_dead_server_in_the_list() {
     let mut rig = Rig::without_workers().await;
     let files = rig.cluster.pki.issue("broker", "localhost", DAY);

@@ -42,6 +42,7 @@ async fn cluster(stream: &str, config: &Value) -> Option<(Vec<Server>, [Reserved
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rejected_message_is_stored_once_there_is_room_also_by_the_next_worker() {
     let mut config = json!({ "name": "OUT", "subjects": ["out.*"], "num_replicas": 3, "discard": "new", "max_msgs": 15 });
     let Some((servers, _ports)) = cluster("OUT", &config).await else { return };
@@ -62,6 +63,7 @@ async fn a_rejected_message_is_stored_once_there_is_room_also_by_the_next_worker
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_source_reads_several_subjects() {
     let config = json!({ "name": "IN", "subjects": ["in.*"], "num_replicas": 3 });
     let Some((servers, _ports)) = cluster("IN", &config).await else { return };

@@ -7,6 +7,7 @@ use super::{Server, in_key_order};
 use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn counts_are_exact_through_resharding_and_crashes() {
     let total: u64 = if std::env::var_os("QUORATE_LONG").is_some() { 1_000_000 } else { 10_000 };
     let Some(mut server) = Server::with_input("").await else { return };

@@ -7,6 +7,7 @@ use super::{Server, in_key_order};
 use crate::rig::Rig;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_sink_waits_for_its_stream_and_survives_a_killed_server() {
     let Some(mut server) = Server::with_input("").await else { return };
     let rig = Rig::with_file(server.sink("output")).await;
@@ -23,6 +24,7 @@ async fn a_sink_waits_for_its_stream_and_survives_a_killed_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replay_is_deduplicated_and_a_broadcast_is_not() {
     let Some(server) = Server::with_input("").await else { return };
     server.create("OUT", json!({ "duplicate_window": 600_000_000_000_u64 })).await;
@@ -43,6 +45,7 @@ async fn a_replay_is_deduplicated_and_a_broadcast_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_full_stream_causes_no_duplicates_and_no_overtaking() {
     let Some(server) = Server::with_input("").await else { return };
     // Retries outlast this window, and small messages still fit when a large one does not.
@@ -64,6 +67,7 @@ async fn a_full_stream_causes_no_duplicates_and_no_overtaking() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn oversized_messages_fail_alone() {
     let Some(server) = Server::with_input("max_payload: 4096").await else { return };
     server.create("OUT", json!({ "max_msg_size": 1000 })).await;

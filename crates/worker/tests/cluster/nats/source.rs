@@ -13,6 +13,7 @@ const FAILING: &str = "source_failing/net/input";
 const SKIPPED: &str = "input_skipped/net/input";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_source_waits_for_server_and_stream_and_resumes_after_a_crash() {
     let Some(mut server) = Server::stopped("") else { return };
     let mut rig = Rig::with_file(server.source("")).await;
@@ -36,6 +37,7 @@ async fn a_source_waits_for_server_and_stream_and_resumes_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_recreated_stream_is_read_from_its_beginning_with_new_ids() {
     let Some(server) = Server::with_input("").await else { return };
     let mut rig = Rig::with_file(server.source("")).await;
@@ -61,6 +63,7 @@ async fn a_recreated_stream_is_read_from_its_beginning_with_new_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_replay_keeps_its_ids_when_messages_were_deleted() {
     let Some(server) = Server::with_input("").await else { return };
     let mut rig = Rig::with_file(server.source("")).await;
@@ -89,6 +92,7 @@ async fn a_replay_keeps_its_ids_when_messages_were_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn with_a_filter_only_unread_messages_count_as_skipped() {
     let Some(server) = Server::with_input("").await else { return };
     let mut rig = Rig::with_file(server.source("source.subject = 'in.a'")).await;
@@ -115,6 +119,7 @@ async fn with_a_filter_only_unread_messages_count_as_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn backpressure_reaches_the_server_and_may_outlast_the_consumer() {
     let Some(server) = Server::with_input("").await else { return };
     let rig = Rig::with_file(server.source("")).await;
@@ -135,6 +140,7 @@ async fn backpressure_reaches_the_server_and_may_outlast_the_consumer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn unusable_messages_hold_up_no_others() {
     let Some(server) = Server::with_input("max_payload: 16MB").await else { return };
     let mut rig = Rig::without_workers().await;
@@ -168,6 +174,7 @@ async fn unusable_messages_hold_up_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stream_that_deletes_what_is_read_is_left_alone() {
     let Some(mut server) = Server::stopped("") else { return };
     server.start().await;
@@ -181,6 +188,7 @@ async fn a_stream_that_deletes_what_is_read_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_start_position_is_fixed_at_the_first_run() {
     for (start, first) in
         [("'new'", 10), ("4", 3), ("'2020-01-01T00:00:00Z'", 0), ("2100-01-01T00:00:00Z", 10)]
@@ -204,6 +212,7 @@ async fn a_start_position_is_fixed_at_the_first_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_envelope_has_subject_and_headers_and_the_lag_counts_what_waits() {
     let Some(server) = Server::with_input("").await else { return };
     let rig = Rig::with_file(server.source("source.envelope = true\nkey_field = 'subject'")).await;

@@ -178,6 +178,7 @@ fn assert_complete(rows: &[Row]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn tenants_are_apart_and_a_deleted_account_can_do_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;

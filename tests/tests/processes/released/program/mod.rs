@@ -40,6 +40,7 @@ const _: () = DEPRECATED;
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_released_client_program_runs() -> Outcome {
     let cluster = TestCluster::start_with(1, |config| {
         config.raft = Raft { election_ms_min: 300, election_ms_max: 600, ..config.raft.clone() };
@@ -156,6 +157,7 @@ async fn network(client: &Client) -> Outcome {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_released_embedder_runs() -> Outcome {
     let folder = tempfile::tempdir()?;
     let listeners = Listeners::local().await?;

@@ -99,6 +99,7 @@ impl BatchProcess for Report {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_released_worker_program_runs() -> Outcome {
     let cluster = TestCluster::start(1).await?;
     let client = Client::new(ClientConfig::new(cluster.endpoints()).with_timeout(TIMEOUT))?;

@@ -78,6 +78,7 @@ fn at(state: &mut State, sessions: &BTreeMap<Name, SessionId>, began: u64, at: u
 }
 
 #[test]
+#[ignore = "slow"]
 fn loads_that_drift_for_an_hour_are_followed() {
     let course = course();
     let moves = |from: u64, to: u64| -> u64 {

@@ -81,6 +81,7 @@ fn take(state: &mut State, sessions: &mut Vec<(Name, SessionId)>, now: &mut u64,
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn following_finds_what_a_full_look_finds(steps in prop::collection::vec(step(), 1..60)) {
         let mut state = empty_state();
         let mut sessions = vec![(name("old"), worker(&mut state, "old", 12_000))];

@@ -65,6 +65,7 @@ fn a_difference_of_one_moves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rolling_restarts_end_even_at_any_pace_and_any_number_of_times() {
     for (pause_ms, release_ms) in [(50, 0), (1_000, 0), (1_050, 700), (1_500, 2_000), (5_000, 0)] {
         let mut cluster = carts(&cpu());

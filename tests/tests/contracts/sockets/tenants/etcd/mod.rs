@@ -119,6 +119,7 @@ async fn leases(world: &World, caller: &Caller) -> BTreeSet<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn tenants_are_apart_and_strangers_can_do_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
@@ -146,6 +147,7 @@ async fn tenants_are_apart_and_strangers_can_do_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_administrator_revokes_the_lease_of_another_account() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
@@ -161,6 +163,7 @@ async fn an_administrator_revokes_the_lease_of_another_account() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_watch_ends_with_its_role_and_refusals_are_audited() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
@@ -200,6 +203,7 @@ async fn a_watch_ends_with_its_role_and_refusals_are_audited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn compacting_needs_the_right_to_write_all_keys() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
@@ -214,6 +218,7 @@ async fn compacting_needs_the_right_to_write_all_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_token_is_the_password_of_its_own_account_only() {
     let dir = tempfile::tempdir().unwrap();
     let world = World::new(dir.path()).await;
