@@ -20,7 +20,7 @@ use quorate_worker::{
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, sleep},
+    time::{Instant, sleep, sleep_until},
 };
 
 use super::{
@@ -153,7 +153,7 @@ fn start(
     let (source, sink) = (meter.clone(), meter.clone());
     let open = move |position: Option<&[u8]>| {
         let last = position.map_or(Ok(0), |it| it.try_into().map(u64::from_le_bytes))?;
-        Ok(Steady { last, meter: source.clone() })
+        Ok(Steady { last, due: Instant::now(), meter: source.clone() })
     };
     let components = Components::default()
         .source("bench-source", open)
@@ -245,12 +245,15 @@ impl Meter {
 /// A source that emits consecutive numbers until the benchmark ends.
 struct Steady {
     last: u64,
+    /// Kept here, so that a cancelled call does not restart the wait.
+    due: Instant,
     meter: Arc<Meter>,
 }
 
 impl Source for Steady {
     async fn next(&mut self) -> Result<Option<Record>, Failure> {
-        sleep(EVERY).await;
+        sleep_until(self.due).await;
+        self.due = Instant::now() + EVERY;
         if self.meter.is_over.load(Ordering::SeqCst) {
             return Ok(None);
         }
