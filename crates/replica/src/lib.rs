@@ -16,6 +16,7 @@
 //! | module | what it holds |
 //! | --- | --- |
 //! | `log` | logging macros that keep the released log targets |
+//! | `opaque` | a shared pointer that saves compile time |
 //! | `clock` | the wall clock, as a trait |
 //! | `tasks` | the tasks of a coordinator; a critical one that exits early is fatal |
 //! | `overload` | what requests cost, and fair queueing between callers |
@@ -51,6 +52,7 @@ pub mod header;
 pub mod log;
 pub mod members;
 pub mod memory;
+mod opaque;
 pub mod other_members;
 pub mod outcome;
 pub mod overload;

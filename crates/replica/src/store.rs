@@ -45,6 +45,7 @@ use crate::{
         responses::in_contact,
     },
     members::MemberContact,
+    opaque::Opaque,
     outcome::{Committed, Fate, Freshness, Role, Status, Unanswered},
     overload::Flow,
     session::Sessions,
@@ -99,13 +100,13 @@ pub(crate) struct Parts {
 /// A cloneable handle for reading and writing the replicated state through one coordinator.
 #[derive(Clone)]
 pub struct Store {
-    parts: Arc<Parts>,
+    parts: Opaque<Parts>,
     published: Arc<Published>,
 }
 
 impl Store {
     pub(crate) fn new(parts: Parts, published: Arc<Published>) -> Self {
-        Self { parts: Arc::new(parts), published }
+        Self { parts: Opaque::new(parts), published }
     }
 
     /// Returns this coordinator's member id.

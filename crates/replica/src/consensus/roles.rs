@@ -9,13 +9,15 @@ use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use quorate_storage::{StateMachine, StoredMembership, TypeConfig, Vote};
 use tokio::sync::watch;
 
+use crate::opaque::Opaque;
+
 /// The openraft handle, instantiated with our types.
 pub(crate) type Inner = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A cloneable handle to this member's Raft node.
 #[derive(Clone)]
 pub(crate) struct Raft {
-    inner: Inner,
+    inner: Opaque<Inner>,
     roles: watch::Receiver<()>,
 }
 
@@ -64,7 +66,7 @@ impl Raft {
                 }
             }
         };
-        (Self { inner, roles }, following)
+        (Self { inner: Opaque::new(inner), roles }, following)
     }
 
     /// Subscribes to the changes. The first notification is for the current state.

@@ -52,6 +52,7 @@ use super::{
 };
 use crate::{
     members::{MemberChange, MemberInfo, Standing},
+    opaque::Opaque,
     outcome::{Fate, Unanswered},
     tasks::Tasks,
     transport::{Lane, PeerError, PeerErrorKind, Transport},
@@ -62,7 +63,7 @@ pub(crate) type Changed = Result<Result<MemberInfo, Rejection>, Unanswered>;
 
 /// A cloneable handle for changing the membership.
 #[derive(Clone)]
-pub(crate) struct Members(Arc<MembersParts>);
+pub(crate) struct Members(Opaque<MembersParts>);
 
 /// The shared state behind [`Members`].
 pub(crate) struct MembersParts {
@@ -95,7 +96,7 @@ impl Deref for Members {
 
 impl Members {
     pub(crate) fn new(parts: MembersParts) -> Self {
-        Self(Arc::new(parts))
+        Self(Opaque::new(parts))
     }
 
     /// Makes a change, forwarding it if another coordinator leads.
