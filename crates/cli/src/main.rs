@@ -1,6 +1,6 @@
 //! The `quorate` command. Its code is in `quorate-commands`.
 //!
-//! This package's optimisation level also applies to LTO, so it must be the highest. Code that is
+//! This package's optimisation level also applies to LTO, so it must be one for speed. Code that is
 //! elsewhere can be optimised for size.
 
 use std::process::ExitCode;
