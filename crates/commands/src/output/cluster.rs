@@ -54,7 +54,7 @@ pub(crate) struct StatusRow {
     /// What it waits for while the cluster is forming.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<String>,
-    /// Why this leader's log entries reach no quorum, or this follower gets none.
+    /// Why replication from or to it has stalled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stall: Option<String>,
     /// Why it did not respond. The other fields may have been reported by another coordinator.

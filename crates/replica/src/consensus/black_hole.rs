@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt as _, future::join_all, stream};
+use futures::{FutureExt as _, StreamExt as _, future::join_all, stream};
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::MemberId;
 use quorate_proto::v1;
@@ -13,6 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{acknowledgements::is_quorum, leader_of, membership::Members};
 use crate::{log, transport::Lane};
+
+/// The fault, as the log and `quorate status` describe it.
+pub(crate) const CAUSE: &str = "small messages reach the leader but large ones do not, so forwarded writes fail; check the MTU";
 
 /// More than a jumbo frame holds.
 const LARGE_BYTES: usize = 10_000;
@@ -26,10 +29,36 @@ enum Probe {
     Undecided,
 }
 
-/// Returns a voter that should lead, if this member's large messages reach a quorum but not the leader.
+/// Waits until forwarded writes are lost and another voter should lead, and returns that voter.
 ///
-/// It is never this member: if only its link to the leader is bad, a third member can serve both.
-pub(super) async fn better_leader(members: &Members) -> Option<MemberId> {
+/// While there is none, it keeps probing, so that `Store::stall` reports the fault for as long as it lasts.
+pub(super) async fn next_target(members: &Members) -> MemberId {
+    let contact = &members.contact;
+    loop {
+        let has_lost_writes = if contact.black_hole().is_some() {
+            contact.forwarding_broke().now_or_never().is_some()
+        } else {
+            contact.forwarding_broke().await;
+            true
+        };
+
+        let found = detect(members).await;
+        let before = contact.replace_black_hole(found);
+        let Some(leader) = found else { continue };
+        if found != before {
+            log::warn!(%leader, "{CAUSE}");
+        }
+
+        if has_lost_writes && let Some(to) = better_leader(members, leader).await {
+            log::warn!(%to, "moving leadership to a voter that large messages reach");
+            contact.replace_black_hole(None);
+            return to;
+        }
+    }
+}
+
+/// Returns the leader if small messages reach it and large ones do not.
+async fn detect(members: &Members) -> Option<MemberId> {
     let (leader, address) = leader_of(&members.raft).filter(|(id, _)| *id != members.me)?;
     // The usual cause of a broken connection is that the leader has crashed.
     sleep(members.contact_max).await;
@@ -43,11 +72,13 @@ pub(super) async fn better_leader(members: &Members) -> Option<MemberId> {
             return None;
         }
     }
-    log::warn!(
-        %leader, address,
-        "small messages reach the leader but large ones do not, so forwarded writes fail; check the MTU"
-    );
+    Some(leader)
+}
 
+/// Returns a voter that should lead, if this member's large messages reach a quorum without the leader.
+///
+/// It is never this member: if only its link to the leader is bad, a third member can serve both.
+async fn better_leader(members: &Members, leader: MemberId) -> Option<MemberId> {
     let stored = members.raft.server_metrics().borrow_watched().membership_config.clone();
     let others = stored.voter_ids().map(MemberId).filter(|id| ![leader, members.me].contains(id));
     let others: Vec<_> = others.filter_map(|id| Some((id, stored.get_node(&id.get())?))).collect();

@@ -66,6 +66,8 @@ pub(crate) struct LeaderLiveness {
     reach: Mutex<Reach>,
     call_failed: Notify,
     forwarding_broke: Notify,
+    /// The leader that the last large probe did not reach.
+    black_hole: Mutex<Option<MemberId>>,
     /// When the lease of an unreachable leader ends.
     tolerated_until: Mutex<Option<Instant>>,
     is_abstaining: AtomicBool,
@@ -91,6 +93,7 @@ impl LeaderLiveness {
             reach: Mutex::new(Reach::Reachable),
             call_failed: Notify::new(),
             forwarding_broke: Notify::new(),
+            black_hole: Mutex::default(),
             tolerated_until: Mutex::default(),
             is_abstaining: AtomicBool::new(false),
             yielded: Mutex::default(),
@@ -325,6 +328,16 @@ impl Contact {
     /// Waits until [`Self::report_broken_forwarding`] is called.
     pub(super) async fn forwarding_broke(&self) {
         self.heard.forwarding_broke.notified().await;
+    }
+
+    /// Returns the current leader if large messages do not reach it.
+    pub(crate) fn black_hole(&self) -> Option<MemberId> {
+        self.leader().filter(|leader| *self.heard.black_hole.lock() == Some(*leader))
+    }
+
+    /// Records the result of a large probe, and returns the previous one.
+    pub(super) fn replace_black_hole(&self, leader: Option<MemberId>) -> Option<MemberId> {
+        std::mem::replace(&mut self.heard.black_hole.lock(), leader)
     }
 
     /// While suspended, this member has no contact, follows no leader and grants no vote.

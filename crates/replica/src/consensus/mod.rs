@@ -94,7 +94,7 @@
 
 pub(crate) mod acknowledgements;
 mod append_guard;
-mod black_hole;
+pub(crate) mod black_hole;
 pub(crate) mod clock_keeper;
 pub(crate) mod commit_delay;
 pub(crate) mod compaction;

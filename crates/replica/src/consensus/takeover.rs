@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    black_hole::better_leader,
+    black_hole,
     membership::{Members, transfer_leadership},
     reachability::{Direction, reachable},
 };
@@ -95,19 +95,10 @@ impl Takeover {
                 }
             }
         };
-        let for_large_writes = async {
-            loop {
-                self.members.contact.forwarding_broke().await;
-                if let Some(to) = better_leader(&self.members).await {
-                    log::warn!(%to, "moving leadership to a voter that large messages reach");
-                    return to;
-                }
-            }
-        };
         tokio::select! {
             biased;
             target = for_cut_off_voters => target,
-            target = for_large_writes => target,
+            target = black_hole::next_target(&self.members) => target,
         }
     }
 

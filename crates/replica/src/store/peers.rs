@@ -8,7 +8,7 @@ use quorate_storage::internal::ReadError;
 use tokio::sync::watch;
 
 use super::Store;
-use crate::consensus::{acknowledgements::Latencies, readiness::STALLED};
+use crate::consensus::{acknowledgements::Latencies, black_hole, readiness::STALLED};
 
 /// The measurements of one member.
 #[derive(Debug)]
@@ -24,12 +24,15 @@ pub struct PeerReport {
 }
 
 impl Store {
-    /// Returns the cause if this leader's log entries reach no quorum, or this follower gets none.
+    /// Returns the cause if this leader's log entries reach no quorum, or this follower gets none or cannot forward large ones.
     pub fn stall(&self) -> Option<String> {
         let starvation =
             "it hears the leader, but gets no log entries; the leader's log has the cause";
-        let is_starved = *self.starved().borrow();
-        self.parts.deliveries.stall().or_else(|| is_starved.then(|| starvation.to_owned()))
+        if *self.starved().borrow() {
+            return Some(starvation.to_owned());
+        }
+        let forwarding = self.parts.contact.black_hole().map(|_| black_hole::CAUSE.to_owned());
+        self.parts.deliveries.stall().or(forwarding)
     }
 
     /// Returns whether this member is not ready because replication from or to it has stalled.

@@ -91,12 +91,18 @@ async fn leadership_leaves_a_member_that_large_forwarded_writes_do_not_reach() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_whose_large_packets_reach_nobody_changes_no_leader() {
+async fn a_follower_whose_large_packets_reach_nobody_reports_it_and_changes_no_leader() {
     let (cluster, leader, others) = start(3, 1).await;
     let before = term(&cluster, leader);
     limit_mtu(&cluster, &others[..1], &[leader, others[1]]);
     retry_large_writes(&cluster, &others).await;
     assert!(write(&cluster, others[1], 4_096, SECOND).await);
+    sleep(20 * SECOND).await;
+    assert!(stall(&cluster, others[0]).await.unwrap().contains("check the MTU"));
+
+    cluster.network().heal();
+    sleep(10 * SECOND).await;
+    assert_eq!(stall(&cluster, others[0]).await, None);
     assert_eq!(term(&cluster, leader), before);
     cluster.shutdown().await;
 }

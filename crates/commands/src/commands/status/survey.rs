@@ -86,7 +86,7 @@ impl Survey {
         self.runs(id) && self.rows_of(id).all(|row| row.term.is_none() || row.leader_id.is_some())
     }
 
-    /// Returns each follower that gets no log entries, with the cause.
+    /// Returns each follower whose replication or forwarding has stalled, with the cause.
     pub(crate) fn stalled_followers(&self) -> impl Iterator<Item = (u64, &str)> {
         let followers = self.rows.iter().filter(|row| row.role != "leader");
         followers.filter_map(|row| row.member_id.zip(row.stall.as_deref()))
@@ -96,12 +96,15 @@ impl Survey {
         self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
     }
 
-    /// Computes the cluster's fault tolerance. Returns `None` if there is no leader, or the members
+    /// Computes the cluster's fault tolerance. Returns `None` if no leader can commit, or the members
     /// are unknown.
     pub(crate) fn redundancy(&self) -> Option<Redundancy> {
-        self.leader().filter(|_| !self.members.is_empty())?;
+        let leader = self.leader().filter(|it| it.stall.is_none() && !self.members.is_empty())?;
+        let supports_leader = |row: &StatusRow| {
+            row.stall.is_none() && (row.cluster_id.is_none() || row.cluster_id == leader.cluster_id)
+        };
         let members = self.members.iter().filter(|it| it.state != MemberState::Joining);
-        let replicates = |id| self.serves(id) && self.rows_of(id).all(|row| row.stall.is_none());
+        let replicates = |id| self.serves(id) && self.rows_of(id).all(supports_leader);
         Some(Redundancy::of(members.map(|it| (it.id.get(), it.voter, replicates(it.id)))))
     }
 
