@@ -12,12 +12,13 @@ use tokio::time::Instant;
 pub(super) const EVERY: Duration = Duration::from_millis(50);
 /// A check that runs more than this behind schedule indicates a pause.
 const LATE: Duration = Duration::from_millis(50);
-/// Bounds of the grace period after a pause, which otherwise lasts as long as the pause did.
+/// Bounds of the grace period after a pause, which otherwise lasts as long as the pause did. The maximum
+/// covers a response timeout and a backoff of a client whose connection the pause has broken.
 const WAIT_MIN: Duration = Duration::from_millis(100);
-const WAIT_MAX: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(4);
 /// Checks begin this long before the first deadline. A pause that covers the first check is either
-/// measured as [`WAIT_MAX`] or more, or ends that long before the deadline.
-pub(super) const LEAD_TIME: Duration = WAIT_MAX.saturating_mul(2);
+/// measured as half of this or more, or ends that long before the deadline.
+pub(super) const LEAD_TIME: Duration = Duration::from_secs(2);
 
 /// Detects pauses from deadline checks that run late.
 #[derive(Debug, Default)]
@@ -63,7 +64,7 @@ mod tests {
 
     #[test]
     fn after_a_pause_it_waits_as_long_but_not_forever() {
-        for (paused_ms, waits_ms) in [(150, 100), (400, 350), (60_000, 1_000)] {
+        for (paused_ms, waits_ms) in [(150, 100), (400, 350), (60_000, 4_000)] {
             let mut now = Instant::now();
             let mut guard = PauseGuard::default();
             let planned = now + EVERY;
