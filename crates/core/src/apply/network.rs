@@ -54,7 +54,8 @@ pub(super) fn store(
     network: &ApplyNetwork,
     described: Option<&DescribedPartitions>,
 ) -> Result<(ApplyOutcome, Generation), Rejection> {
-    let made = make(draft, network)?;
+    let restored = resize::restore(draft, network);
+    let made = make(draft, restored.as_ref().unwrap_or(network))?;
     if made.0 == ApplyOutcome::Updated {
         resize::refuse_if_resized(draft.state(), &network.name)?;
     }
@@ -120,6 +121,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
         return Err(Rejection::new(Reason::NotFound, format!("no network {name}")));
     }
     draft.delete(&key);
+    resize::remember_counts(draft, name);
     draft.delete(&Key::of::<DescribedPartitions>(name));
     let connections = draft.delete_range(&KeyRange::in_network(Kind::Connection, name)).len();
     let range = KeyRange::in_network(Kind::Partition, name);

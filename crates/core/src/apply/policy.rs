@@ -258,7 +258,13 @@ pub(super) fn admit(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partiti
         || draft.motion.get_or_insert_with(|| Motion::of(state)).admit(state, id, state.time_ms())
 }
 
-/// Returns whether a move must wait for its target.
+fn is_postponed(draft: &Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
+    let state = draft.state();
+    partition.state == PartitionState::Assigned
+        && draft.policy(id).is_postponed(state, state.time_ms())
+}
+
+/// Returns whether a move must wait for its target, or after a failed save.
 pub(super) fn needs_warm_up(
     draft: &mut Draft<'_>,
     id: &PartitionId,
@@ -269,6 +275,7 @@ pub(super) fn needs_warm_up(
         && worker(draft, target).is_some_and(|it| warms_up(&it))
         && draft.options(&id.network).warm_up_ms.is_some()
         || replicas::waits_for_standby(draft, id, partition)
+        || is_postponed(draft, id, partition)
 }
 
 /// Starts a warm-up, or changes its target. Returns whether the partition has changed.
@@ -302,7 +309,9 @@ fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -
 
 /// Ends the wait for a target. The release may still wait for a standby, or for the partition's group.
 pub(super) fn warmed_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
-    match !replicas::waits_for_standby(draft, id, partition) && admit(draft, id, partition) {
+    let waits =
+        replicas::waits_for_standby(draft, id, partition) || is_postponed(draft, id, partition);
+    match !waits && admit(draft, id, partition) {
         true => end_warm_up(draft, id, partition),
         false => draft.remember(PolicyId::Partition(id.clone()), |it| it.is_warm = true),
     }

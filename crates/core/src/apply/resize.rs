@@ -11,6 +11,7 @@ use super::{draft::Draft, network, replicas};
 use crate::{
     command::ApplyNetwork,
     key::{Key, PartitionId},
+    level::WITH_KEPT_LINEAGE,
     name::Name,
     policy::PolicyId,
     record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
@@ -30,7 +31,8 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
     let Some(Network { spec, .. }) = state.value(&key) else {
         return Err(Rejection::new(Reason::NotFound, format!("no shard set {name}")));
     };
-    let (mut model, before) = (model(state, name, spec)?.clone(), spec.policy.partitions);
+    let model = model(state, name, spec)?;
+    let before = spec.policy.partitions;
     if count == before {
         return Ok(Reply::Changed { changed: 0 });
     }
@@ -46,13 +48,9 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
             &format!("it is still growing to {before} shards, and {id} has yet to split"),
         ));
     }
-    check_copies(state, name, &model, count)?;
-    model.requires.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
-    let mut spec = spec.clone();
-    spec.processes = (0..count).map(|it| Process { id: process_id(it), ..model.clone() }).collect();
-    spec.policy.partitions = count;
-    let (assignment, basis) = ((0..count).collect(), state.get(&key).map(|it| it.modified));
-    network::make(draft, &ApplyNetwork { name: name.clone(), spec, assignment, basis })?;
+    check_copies(state, name, model, count)?;
+    let basis = state.get(&key).map(|it| it.modified);
+    network::make(draft, &ApplyNetwork { basis, ..grown(name, spec, count) })?;
     let counts = shard_counts(state, name).map_or(vec![before], <[u32]>::to_vec);
     for index in 0..count {
         let id = PartitionId { network: name.clone(), index };
@@ -66,6 +64,48 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         replicas::put(draft, &id, record);
     }
     Ok(Reply::Changed { changed: count - before })
+}
+
+/// Describes a set with another count. It requires copies that follow a resize.
+fn grown(name: &Name, spec: &NetworkSpec, count: u32) -> ApplyNetwork {
+    let mut model = spec.processes[0].clone();
+    model.requires.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
+    let mut spec = spec.clone();
+    spec.processes = (0..count).map(|it| Process { id: process_id(it), ..model.clone() }).collect();
+    spec.policy.partitions = count;
+    ApplyNetwork { name: name.clone(), spec, assignment: (0..count).collect(), basis: None }
+}
+
+/// Remembers the resizes of a set that is being deleted. Its saved state outlives it, and is named after them.
+pub(super) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
+    let first = replicas::get(draft, &PartitionId { network: name.clone(), index: 0 });
+    draft.remember_since(WITH_KEPT_LINEAGE, PolicyId::DeletedSet(name.clone()), |it| {
+        it.shard_counts = first.shard_counts.into_iter().chain(first.splits_into).collect();
+    });
+}
+
+/// Returns what to create instead, if `network` creates a resized set again. With a new lineage, its shards would load
+/// the state that their parents saved before the resize. A count that the resizes cannot explain starts a new lineage.
+pub(super) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<ApplyNetwork> {
+    let ApplyNetwork { name, spec, basis, .. } = network;
+    let id = PolicyId::DeletedSet(name.clone());
+    let mut counts = draft.recall(&id)?.shard_counts.clone();
+    draft.remember(id, |it| it.shard_counts.clear());
+
+    spec.processes.first()?.requires.get(&shard_set_label(name))?;
+    let wanted = spec.policy.partitions;
+    let last = *counts.last()?;
+    if wanted > last && wanted <= SHARDS_MAX && wanted.is_multiple_of(last) {
+        counts.push(wanted);
+    } else if !last.is_multiple_of(wanted) || !wanted.is_multiple_of(counts[0]) {
+        return None;
+    }
+    let count = wanted.max(last);
+    for index in 0..count {
+        let record = Replicas { shard_counts: counts.clone(), ..Replicas::default() };
+        replicas::put(draft, &PartitionId { network: name.clone(), index }, record);
+    }
+    Some(ApplyNetwork { basis: *basis, ..grown(name, spec, count) })
 }
 
 /// Splits a shard that has no owner, if a resize waits for that. Its standbys follow keys that it no longer has.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{
     draft::Draft,
+    eviction::is_evicted,
     ownership::{self, cancel_move, partition},
     policy::{self, Ending},
     replicas, session,
@@ -14,8 +15,9 @@ use crate::{
     id::SessionId,
     key::{Key, PartitionId},
     kind::RecordValue as _,
+    level::WITH_POSTPONED_MOVES,
     name::Name,
-    policy::{PolicyId, PolicyRecord},
+    policy::{PolicyId, PolicyRecord, is_stopping},
     record::{Owner, Partition, PartitionState, Record, WorkerState},
     rejection::Rejection,
     reply::Reply,
@@ -121,14 +123,15 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
     true
 }
 
-/// Cancels the move, unless the owner must leave. A move that is planned again all the same is mandatory.
+/// Cancels an optional move, and postpones any other. A move that is planned again all the same is mandatory.
 fn save_failed(
     draft: &mut Draft<'_>,
     (id, partition): (&PartitionId, &Partition),
     owner: &Owner,
     error: &str,
 ) -> bool {
-    if partition.state != PartitionState::Releasing {
+    let is_releasing = partition.state == PartitionState::Releasing;
+    if !is_releasing && draft.state().level() < WITH_POSTPONED_MOVES {
         return false;
     }
     let is_optional = is_active(draft, &owner.worker) && !draft.policy(id).failures.is_unsaved;
@@ -140,7 +143,29 @@ fn save_failed(
     });
     let (known, worker) = (status(draft, id).unwrap_or_default(), Some(owner.worker.clone()));
     let is_new = put(draft, id, PartitionStatus { worker, error: error.to_owned(), ..known });
-    is_optional && cancel_move(draft, &Key::partition(id), partition) || is_new
+    let stays = is_releasing
+        && match is_optional {
+            true => cancel_move(draft, &Key::partition(id), partition),
+            false => postpone(draft, id, partition, owner),
+        };
+    stays || is_new
+}
+
+/// Withdraws the request to release for a while, so that the owner serves meanwhile. Returns false if somebody insists
+/// on the release, or if nothing would request it again.
+fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owner: &Owner) -> bool {
+    let state = draft.state();
+    let is_insisted = state.worker(&owner.worker).is_some_and(|it| is_stopping(state, it))
+        || is_evicted(state, owner.session)
+        || draft.options(&id.network).release_deadline_ms.is_some();
+    let continues = partition.target.is_some() || !is_active(draft, &owner.worker);
+    if state.level() < WITH_POSTPONED_MOVES || is_insisted || !continues {
+        return false;
+    }
+    let waiting = Partition { state: PartitionState::Assigned, ..partition.clone() };
+    ownership::put(draft, &Key::partition(id), waiting);
+    draft.remember(PolicyId::Partition(id.clone()), |it| it.moving_ms = Some(state.time_ms()));
+    true
 }
 
 /// Cancels the move, unless the owner must leave or the target has failed before. Then it goes on without a warm-up.

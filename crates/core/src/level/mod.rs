@@ -85,7 +85,11 @@ pub const LEVELS: &[(Level, &str)] = &[
          named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
          while they are down; standbys, shard sets that grow, and one member of an anti-affinity group in motion at a time",
     ),
-    (Level(11), "the state records the last write of data, which decides between rival clusters"),
+    (
+        Level(11),
+        "the state records the last write of data, which decides between rival clusters; a failed save postpones a \
+         move that it cannot cancel; a shard set's resizes outlive its deletion",
+    ),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -149,6 +153,10 @@ pub(crate) const WITH_REPLICAS: Level = Level(10);
 
 /// From this level, the state records the last write of data.
 pub(crate) const WITH_LAST_WRITE: Level = Level(11);
+/// From this level, a failed save postpones a move that it cannot cancel, and is recorded outside of moves too.
+pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
+/// From this level, a shard set that is deleted and created again keeps its lineage.
+pub(crate) const WITH_KEPT_LINEAGE: Level = Level(11);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

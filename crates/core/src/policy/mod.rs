@@ -24,7 +24,10 @@ use crate::{
     id::SessionId,
     key::{ConnectionId, Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::{WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
+    level::{
+        WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_POSTPONED_MOVES, WITH_REPLICAS,
+        WITH_REPORTS,
+    },
     link::ConnectionFaults,
     name::Name,
     record::{Partition, PartitionState, Record, Session, Versioned, Worker, WorkerState},
@@ -37,6 +40,8 @@ use crate::{
 pub const MEMORY_MS: u64 = 3_600_000;
 /// An owner that dies within this time of a grant counts as killed by it.
 const SOON_MS: u64 = 60_000;
+/// How long an owner serves a partition that it could not save, before a mandatory move asks again.
+const POSTPONED_MS: u64 = 30_000;
 /// From this number of crashes, a partition is more than a suspect.
 pub const PROBATION_CRASHES: u32 = 3;
 /// Maximum number of former owners of one partition.
@@ -59,6 +64,8 @@ pub enum PolicyId {
     Session(SessionId),
     /// A connection, while it has a status.
     Connection(ConnectionId),
+    /// The name of a shard set that was resized, and then deleted.
+    DeletedSet(Name),
 }
 
 /// A worker that stopped, was lost or was drained while it owned a partition.
@@ -110,6 +117,8 @@ extensible! {
         16 => is_warm: bool, since WITH_REPLICAS;
         /// Of a session: whether its worker can be a standby.
         17 => keeps_standbys: bool, since WITH_REPLICAS;
+        /// Of a deleted set: the counts that it has had, oldest first.
+        18 => shard_counts: Vec<u32>, since WITH_KEPT_LINEAGE;
     }
 }
 
@@ -205,6 +214,13 @@ impl PolicyRecord {
         self.evidence = Evidence::default();
     }
 
+    /// Returns whether its move waits because its owner has just failed to save it.
+    pub(crate) fn is_postponed(&self, state: &State, now_ms: u64) -> bool {
+        state.level() >= WITH_POSTPONED_MOVES
+            && self.failures.is_unsaved
+            && self.moving_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < POSTPONED_MS)
+    }
+
     /// Drops the facts that an operator's decision overrides.
     pub(crate) fn overrule(&mut self) {
         (self.former, self.may_wait, self.failures) = (Vec::new(), false, Failures::default());
@@ -281,6 +297,7 @@ pub fn due(
         match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
             _ if !is_warming_up(state, partition) => None,
             Some(None) => Some(PolicyStep::CancelMove),
+            _ if record.is_postponed(state, now_ms) => None,
             _ if is_replicated(state, partition, &options) => {
                 may_hand_over(state, id, partition).then_some(PolicyStep::Release)
             }
@@ -442,6 +459,7 @@ impl RecordId for PolicyId {
                 SessionId::from_key(&bytes.slice_ref(id.as_bytes())).map(Self::Session)
             }
             ("connection", id) => ConnectionId::parse(id).map(Self::Connection),
+            ("deleted-set", name) => Name::new(name).ok().map(Self::DeletedSet),
             ("upgraded", "") => Some(Self::Upgraded),
             _ => None,
         }
@@ -452,6 +470,7 @@ impl RecordId for PolicyId {
             Self::Partition(id) => format!("partition:{id}").into(),
             Self::Cordon(name) => format!("cordon:{name}").into(),
             Self::Connection(id) => format!("connection:{id}").into(),
+            Self::DeletedSet(name) => format!("deleted-set:{name}").into(),
             Self::Upgraded => "upgraded:".into(),
             Self::Worker(name) => format!("worker:{name}").into(),
             Self::Session(id) => [&b"session:"[..], &id.to_key()].concat().into(),

@@ -160,9 +160,11 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PolicyRecord) -> Eff
 
 fn unsaved<'a>(partition: &'a Partition, record: &PolicyRecord) -> Effect<'a> {
     let owner = &partition.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
-    let text = format!(
-        "worker {owner} could not save it, so the balancer leaves it there for ten minutes"
-    );
+    let effect = match record.moving_ms {
+        Some(_) => "its move waits until a save succeeds",
+        None => "the balancer leaves it there for ten minutes",
+    };
+    let text = format!("worker {owner} could not save it, so {effect}");
     Some(("unsaved", Some(owner), None, text))
 }
 
