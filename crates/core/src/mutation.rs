@@ -126,11 +126,13 @@ pub enum InternalMutation {
     ResumeSkipsRevision,
     ActsAfterRelease,
     ProbeStampedLate,
+    ActsWhileSuspended,
+    ResumesUnconfirmed,
 }
 
 impl InternalMutation {
     /// Each mutation with its name on the command line, and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 5] = [
+    pub const ALL: [(Self, &'static str, &'static str); 7] = [
         (
             Self::LeaseFromResponse,
             "lease-from-response",
@@ -155,6 +157,16 @@ impl InternalMutation {
             Self::ProbeStampedLate,
             "probe-stamped-late",
             "the response to a probe confirms the reads that arrived after the probe was sent",
+        ),
+        (
+            Self::ActsWhileSuspended,
+            "acts-while-suspended",
+            "a holder acts after its lease has run out",
+        ),
+        (
+            Self::ResumesUnconfirmed,
+            "resumes-unconfirmed",
+            "a suspended holder resumes without an acknowledged keep-alive",
         ),
     ];
 

@@ -15,7 +15,7 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use rand::seq::SliceRandom as _;
-use tokio::task::JoinHandle;
+use tokio::{runtime::Handle, task::JoinHandle};
 
 thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
@@ -35,6 +35,15 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     spawn_boxed(Box::new(work))
+}
+
+/// Like [`spawn_blocking`], on another runtime and without a result.
+#[track_caller]
+pub fn spawn_blocking_on(runtime: &Handle, work: Box<dyn FnOnce() + Send>) {
+    match CURRENT.try_with(|it| it.borrow().is_some()) {
+        Ok(true) => runtime.spawn(inherit(async move { work() })),
+        _ => runtime.spawn_blocking(work),
+    };
 }
 
 #[track_caller]

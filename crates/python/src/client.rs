@@ -250,10 +250,7 @@ impl Client {
         options: ShardOptions,
     ) -> PyResult<Py<PyAny>> {
         let set = self.hosted(py, options.ttl)?.shards(name, count);
-        let (warm_up, more) =
-            (options.warm_up.map(seconds).transpose()?, (options.has_task, options.standbys));
-        let set = options.apply(set)?;
-        self.face.run(py, StatefulShards::serve(set, address, warm_up, more, self.face))
+        self.face.run(py, StatefulShards::serve(set, address, options, self.face)?)
     }
 
     fn cordon(&self, py: Python<'_>, worker: &str, cordon: bool) -> PyResult<Py<PyAny>> {

@@ -27,6 +27,7 @@ mod session;
 mod shards;
 mod singleton;
 mod standby;
+mod state;
 mod stateful;
 mod text;
 mod transaction;

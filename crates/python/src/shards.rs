@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use pyo3::{exceptions::PyRuntimeError, prelude::*};
-use quorate::{Route, ShardEvent, ShardGuard, ShardSet, WarmUps};
+use quorate::{Route, ShardEvent, ShardGuard, ShardSet, WarmUps, internal::route_holding};
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
@@ -16,6 +16,7 @@ use crate::{
     face::{CallAdapter, wait},
     record::Record,
     runtime::InRuntime,
+    state::State,
     text::Text,
     transaction::Transaction,
 };
@@ -58,6 +59,7 @@ pub(crate) struct ShardOptions {
     restart_grace: Option<f64>,
     pub(crate) warm_up: Option<f64>,
     release_deadline: Option<f64>,
+    pub(crate) load_timeout: Option<f64>,
     pub(crate) has_task: bool,
     resizable: bool,
     pub(crate) standbys: Option<u32>,
@@ -184,8 +186,8 @@ impl Shard {
     /// Returns the state of a routed shard, if its set has one.
     fn state(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
         let guard = self.shard.checked()?.1.lock();
-        let state = guard.as_ref().and_then(quorate::internal::state_of::<Py<PyAny>>);
-        Ok(state.map(|state| state.clone_ref(py)))
+        let state = guard.as_ref().and_then(quorate::internal::state_of::<State>);
+        Ok(state.map(|state| state.object(py)))
     }
 
     fn get(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
@@ -241,9 +243,11 @@ impl Router {
         self.face.run(py, async move { Ok(router.wait_for_move(key.0, &owner, limit).await) })
     }
 
-    fn route(&self, py: Python<'_>, key: Text) -> PyResult<Py<PyAny>> {
+    /// `held` are the shards whose guards the request has.
+    fn route(&self, py: Python<'_>, key: Text, held: Vec<PyRef<'_, Shard>>) -> PyResult<Py<PyAny>> {
+        let held: Vec<_> = held.iter().map(|it| it.shard.0.clone()).collect();
         let (router, face) = (self.router.checked()?.clone(), self.face);
-        face.run(py, async move { Ok(routed(router.route(key.0).await?, face)) })
+        face.run(py, async move { Ok(routed(route_holding(&router, &key.0, &held).await?, face)) })
     }
 }
 

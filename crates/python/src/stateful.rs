@@ -1,22 +1,64 @@
 //! Shards with `load`, `save` or a task. Rust decides when they run, and Python takes each call from a queue.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pyo3::prelude::*;
-use quorate::{JobError, ShardSet};
-use tokio::sync::{mpsc, oneshot};
+use quorate::{
+    JobError, ShardGuard, ShardSet,
+    internal::{guard_of, paced_by},
+    store::Epoch,
+};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
+    client::seconds,
     error::CallError,
     face::CallAdapter,
     runtime::InRuntime,
-    shards::{Router, Shard},
+    shards::{Router, Shard, ShardOptions},
     standby::Standby,
+    state::State,
 };
 
-type Outcome = Result<Py<PyAny>, String>;
+type Outcome = Result<State, String>;
+
+/// The saves and tasks that Python runs, by their kind, shard and epoch.
+type Running = watch::Sender<BTreeSet<(&'static str, u32, Epoch)>>;
+
+/// Lasts until a save or task has returned in Python, where a cancelled one may continue. Until then the shard is not handed
+/// off, and no second call of that kind starts.
+struct Turn {
+    running: Running,
+    kind: &'static str,
+    shard: ShardGuard,
+}
+
+impl Turn {
+    async fn take(running: &Running, kind: &'static str, shard: &quorate::Shard) -> Self {
+        let key = (kind, shard.number(), shard.epoch());
+        while !running.send_if_modified(|it| it.insert(key)) {
+            drop(running.subscribe().wait_for(|it| !it.contains(&key)).await);
+        }
+        Self { running: running.clone(), kind, shard: guard_of(shard) }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.running.send_if_modified(|it| {
+            it.remove(&(self.kind, self.shard.number(), self.shard.epoch()))
+        });
+    }
+}
+
+/// What a call keeps until Python has finished it.
+struct Pending {
+    reply: oneshot::Sender<Outcome>,
+    turn: Option<Turn>,
+}
 
 /// What a call is about.
 #[derive(Clone)]
@@ -26,15 +68,15 @@ enum Subject {
     Standby(quorate::Standby),
 }
 
-/// One call of `preload`, `follow`, `load`, `save` or a shard's task.
+/// One call of `preload`, `follow`, `load`, `save` or a shard's task, or a `probe`, which only returns.
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct StateCall {
     face: CallAdapter,
     #[pyo3(get)]
     kind: &'static str,
     subject: InRuntime<Subject>,
-    state: Option<Arc<Py<PyAny>>>,
-    reply: InRuntime<Mutex<Option<oneshot::Sender<Outcome>>>>,
+    state: Option<State>,
+    pending: InRuntime<Mutex<Option<Pending>>>,
     /// Cancelled when Rust no longer waits for the call.
     dropped: CancellationToken,
 }
@@ -51,27 +93,34 @@ pub(crate) struct CallQueue {
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct StatefulShards {
     face: CallAdapter,
-    shards: InRuntime<Arc<quorate::StatefulShards<Py<PyAny>>>>,
+    shards: InRuntime<Arc<quorate::StatefulShards<State>>>,
     /// Ends the queue of calls.
     ended: CancellationToken,
 }
 
 /// The sending side of the queue of calls.
 #[derive(Clone)]
-pub(crate) struct Calls(mpsc::Sender<StateCall>, CallAdapter);
+pub(crate) struct Calls {
+    queue: mpsc::Sender<StateCall>,
+    face: CallAdapter,
+    running: Running,
+}
 
 impl Calls {
     pub(crate) fn new(face: CallAdapter) -> (Self, CallQueue) {
         let (sender, calls) = mpsc::channel(1);
         let calls = InRuntime::new(Arc::new(calls.into()));
-        (Self(sender, face), CallQueue { face, calls, ended: CancellationToken::new() })
+        (
+            Self { queue: sender, face, running: Running::default() },
+            CallQueue { face, calls, ended: CancellationToken::new() },
+        )
     }
 
     /// Runs a shard's task in Python.
     pub(crate) async fn task(
         self,
         shard: quorate::Shard,
-        state: Option<Arc<Py<PyAny>>>,
+        state: Option<State>,
     ) -> Result<(), JobError> {
         self.call("task", Subject::Shard(shard), state).await.map(drop)
     }
@@ -80,14 +129,21 @@ impl Calls {
         self,
         kind: &'static str,
         subject: Subject,
-        state: Option<Arc<Py<PyAny>>>,
-    ) -> Result<Py<PyAny>, JobError> {
+        state: Option<State>,
+    ) -> Result<State, JobError> {
         let (reply, outcome) = oneshot::channel();
-        let (subject, reply) = (InRuntime::new(subject), InRuntime::new(Mutex::new(Some(reply))));
+        let turn = match (&subject, kind) {
+            (Subject::Shard(shard), "save" | "task") => {
+                Some(Turn::take(&self.running, kind, shard).await)
+            }
+            _ => None,
+        };
+        let subject = InRuntime::new(subject);
+        let pending = InRuntime::new(Mutex::new(Some(Pending { reply, turn })));
         let dropped = CancellationToken::new();
         let _waiting = dropped.clone().drop_guard();
-        let call = StateCall { face: self.1, kind, subject, state, reply, dropped };
-        self.0.send(call).await.map_err(|_| "the shards were dropped")?;
+        let call = StateCall { face: self.face, kind, subject, state, pending, dropped };
+        self.queue.send(call).await.map_err(|_| "the shards were dropped")?;
         Ok(outcome.await??)
     }
 }
@@ -98,10 +154,7 @@ impl StateCall {
         let Subject::Shard(shard) = self.subject.checked()?.clone() else {
             return Ok((None, None));
         };
-        Ok((
-            Some(Shard::new(shard, self.face)),
-            self.state.as_ref().map(|state| state.clone_ref(py)),
-        ))
+        Ok((Some(Shard::new(shard, self.face)), self.state.as_ref().map(|state| state.object(py))))
     }
 
     fn standby(&self) -> PyResult<Option<Standby>> {
@@ -118,10 +171,11 @@ impl StateCall {
         }
     }
 
-    fn finish(&self, state: Py<PyAny>, error: Option<String>) -> PyResult<()> {
-        if let Some(reply) = self.reply.checked()?.lock().take() {
+    fn finish(&self, state: Option<Py<PyAny>>, error: Option<String>) -> PyResult<()> {
+        if let Some(Pending { reply, turn }) = self.pending.checked()?.lock().take() {
+            drop(turn);
             // Nobody waits for a call that has timed out.
-            drop(reply.send(error.map_or(Ok(state), Err)));
+            drop(reply.send(error.map_or(Ok(State::new(state)), Err)));
         }
         Ok(())
     }
@@ -161,26 +215,31 @@ impl CallQueue {
 }
 
 impl StatefulShards {
-    pub(crate) async fn serve(
+    pub(crate) fn serve(
         set: ShardSet,
         address: String,
-        warm_up: Option<std::time::Duration>,
-        (has_task, standbys): (bool, Option<u32>),
+        options: ShardOptions,
         face: CallAdapter,
-    ) -> Result<(Self, CallQueue), CallError> {
+    ) -> PyResult<impl Future<Output = Result<(Self, CallQueue), CallError>>> {
+        let ShardOptions { warm_up, load_timeout, has_task, standbys, .. } = options;
         let (calls, queue) = Calls::new(face);
-        let [load, save, preload, follow] = [(); 4].map(|()| calls.clone());
-        let mut set = set.with_state(
-            move |shard, state: Option<Py<PyAny>>| {
-                load.clone().call("load", Subject::Shard(shard), state.map(Arc::new))
-            },
+        let [load, save, preload, follow, probe] = [(); 5].map(|()| calls.clone());
+        let set = options.apply(set)?.with_state(
+            move |shard, state| load.clone().call("load", Subject::Shard(shard), state),
             move |shard, state| {
-                let saved = save.clone().call("save", Subject::Shard(shard), Some(state));
+                let saved =
+                    save.clone().call("save", Subject::Shard(shard), Some(State::clone(&state)));
                 async move { saved.await.map(drop) }
             },
         );
+        // Unlike the host's probe, this one also notices threads that compete for the GIL.
+        let probe = move || probe.clone().call("probe", Subject::Number(0), None).map(drop).boxed();
+        let mut set = paced_by(set.clone_preloaded(), Arc::new(probe));
+        if let Some(timeout) = load_timeout {
+            set = set.load_timeout(seconds(timeout)?);
+        }
         if let Some(timeout) = warm_up {
-            set = set.warm_up(timeout, move |number| {
+            set = set.warm_up(seconds(timeout)?, move |number| {
                 preload.clone().call("preload", Subject::Number(number), None)
             });
         }
@@ -190,10 +249,14 @@ impl StatefulShards {
             });
         }
         if has_task {
-            set = set.with_task(move |shard, state| calls.clone().task(shard, Some(state)));
+            set = set.with_task(move |shard, state| {
+                calls.clone().task(shard, Some(State::clone(&state)))
+            });
         }
-        let shards = InRuntime::new(Arc::new(set.serve_at(address).await?));
-        Ok((Self { face, shards, ended: queue.ended.clone() }, queue))
+        Ok(async move {
+            let shards = InRuntime::new(Arc::new(set.serve_at(address).await?));
+            Ok((Self { face, shards, ended: queue.ended.clone() }, queue))
+        })
     }
 }
 

@@ -23,7 +23,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     Error,
-    shards::{metrics::ShardMetrics, pause::ServedSet},
+    shards::{metrics::ShardMetrics, served::ServedSet},
 };
 
 /// The pause before a background task retries a failed call.
@@ -81,6 +81,8 @@ pub(crate) struct Background {
     pub(crate) shard_metrics: ShardMetrics,
     /// The shard sets that the client has served, by name.
     pub(crate) served: Mutex<BTreeMap<String, ServedSet>>,
+    /// The singletons that it has run, by name, with their TTLs.
+    pub(crate) singletons: Mutex<BTreeMap<String, Duration>>,
     /// The data directory of the embedded node, if any.
     pub(crate) node: OnceLock<PathBuf>,
 }
@@ -89,10 +91,21 @@ impl Background {
     pub(crate) fn new(control: quorate_client::Client, runtime: Handle) -> Self {
         let aborting = CancellationToken::new();
         let closing = aborting.child_token();
-        let (owners, registry, served, node) = Default::default();
+        let (owners, registry, served, singletons, node) = Default::default();
         let shard_metrics =
             ShardMetrics::register(&registry).expect("the names are valid and distinct");
-        Self { control, runtime, owners, closing, aborting, registry, shard_metrics, served, node }
+        Self {
+            control,
+            runtime,
+            owners,
+            closing,
+            aborting,
+            registry,
+            shard_metrics,
+            served,
+            singletons,
+            node,
+        }
     }
 
     /// Starts a task that only reads. It ends before the node's coordinator stops.

@@ -7,7 +7,13 @@ use quorate_core::{Filter, Kind, Record};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::{Client, Error, background::LogLimit, mirror::LiveMirror, values};
+use crate::{
+    Client, Error,
+    background::LogLimit,
+    mirror::LiveMirror,
+    user_value::{UserValue, blocking},
+    values,
+};
 
 /// The latest valid value of a key. Cheap to clone. See [`Client::follow`].
 #[derive(Debug)]
@@ -37,7 +43,7 @@ impl Client {
         let first = decode(key, mirror.get(&key.into_key()))?;
         let (values, value) = watch::channel(Arc::new(first));
         let (problems, problem) = watch::channel(None);
-        self.background.follow(update(key.to_owned(), mirror, values, problems));
+        self.background.follow(update(key.to_owned(), mirror, UserValue::new(values), problems));
         Ok(Followed { value, problem })
     }
 }
@@ -77,10 +83,10 @@ impl<T> Clone for Followed<T> {
 }
 
 /// Keeps the value current until the last handle is dropped.
-async fn update<T: DeserializeOwned>(
+async fn update<T: DeserializeOwned + Send + Sync + 'static>(
     name: String,
     mut mirror: LiveMirror,
-    values: watch::Sender<Arc<T>>,
+    values: UserValue<watch::Sender<Arc<T>>>,
     problems: watch::Sender<Option<String>>,
 ) {
     let (key, mut log, mut invalid) = (name.as_str().into_key(), LogLimit::default(), None);
@@ -91,11 +97,19 @@ async fn update<T: DeserializeOwned>(
         };
         match changed {
             Ok(changed) if changed.iter().any(|(changed, _)| *changed == key) => {
-                let decoded = decode(&name, mirror.get(&key));
+                let record = mirror.get(&key).cloned();
+                let decoding = name.clone();
+                let decoded =
+                    blocking(move || decode::<T>(&decoding, record.as_ref()).map(UserValue::new))
+                        .await;
+                let decoded =
+                    decoded.unwrap_or_else(|cause| Err(Error::Decode { key: name.clone(), cause }));
                 invalid = decoded.as_ref().err().map(ToString::to_string);
                 problems.send_replace(invalid.clone());
                 match decoded {
-                    Ok(value) => drop(values.send_replace(Arc::new(value))),
+                    Ok(value) => {
+                        drop(UserValue::new(values.send_replace(Arc::new(value.into_inner()))))
+                    }
                     Err(error) => tracing::warn!(%error, "keeping the last valid value"),
                 }
             }

@@ -43,9 +43,11 @@ mod metrics;
 mod mirror;
 #[cfg(feature = "coordinator-core")]
 mod node;
+mod pause;
 mod session;
 mod shards;
 mod singleton;
+mod user_value;
 mod values;
 #[cfg(feature = "worker")]
 pub mod worker;
@@ -110,6 +112,8 @@ pub mod internal {
         handle::{from_raw, on_current_runtime, with_probe},
         host::Probe,
         shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
-        shards::stateful::state_of,
+        shards::router::route_holding,
+        shards::shard::guard_of,
+        shards::stateful::{paced_by, state_of},
     };
 }

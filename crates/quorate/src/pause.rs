@@ -1,63 +1,59 @@
-//! Pauses a whole set before its cluster loses the quorum, so that every copy can still save.
+//! Pauses a whole shard set or singleton before its cluster loses the quorum, so that every copy can still save.
 //!
 //! ```text
 //! the node whose stop ends the quorum:  writes the key -> waits until no copy is registered -> stops
 //! every other copy:                     sees the key -> hands off -> leaves -> waits until the key is gone
 //! ```
 //!
-//! The key is `networks/SET/stopping`. The next embedded copy that starts deletes it. It is also bound
-//! to an abandoned session, so a set whose cluster keeps its quorum after all resumes after one TTL.
+//! The key is `networks/SET/stopping` or `elections/NAME/stopping`. The next embedded copy that starts deletes it. It is
+//! also bound to an abandoned session, so a set whose cluster keeps its quorum after all resumes after one TTL.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use quorate_client::{Client, Error, FoundWorker, Session, SessionOptions};
-use quorate_core::{Filter, Key, Kind, Name, internal::network_key};
+use quorate_client::{Client, Error, Session, SessionOptions};
+use quorate_core::{Filter, Key, Kind};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
-use super::{definition::Definition, events::Events, table::Table};
-use crate::{background::Background, mirror::LiveMirror};
+use crate::{
+    background::Background, mirror::LiveMirror, session::election_prefix, shards::served::ServedSet,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Announces the node's stop, and returns whether the cluster has no quorum without it.
 type EndsQuorum<'a> = &'a (dyn Fn() -> BoxFuture<'a, bool> + Sync);
 
-/// A set that this process serves or has served.
-#[derive(Debug)]
-pub(crate) struct ServedSet {
-    pub(super) definition: Definition,
-    pub(super) worker: Name,
-    /// `None` for a set with `load` and `save`. Others have state only if the host reads their events.
-    pub(super) events: Option<Arc<Events>>,
-    pub(super) table: Arc<Table>,
-    /// How long the other copies may take to release another shard.
-    pub(super) timeout: Duration,
+/// What the other copies must end while there is a quorum.
+enum Work {
+    Set(ServedSet),
+    /// With its name and TTL.
+    Singleton(String, Duration),
 }
 
-fn key(set: &Name) -> String {
-    network_key(&set, "stopping")
+pub(crate) fn singleton_key(name: &str) -> String {
+    format!("{}/stopping", election_prefix(name))
 }
 
 /// Ends a pause, if there is one.
-pub(super) async fn resume(client: &Client, set: &Name) -> Result<(), Error> {
-    if client.get(key(set)).await?.value.is_some() {
-        client.delete(key(set)).await?;
+pub(crate) async fn resume(client: &Client, key: &str) -> Result<(), Error> {
+    if client.get(key).await?.value.is_some() {
+        client.delete(key).await?;
     }
     Ok(())
 }
 
-/// Follows whether a set is paused, until the result is dropped.
-pub(super) async fn follow(
+/// Follows whether a pause is on, until the result is dropped.
+pub(crate) async fn follow(
     client: &crate::Client,
-    set: &Name,
+    key: &str,
 ) -> Result<watch::Receiver<bool>, Error> {
     let filter =
-        Filter { kinds: vec![Kind::Entry], key_prefix: key(set).into(), ..Filter::default() };
-    let (mut mirror, key) = (LiveMirror::open(client, filter).await?, Key::entry(key(set)));
+        Filter { kinds: vec![Kind::Entry], key_prefix: key.to_owned().into(), ..Filter::default() };
+    let (mut mirror, key) = (LiveMirror::open(client, filter).await?, Key::entry(key.to_owned()));
     let (sender, is_paused) = watch::channel(mirror.get(&key).is_some());
     client.background.follow(async move {
         loop {
@@ -71,20 +67,32 @@ pub(super) async fn follow(
     Ok(is_paused)
 }
 
-/// If this node's stop ends the quorum, waits until the other copies of its sets have saved.
+/// If this node's stop ends the quorum, waits until the other copies have saved their shards and ended their jobs.
 #[cfg_attr(not(feature = "coordinator-core"), expect(dead_code, reason = "only a node has a vote"))]
 pub(crate) async fn save_other_copies<'a>(background: &Background, ends_quorum: EndsQuorum<'a>) {
-    let mut sets = std::mem::take(&mut *background.served.lock());
-    sets.retain(|_, set| set.events.as_ref().is_none_or(|events| events.has_reader()));
-    if sets.is_empty() || !ends_quorum().await {
-        return;
+    let sets = std::mem::take(&mut *background.served.lock());
+    let singletons = std::mem::take(&mut *background.singletons.lock());
+    let sets = sets.into_values().filter(ServedSet::has_state).map(Work::Set);
+    let all: Vec<_> =
+        sets.chain(singletons.into_iter().map(|(name, ttl)| Work::Singleton(name, ttl))).collect();
+    if !all.is_empty() && ends_quorum().await {
+        join_all(all.iter().map(|it| it.pause(&background.control, ends_quorum))).await;
     }
-    join_all(sets.values().map(|set| set.pause(&background.control, ends_quorum))).await;
 }
 
-impl ServedSet {
-    pub(crate) fn is_ready(&self) -> bool {
-        self.table.is_ready()
+impl Work {
+    fn key(&self) -> String {
+        match self {
+            Self::Set(set) => set.pause_key(),
+            Self::Singleton(name, _) => singleton_key(name),
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        match self {
+            Self::Set(set) => set.timeout,
+            Self::Singleton(_, ttl) => *ttl,
+        }
     }
 
     async fn pause(&self, client: &Client, ends_quorum: EndsQuorum<'_>) {
@@ -93,10 +101,14 @@ impl ServedSet {
         session.iter().for_each(Session::abandon);
         let cause = match waited {
             Ok(true) => return,
-            Ok(false) => format!("no shard was released for {:?}", self.timeout),
+            Ok(false) => format!("nothing was released for {:?}", self.timeout()),
             Err(error) => error.to_string(),
         };
-        tracing::error!(set = %self.definition.name, cause, "the quorum ends before the other copies have saved their shards");
+        tracing::error!(
+            key = self.key(),
+            cause,
+            "the quorum ends before the other copies have saved their shards or ended their jobs"
+        );
     }
 
     /// Returns false after the timeout.
@@ -106,21 +118,21 @@ impl ServedSet {
         session: &mut Option<Session>,
         ends_quorum: EndsQuorum<'_>,
     ) -> Result<bool, Error> {
-        let set = &self.definition.name;
+        let key = &self.key();
         let (mut since, mut owned) = (Instant::now(), self.owned(client).await?);
         while self.has_others(client).await? {
-            if client.get(key(set)).local().await?.value.is_none() {
+            if client.get(key).local().await?.value.is_none() {
                 // A copy that starts deletes the key, and may have restored the quorum.
                 if session.is_some() && !ends_quorum().await {
                     break;
                 }
                 if let Err(error) = self.write_key(client, session).await {
                     // A leader change fails a write early. A lost quorum fails this read too.
-                    tracing::debug!(%set, %error, "cannot pause the set; retrying");
-                    client.get(key(set)).await?;
+                    tracing::debug!(key, %error, "cannot pause the other copies; retrying");
+                    client.get(key).await?;
                 }
             }
-            if since.elapsed() >= self.timeout {
+            if since.elapsed() >= self.timeout() {
                 let before = std::mem::replace(&mut owned, self.owned(client).await?);
                 if owned >= before {
                     return Ok(false);
@@ -137,21 +149,21 @@ impl ServedSet {
             Some(valid) => session.insert(valid),
             None => session.insert(client.open_session(SessionOptions::default()).await?),
         };
-        client.put(key(&self.definition.name), "").bound_to(&*session).await.map(drop)
+        client.put(self.key(), "").bound_to(&*session).await.map(drop)
     }
 
     async fn has_others(&self, client: &Client) -> Result<bool, Error> {
-        Ok(client.list_workers().local().await?.value.iter().any(
-            |FoundWorker { name, worker: it, .. }| {
-                *name != self.worker
-                    && it.value.session.is_some()
-                    && self.definition.is_served_by(&it.value)
-            },
-        ))
+        match self {
+            Self::Set(set) => set.has_others(client).await,
+            Self::Singleton(name, _) => Ok(client.leader(&election_prefix(name)).await?.is_some()),
+        }
     }
 
+    /// Returns how much is left to hand off.
     async fn owned(&self, client: &Client) -> Result<usize, Error> {
-        let partitions = client.list_partitions(Some(&self.definition.name)).local().await?.value;
-        Ok(partitions.iter().filter(|(_, it)| it.value.owner.is_some()).count())
+        match self {
+            Self::Set(set) => set.owned(client).await,
+            Self::Singleton(..) => Ok(1),
+        }
     }
 }

@@ -20,7 +20,7 @@ use quorate_client::{
 use quorate_core::Epoch;
 use quorate_platform::task::inherit;
 use tokio::{
-    runtime::Handle,
+    sync::watch,
     task::JoinHandle,
     time::{sleep, timeout},
 };
@@ -33,7 +33,9 @@ use crate::{
     Client,
     background::{Background, LogLimit, OwnerClients},
     host::Host,
+    pause,
     session::election_prefix,
+    user_value::{UserValue, spawn},
 };
 
 /// The pause before this copy campaigns again.
@@ -81,11 +83,9 @@ impl Client {
         F: Fn(SingletonContext) -> Job + Send + Sync + 'static,
         Job: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let (runtime, job) = (Handle::current(), Arc::new(job));
-        let start = move |context| {
-            let job = job.clone();
-            AbortOnDropHandle::new(runtime.spawn(inherit(async move { job(context).await })))
-        };
+        let job = Arc::new(UserValue::new(job));
+        let start = move |context| spawn(&job, async move |job| job(context).await);
+        self.background.singletons.lock().insert(name.to_owned(), self.session_ttl);
         let stop = self.background.closing.child_token();
         if stop.is_cancelled() {
             tracing::warn!(singleton = name, "the client is closed, so the job never runs");
@@ -100,8 +100,10 @@ impl Client {
             lock: self.background.run_lock(&format!("singleton-{name}")),
             stop: stop.clone(),
         };
-        let task =
-            self.background.owners.spawn_on(inherit(candidate.run()), &self.background.runtime);
+        let task = self
+            .background
+            .owners
+            .spawn_on(inherit(candidate.run(self.clone())), &self.background.runtime);
         Singleton { task, stop: stop.drop_guard() }
     }
 }
@@ -152,7 +154,7 @@ impl SingletonContext {
     }
 }
 
-type RunningJob = AbortOnDropHandle<Result<(), JobError>>;
+type RunningJob = AbortOnDropHandle<Result<(), String>>;
 
 struct Candidate {
     name: String,
@@ -166,10 +168,30 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn run(mut self) {
+    async fn run(mut self, client: Client) {
         let mut log = LogLimit::default();
-        while !self.stop.is_cancelled() {
-            let ended = self.term().await;
+        let Some(mut is_paused) = self.stop.run_until_cancelled(self.follow_pauses(client)).await
+        else {
+            return;
+        };
+        let mut unclosed = None;
+        while self.stop.run_until_cancelled(is_paused.wait_for(|it| !it)).await.is_some() {
+            let stop = self.stop.child_token();
+            let stop_if_paused = async {
+                if is_paused.wait_for(|it| *it).await.is_ok() {
+                    tracing::warn!(
+                        singleton = self.name,
+                        "a stopping node ends the quorum; stopping until it is back"
+                    );
+                    stop.cancel();
+                }
+                std::future::pending().await
+            };
+            let ended = tokio::select! {
+                biased;
+                never = stop_if_paused => never,
+                ended = self.term(&stop, &mut unclosed) => ended,
+            };
             if let Some(clients) = self.clients.after_restore() {
                 tracing::warn!(
                     singleton = self.name,
@@ -189,20 +211,50 @@ impl Candidate {
         }
     }
 
-    /// Campaigns and runs the job under one session.
-    async fn term(&self) -> Result<(), LockError> {
+    /// Only copies with embedded nodes take the quorum along when they stop.
+    async fn follow_pauses(&self, client: Client) -> watch::Receiver<bool> {
+        let key = pause::singleton_key(&self.name);
+        let mut log = LogLimit::default();
+        while self.background.node.get().is_some() {
+            let followed = async {
+                pause::resume(&self.clients.control, &key).await?;
+                pause::follow(&client, &key).await
+            };
+            match followed.await {
+                Ok(is_paused) => return is_paused,
+                Err(error) if log.is_due() => {
+                    tracing::warn!(singleton = self.name, %error, "cannot campaign; retrying")
+                }
+                Err(_) => {}
+            }
+            sleep(RESTART_AFTER).await;
+        }
+        watch::channel(false).1
+    }
+
+    /// Campaigns and runs the job under one session. `unclosed` is the last one, if the cluster may still have it.
+    async fn term(
+        &self,
+        stop: &CancellationToken,
+        unclosed: &mut Option<Session>,
+    ) -> Result<(), LockError> {
         let label = Some(format!("singleton {}", self.name));
         let options = SessionOptions { label, ..SessionOptions::new(self.ttl) };
         let opening = self.clients.control.open_session(options);
-        let Some(session) = self.stop.run_until_cancelled(opening).await else { return Ok(()) };
+        let Some(session) = stop.run_until_cancelled(opening).await else { return Ok(()) };
         let session = session?;
+        // After an outage, it would keep its place in the election for another TTL. If this fails too, it expires.
+        if let Some(previous) = unclosed.take().filter(|it| it.id().restore == session.id().restore)
+        {
+            drop(stop.run_until_cancelled(previous.close()).await);
+        }
         if let Some(lock) = &self.lock {
             lock.record(&self.clients.control, session.id());
-            self.stop.run_until_cancelled(lock.end_dead_sessions(&self.clients.control)).await;
+            stop.run_until_cancelled(lock.end_dead_sessions(&self.clients.control)).await;
         }
-        let notice = Arc::new(StopNotice { stop: self.stop.clone(), is_heeded: false.into() });
+        let notice = Arc::new(StopNotice { stop: stop.clone(), is_heeded: false.into() });
         let stopped = async {
-            self.stop.cancelled().await;
+            stop.cancelled().await;
             if notice.is_heeded.load(Ordering::Relaxed) {
                 self.background.aborting.run_until_cancelled(sleep(self.ttl)).await;
             }
@@ -232,7 +284,8 @@ impl Candidate {
         match session.close().await {
             Ok(()) => self.lock.iter().for_each(|lock| lock.clear()),
             Err(error) => {
-                tracing::debug!(singleton = self.name, %error, "the session expires instead of closing")
+                tracing::debug!(singleton = self.name, %error, "cannot close the session");
+                *unclosed = Some(session.clone());
             }
         }
         led

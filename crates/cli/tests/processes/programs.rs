@@ -245,3 +245,30 @@ done''']
     assert_eq!(chain.lines("out", 1), [firing]);
     assert!(!chain.0.run(&["kv", "list", "networks/n/state/"]).text(0).contains("session"));
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_program_that_dies_before_it_reads_fails_its_partition_and_no_message() {
+    let scripts = [
+        (
+            r#"while read -r line; do id=${line##*\"id\":}; echo "{\"done\":${id%%[!0-9]*},\"out\":[{\"data\":\"row\"}]}"; done"#,
+            "",
+        ),
+        ("cat", "batch = {}"),
+    ];
+    for (script, more) in scripts {
+        let components = format!(
+            "[in]\nsource.file = 'in'\n[broken]\ncommand = ['sh', '-c', '''[ -e fixed ] || exit 1; {script}''']\n{more}"
+        );
+        let chain = Chain::start(&["in", "broken", "out"], &components);
+        chain.write("in", "row\n");
+        let _worker = chain.worker();
+        until_blocking("the failure", || {
+            let row = chain.0.json(&["partition", "list"]).remove(0);
+            row["status"] != "serving" && row.to_string().contains("exit code 1 before it read")
+        });
+        chain.write("fixed", "");
+        assert_eq!(chain.lines("out", 1), ["row"]);
+        chain.assert_failed(&[]);
+    }
+}

@@ -90,7 +90,7 @@ impl Acquire {
         Self { listener: Some(Arc::new(listener)), ..self }
     }
 
-    /// A request that has lost its session in an outage queues again.
+    /// A request keeps its place through an outage of the cluster. One whose session has expired queues again.
     async fn run(self) -> Result<PoolGrant, AcquireError> {
         let deadline = self.timeout.and_then(|it| Instant::now().checked_add(it));
         let mut queued = self.enqueue().await;
@@ -135,10 +135,19 @@ impl Acquire {
         deadline: Option<Instant>,
     ) -> Result<Option<PoolGrant>, AcquireError> {
         let mut follower = Follower::new(&self.pool.client, id.clone());
+        let lease = session.lease();
+        lease.allow_suspension(true);
+        let resume = async {
+            loop {
+                lease.confirmed(Duration::ZERO).await;
+                lease.resume();
+            }
+        };
         let granted = async {
             loop {
                 let seen = follower.next().await?.ok_or(AcquireError::Withdrawn)?;
                 if let Some(epoch) = seen.allocation.grant().map(|it| it.epoch) {
+                    lease.valid().await;
                     return Ok((epoch, seen));
                 }
             }
@@ -146,10 +155,15 @@ impl Acquire {
         let granted: Result<_, AcquireError> = tokio::select! {
             biased;
             lost = session.lost() => return if lost == SessionLoss::Unheard { Ok(None) } else { Err(AcquireError::Withdrawn) },
+            never = resume => never,
             granted = granted => granted,
             () = when_some(self.listener.as_ref().map(|it| self.explain(&id, it))) => return Ok(None),
             reason = when_some(deadline.map(|at| self.time_out(&id, at))) => return Err(AcquireError::Timeout(reason)),
         };
+        lease.allow_suspension(false);
+        if lease.loss() == Some(SessionLoss::Unheard) {
+            return Ok(None);
+        }
         let (epoch, seen) = granted?;
         Ok(Some(PoolGrant::new(session.clone(), epoch, &seen, follower)))
     }

@@ -20,8 +20,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::{
     Ownership, OwnershipEvent, Stage,
     calls::{AnnounceStop, end_crashed, if_supported},
+    incarnation::Change,
     lifecycle::{Directive, Lifecycle, Notice},
     outbox::{Fact, Loads, Outbox},
+    partition::has_ended,
     registration::RETRY_AFTER,
     run_lock::{RunLock, with_run_lock},
 };
@@ -46,6 +48,10 @@ pub struct HolderOptions {
     pub reports_loads: bool,
     /// Whether it can be a standby.
     pub keeps_standbys: bool,
+    /// Whether it keeps its state through a suspension and an overdue save: it handles `Directive::Suspend` and `Step::GiveUp`.
+    pub keeps_state: bool,
+    /// How long a load may take.
+    pub load_timeout: Option<Duration>,
     /// How long each step of a handoff may take.
     pub handoff_timeout: Duration,
     /// How long its stop waits for its successors to warm up.
@@ -56,6 +62,22 @@ pub struct HolderOptions {
     pub lock: Option<Arc<RunLock>>,
     /// Where it puts the loads of its partitions.
     pub loads: Loads,
+}
+
+impl Default for HolderOptions {
+    fn default() -> Self {
+        Self {
+            reports_loads: false,
+            keeps_standbys: false,
+            keeps_state: false,
+            load_timeout: None,
+            handoff_timeout: Duration::from_secs(10),
+            stop_warm_up: None,
+            drains_older_cluster: false,
+            lock: None,
+            loads: Loads::default(),
+        }
+    }
 }
 
 /// A worker that holds partitions for a host. Dropping it frees them, so the host must have stopped them or be dead.
@@ -82,12 +104,11 @@ impl Holder {
         ownership.registration.abilities =
             Abilities::new(options.reports_loads, options.keeps_standbys);
         Self {
-            lifecycle: Lifecycle::new(options.reports_loads, options.handoff_timeout),
+            lifecycle: Lifecycle::new(&options),
             options,
             ownership,
             registered: None,
             lost: None,
-
             announcing: None,
             name_taken_since: None,
             retry_at: None,
@@ -121,7 +142,7 @@ impl Holder {
             if let Some(at) = retry_at {
                 sleep_until(at).await;
             }
-            ownership.next().await
+            ownership.next_change().await
         };
         let refused = self.registered.as_mut().map(|(_, outbox)| outbox.refused());
         tokio::select! {
@@ -138,7 +159,15 @@ impl Holder {
             event = event, if takes_events && self.lost.is_none() => {
                 self.retry_at = event.is_err().then(|| Instant::now() + RETRY_AFTER);
                 match event {
-                    Ok(event) => self.apply(event),
+                    Ok(Change::Event(event)) => self.apply(event),
+                    Ok(Change::Suspended) => {
+                        tracing::warn!(worker = %self.worker(), "no keep-alive was acknowledged in time; suspended until a coordinator confirms the session");
+                        self.lifecycle.suspend();
+                    }
+                    Ok(Change::Resumed) => {
+                        tracing::warn!(worker = %self.worker(), "the session has survived; resuming");
+                        self.lifecycle.resume(Instant::now());
+                    }
                     Err(error) => self.excuse(error)?,
                 }
             }
@@ -146,8 +175,21 @@ impl Holder {
         Ok(())
     }
 
-    /// Starts to hand everything off, once the cluster knows that this worker takes nothing more.
+    /// Lets a suspension end only with a lease that lasts beyond this clock reading.
+    pub fn require_lease_until(&mut self, until: Duration) {
+        if let Stage::Registered(registered) = &mut self.ownership.stage {
+            registered.lease_min = until;
+        }
+    }
+
+    /// Like [`Holder::vacate`], but discards what is not saved within the handoff timeout.
     pub fn stop(&mut self) {
+        self.lifecycle.insist(Instant::now());
+        self.vacate();
+    }
+
+    /// Starts to hand everything off, once the cluster knows that this worker takes nothing more.
+    pub fn vacate(&mut self) {
         if !self.lifecycle.begin_stop() {
             return;
         }
@@ -224,6 +266,9 @@ impl Holder {
                 tracing::info!(worker = %self.worker(), session = %id, "the worker is registered");
                 let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
                 self.registered = self.ownership.session().cloned().map(|it| (it, outbox));
+                if let Some(session) = self.session() {
+                    session.lease().allow_suspension(self.options.keeps_state);
+                }
                 (self.name_taken_since, self.ownership.registration.predecessor) = (None, None);
             }
             OwnershipEvent::SessionLost(loss) => {
@@ -231,10 +276,19 @@ impl Holder {
                 self.lost = self.registered.take().map(|(session, _)| session);
             }
             // It was given back, or its session is about to be reported lost.
-            OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if !it.may_act() => return,
+            OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if has_ended(it) => return,
             _ => {}
         }
+        let is_deletion = matches!(event, OwnershipEvent::Deleted(_));
         self.lifecycle.apply(event, Instant::now());
+
+        // The host stops them together, since they may send to each other.
+        while is_deletion
+            && let Stage::Registered(registered) = &mut self.ownership.stage
+            && let Some(partition) = registered.take_deleted()
+        {
+            self.lifecycle.apply(OwnershipEvent::Deleted(partition), Instant::now());
+        }
     }
 
     /// Acts on the host's answers now, as the next [`Holder::advance`] would. What it has stopped may no longer act.

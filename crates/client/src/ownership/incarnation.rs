@@ -1,10 +1,10 @@
 //! A worker during one session: watches the partitions it owns and releases stopped ones.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use quorate_core::{Filter, Kind, Name, PartitionId};
-use quorate_proto::convert::Start;
+use quorate_core::{Filter, Kind, Name, PartitionId, mutation::InternalMutation};
+use quorate_proto::convert::{Start, WatchEvent};
 
 use super::{
     OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
@@ -14,6 +14,7 @@ use crate::{
     client::Client,
     error::Error,
     policies::ReportReady,
+    records::Count,
     session::Session,
     watch::{Watch, WatchOptions},
 };
@@ -31,6 +32,26 @@ pub(super) struct Incarnation {
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
     /// Events not yet delivered to the caller: at most those from one watch message.
     events: VecDeque<OwnershipEvent>,
+    suspension: Option<Suspension>,
+    /// A suspension ends only with a lease that lasts beyond this clock reading.
+    pub(super) lease_min: Duration,
+}
+
+/// What has happened to a worker. Only one whose lease allows it is suspended.
+pub(super) enum Change {
+    Event(OwnershipEvent),
+    Suspended,
+    Resumed,
+}
+
+/// The steps back from a suspension. A live session proves that nobody else was granted its partitions, but they may have
+/// been deleted or changed meanwhile.
+enum Suspension {
+    /// Waits for an acknowledged keep-alive, then for a linearizable read.
+    Confirming(BoxFuture<'static, ()>),
+    /// Waits for a snapshot, which is no older than that read.
+    CatchingUp,
+    CaughtUp,
 }
 
 impl Incarnation {
@@ -56,6 +77,8 @@ impl Incarnation {
             releases,
             reports: FuturesUnordered::new(),
             events,
+            suspension: None,
+            lease_min: Duration::ZERO,
         }
     }
 
@@ -63,18 +86,46 @@ impl Incarnation {
         &self.session
     }
 
-    /// Waits for the next ownership event.
-    pub(super) async fn next(&mut self) -> Result<OwnershipEvent, Error> {
+    /// Waits for the next change. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Change, Error> {
+        let lease = self.session.lease().clone();
         loop {
             // Buffered events may be stale after a process pause, so check the lease first.
-            if self.session.is_valid()
-                && let Some(event) = self.events.pop_front()
-            {
-                return Ok(event);
+            let has_run_out = lease.remaining().is_err();
+            if let Some(why) = lease.loss() {
+                return Ok(Change::Event(OwnershipEvent::SessionLost(why)));
             }
+            if has_run_out && self.suspension.is_none() {
+                self.suspension = Some(self.suspend());
+                return Ok(Change::Suspended);
+            }
+            if let Some(event) = self.events.pop_front() {
+                return Ok(Change::Event(event));
+            }
+
+            let is_suspended = self.suspension.is_some();
+            let lease_step = async {
+                match &mut self.suspension {
+                    None => lease.within(Duration::ZERO).await,
+                    Some(Suspension::Confirming(confirming)) => confirming.await,
+                    Some(Suspension::CatchingUp) => std::future::pending().await,
+                    Some(Suspension::CaughtUp) => lease.confirmed(self.lease_min).await,
+                }
+            };
             tokio::select! {
                 biased;
-                why = self.session.lost() => return Ok(OwnershipEvent::SessionLost(why)),
+                _ = lease.lost(), if is_suspended => {}
+                () = lease_step => match self.suspension.take() {
+                    None => {}
+                    Some(Suspension::CaughtUp) => {
+                        lease.resume();
+                        return Ok(Change::Resumed);
+                    }
+                    Some(_) => {
+                        self.suspension = Some(Suspension::CatchingUp);
+                        self.restart_watch();
+                    }
+                },
                 Some((partition, released)) = self.releases.next() => {
                     if let Err(error) = released {
                         self.send_release(partition);
@@ -84,15 +135,45 @@ impl Incarnation {
                 }
                 Some(()) = self.reports.next() => {}
                 event = self.watch.next() => match event {
-                    Ok(event) => self.events.extend(self.holdings.apply(event)),
+                    Ok(event) => self.apply(event),
                     Err(error) => {
-                        self.watch = watch(&self.client, &self.worker, self.has_replicas);
-                        self.holdings.reset_snapshot();
+                        self.restart_watch();
                         return Err(error);
                     }
                 },
             }
         }
+    }
+
+    fn suspend(&self) -> Suspension {
+        let client = self.client.clone();
+        let lease = self.session.lease().clone();
+        if InternalMutation::ResumesUnconfirmed.is_planted() {
+            lease.extend(lease.now());
+            return Suspension::CaughtUp;
+        }
+        Suspension::Confirming(Box::pin(async move {
+            loop {
+                lease.confirmed(Duration::ZERO).await;
+                let Err(error) = Call::new(&client, Count::nothing()).await else { return };
+                tracing::warn!(%error, "cannot catch up after a suspension; retrying");
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }))
+    }
+
+    fn apply(&mut self, event: WatchEvent) {
+        if let (WatchEvent::SnapshotEnd { .. }, Some(Suspension::CatchingUp)) =
+            (&event, &self.suspension)
+        {
+            self.suspension = Some(Suspension::CaughtUp);
+        }
+        self.events.extend(self.holdings.apply(event));
+    }
+
+    fn restart_watch(&mut self) {
+        self.watch = watch(&self.client, &self.worker, self.has_replicas);
+        self.holdings.reset_snapshot();
     }
 
     /// Takes the next event if it is buffered already, and is a deletion.

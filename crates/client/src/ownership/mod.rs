@@ -83,6 +83,7 @@
 //! This module must not know what processes are or how they run.
 
 pub(crate) mod calls;
+pub(crate) mod detached;
 pub(crate) mod event;
 pub(crate) mod holder;
 mod holdings;
@@ -110,7 +111,7 @@ pub use self::{
     partition::OwnedPartition,
 };
 use self::{
-    incarnation::Incarnation,
+    incarnation::{Change, Incarnation},
     registration::{RETRY_AFTER, Registration},
 };
 use crate::{
@@ -192,12 +193,6 @@ pub struct Ownership {
     name_wait_timeout: Duration,
 }
 
-/// Takes the deletions that directly follow the last event, so that the caller can stop those partitions together.
-pub fn take_deleted(ownership: &mut Ownership) -> Vec<OwnedPartition> {
-    let Stage::Registered(registered) = &mut ownership.stage else { return Vec::new() };
-    std::iter::from_fn(|| registered.take_deleted()).collect()
-}
-
 /// The registration stage. Holds the calls in flight, so that [`Ownership::next`] is cancel safe.
 enum Stage {
     Opening(BoxFuture<'static, Result<Session, Error>>),
@@ -233,6 +228,14 @@ impl Ownership {
     /// [`Client`].
     pub async fn next(&mut self) -> Result<OwnershipEvent, Error> {
         loop {
+            if let Change::Event(event) = self.next_change().await? {
+                return Ok(event);
+            }
+        }
+    }
+
+    async fn next_change(&mut self) -> Result<Change, Error> {
+        loop {
             match &mut self.stage {
                 Stage::Opening(opening) => match opening.await {
                     Ok(session) => self.register(session, Duration::ZERO),
@@ -255,11 +258,11 @@ impl Ownership {
                         self.registration.incarnation(session, registered.unwrap_or(false));
                     self.stage = Stage::Registered(Box::new(registered));
                     self.name_wait_timeout = Duration::ZERO;
-                    return Ok(OwnershipEvent::Registered(id));
+                    return Ok(Change::Event(OwnershipEvent::Registered(id)));
                 }
                 Stage::Registered(registered) => {
                     let event = registered.next().await?;
-                    if matches!(event, OwnershipEvent::SessionLost(_)) {
+                    if matches!(event, Change::Event(OwnershipEvent::SessionLost(_))) {
                         self.name_wait_timeout = registered.session().ttl() * LOST_SESSION_TTLS;
                         self.open(Duration::ZERO);
                     }

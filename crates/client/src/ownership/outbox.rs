@@ -24,6 +24,7 @@ use super::{
     OwnedPartition,
     calls::{ReportPartitions, if_supported},
     is_in_doubt,
+    partition::has_ended,
     registration::RETRY_AFTER,
 };
 use crate::{client::Client, internal::when_some, log_limit::LogLimit};
@@ -53,7 +54,7 @@ impl Loads {
 
     fn current(&self) -> Vec<(LoadId, u64)> {
         let mut all = self.latest.lock();
-        all.retain(|_, (partition, _)| partition.may_act());
+        all.retain(|_, (partition, _)| !has_ended(partition));
         all.iter().map(|(id, (_, ppm))| (LoadId::Partition(id.clone()), *ppm)).collect()
     }
 

@@ -1,7 +1,8 @@
 //! A partition owned by a worker, and the lease that allows its processes to act.
 //!
 //! Invariant: once [`OwnedPartition::may_act`] is false, it stays false. It checks the clock, so it
-//! is correct even after the OS process was paused.
+//! is correct even after the OS process was paused. The exception is a `Holder` that keeps state: its partitions may act
+//! again after a suspension, so they must not reach users.
 
 use std::sync::Arc;
 
@@ -105,8 +106,22 @@ impl OwnedPartition {
         tokio::select! {
             biased;
             _ = revoked.wait_for(|revoked| *revoked) => {}
-            _ = self.permit.lease.lost() => {}
+            () = self.permit.lease.within(std::time::Duration::ZERO) => {}
         }
+    }
+}
+
+/// Returns whether the epoch has ended for good, and is not merely suspended.
+#[must_use]
+pub fn has_ended(partition: &OwnedPartition) -> bool {
+    *partition.permit.revoked.borrow() || partition.permit.lease.loss().is_some()
+}
+
+/// Waits until a suspended partition may act again. Never returns if its epoch has ended.
+pub async fn resumed(partition: &OwnedPartition) {
+    partition.permit.lease.valid().await;
+    if has_ended(partition) {
+        std::future::pending().await
     }
 }
 

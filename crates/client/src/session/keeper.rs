@@ -168,7 +168,7 @@ impl Task {
     /// their interval are renewed with it, so that they stay batched.
     fn next_action(&self) -> Action {
         let mut table = self.kept.table.lock();
-        table.sessions.retain(|_, kept| kept.lease.remaining().is_ok());
+        table.sessions.retain(|_, kept| kept.lease.loss().is_none());
         let Some(first) = table.sessions.values().map(|kept| kept.due).min() else {
             table.task = None;
             return Action::Exit;

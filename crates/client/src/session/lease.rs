@@ -6,13 +6,27 @@
 //!   |<---------- D(1 - rho) - m: valid ------------->|      m, clock rates
 //! ```
 //!
+//! A lease that runs out is lost, unless its holder has allowed suspension. It is then still renewed, and the holder
+//! decides when to resume:
+//!
+//! ```text
+//!   valid --runs out--> suspended --a keep-alive is acknowledged, and the holder resumes--> valid
+//!                                 --the cluster says that the session has ended-----------> lost
+//! ```
+//!
 //! Invariants: t0 is taken before the keep-alive (or the open request) is sent. A lost lease never
 //! becomes valid again, whatever response arrives later. Expiry depends only on the clock, not on a
 //! task waiting for it.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use quorate_core::SessionId;
+use quorate_core::{SessionId, mutation::InternalMutation};
 use tokio::{sync::watch, time::sleep};
 
 use super::clock::Clock;
@@ -45,12 +59,15 @@ pub(crate) struct Lease {
     validity: Option<Duration>,
     clock: Arc<dyn Clock>,
     state: watch::Sender<State>,
+    may_suspend: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// Valid until this clock reading.
     Valid(Duration),
+    /// It has run out. Once resumed, it is valid until this clock reading.
+    Suspended(Duration),
     Lost(SessionLoss),
 }
 
@@ -69,7 +86,18 @@ impl Lease {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let until = validity.map_or(Duration::MAX, |validity| t0 + validity);
-        Self { id, validity, clock, state: watch::Sender::new(State::Valid(until)) }
+        let state = watch::Sender::new(State::Valid(until));
+        Self { id, validity, clock, state, may_suspend: false.into() }
+    }
+
+    /// Sets whether the lease is suspended when it runs out. Turn that off before a user gets the session, since its
+    /// validity must not return.
+    pub(crate) fn allow_suspension(&self, is_allowed: bool) {
+        self.may_suspend.store(is_allowed, Ordering::Relaxed);
+        self.change(|state| match state {
+            State::Suspended(_) if !is_allowed => State::Lost(SessionLoss::Unheard),
+            state => state,
+        });
     }
 
     pub(crate) fn id(&self) -> SessionId {
@@ -81,22 +109,35 @@ impl Lease {
         self.clock.now()
     }
 
-    /// Returns the remaining validity, or why the lease was lost.
+    /// Returns the remaining validity, or why the lease is not valid.
     pub(crate) fn remaining(&self) -> Result<Duration, SessionLoss> {
-        // Fast path: needs no write lock.
-        match *self.state.borrow() {
-            State::Lost(why) => return Err(why),
-            State::Valid(until) => {
-                let left = until.saturating_sub(self.now());
-                if left > Duration::ZERO {
-                    return Ok(left);
-                }
+        match self.current() {
+            (State::Valid(until), now) => Ok(until - now),
+            (State::Suspended(_), _) if InternalMutation::ActsWhileSuspended.is_planted() => {
+                Ok(RECHECK)
             }
+            (State::Suspended(_), _) => Err(SessionLoss::Unheard),
+            (State::Lost(why), _) => Err(why),
         }
-        self.change(|state| state);
-        match *self.state.borrow() {
-            State::Lost(why) => Err(why),
-            State::Valid(until) => Ok(until.saturating_sub(self.now())),
+    }
+
+    /// Returns why the lease is lost for good, if it is.
+    pub(crate) fn loss(&self) -> Option<SessionLoss> {
+        match self.current().0 {
+            State::Lost(why) => Some(why),
+            State::Valid(_) | State::Suspended(_) => None,
+        }
+    }
+
+    /// Returns the state as of a clock reading. It takes the write lock only if the lease has just run out.
+    fn current(&self) -> (State, Duration) {
+        loop {
+            let state = *self.state.borrow();
+            let now = self.now();
+            match state {
+                State::Valid(until) if until <= now => self.change(|state| state),
+                state => return (state, now),
+            }
         }
     }
 
@@ -105,6 +146,7 @@ impl Lease {
         let Some(validity) = self.validity else { return };
         self.change(|state| match state {
             State::Valid(until) => State::Valid(until.max(t0 + validity)),
+            State::Suspended(until) => State::Suspended(until.max(t0 + validity)),
             lost @ State::Lost(_) => lost,
         });
     }
@@ -113,6 +155,7 @@ impl Lease {
     pub(crate) fn end(&self, why: SessionLoss) {
         self.change(|state| match state {
             State::Valid(_) => State::Lost(why),
+            State::Suspended(_) => State::Lost(SessionLoss::Unheard),
             lost @ State::Lost(_) => lost,
         });
     }
@@ -124,7 +167,10 @@ impl Lease {
             if let State::Valid(until) = before
                 && self.now() >= until
             {
-                *state = State::Lost(SessionLoss::Unheard);
+                *state = match self.may_suspend.load(Ordering::Relaxed) {
+                    true => State::Suspended(until),
+                    false => State::Lost(SessionLoss::Unheard),
+                };
             }
             *state = change(*state);
             *state != before
@@ -132,7 +178,7 @@ impl Lease {
     }
 
     /// Waits until at most `left` of the validity remains. With zero, waits until the lease is
-    /// lost.
+    /// suspended or lost.
     pub(crate) async fn within(&self, left: Duration) {
         let mut changes = self.state.subscribe();
         loop {
@@ -153,10 +199,35 @@ impl Lease {
     pub(crate) async fn lost(&self) -> SessionLoss {
         loop {
             self.within(Duration::ZERO).await;
-            if let Err(why) = self.remaining() {
+            self.until(|state| !matches!(state, State::Suspended(_))).await;
+            if let Some(why) = self.loss() {
                 return why;
             }
         }
+    }
+
+    /// Waits until the lease is valid.
+    pub(crate) async fn valid(&self) {
+        self.until(|state| matches!(state, State::Valid(until) if until > self.now())).await;
+    }
+
+    /// Waits until a keep-alive has renewed the suspended lease, beyond now and beyond the clock reading `min`.
+    pub(crate) async fn confirmed(&self, min: Duration) {
+        self.until(|state| matches!(state, State::Suspended(until) if until > self.now().max(min)))
+            .await;
+    }
+
+    /// Ends a suspension. A lease that is not confirmed runs out again immediately.
+    pub(crate) fn resume(&self) {
+        self.change(|state| match state {
+            State::Suspended(until) => State::Valid(until),
+            state => state,
+        });
+    }
+
+    async fn until(&self, holds: impl Fn(State) -> bool) {
+        // Cannot fail: `self` has the sender.
+        drop(self.state.subscribe().wait_for(|state| holds(*state)).await);
     }
 }
 
@@ -245,6 +316,27 @@ pub(crate) mod tests {
         let lease = lease(&clock);
         let (lost, ()) = tokio::join!(lease.lost(), async { lease.end(SessionLoss::Ended) });
         assert_eq!(lost, SessionLoss::Ended);
+    }
+
+    #[test]
+    fn a_suspended_lease_needs_a_fresh_keep_alive_and_its_holder_to_resume() {
+        let clock = Arc::new(HandClock::default());
+        let lease = lease(&clock);
+        lease.allow_suspension(true);
+        clock.advance(2_000 * MS);
+        lease.extend(1_000 * MS);
+        lease.resume();
+        assert!(lease.remaining().is_err() && lease.loss().is_none(), "the response is too old");
+        lease.extend(clock.now());
+        assert!(lease.remaining().is_err(), "the holder has yet to catch up");
+        lease.resume();
+        assert_eq!(lease.remaining(), Ok(890 * MS));
+
+        clock.advance(2_000 * MS);
+        lease.end(SessionLoss::Ended);
+        lease.extend(clock.now());
+        lease.resume();
+        assert_eq!(lease.loss(), Some(SessionLoss::Unheard));
     }
 
     #[derive(Debug, Clone)]

@@ -227,10 +227,10 @@ impl Drop for SessionState {
 
 impl SessionState {
     fn close_in_background(&self) {
-        let known = self.lease.remaining();
+        let may_live = self.lease.loss().is_none();
         self.client.keeper().forget(self.lease.id());
         self.lease.end(SessionLoss::Closed);
-        if known.is_ok() {
+        if may_live {
             close_in_background(self.client.link(), self.lease.id());
         }
     }

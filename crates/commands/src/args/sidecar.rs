@@ -45,6 +45,9 @@ pub(crate) struct Sidecar {
     /// Timeout for the program's `released`, and for its exit
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) handoff_timeout: Duration,
+    /// Timeout for the program's `serving`, after which the partition is given back [default: none]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) load_timeout: Option<Duration>,
     /// For the whole shard set: how long a planned move waits for its target's `ready`
     #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
     pub(crate) warm_up: Option<Duration>,
@@ -76,6 +79,9 @@ to standard error. It must flush each reply. By the "type" of the line:
   gained     serve the partition, and fence your writes with its "epoch"
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
   lost       stop immediately, then reply as to leaving
+  overdue    the save takes too long: reply to its leaving now, with failed
+  suspended  stop acting immediately, keep your state, and reply {"type":"suspended"}
+  resumed    continue with the partitions that you have not lost
   map        route by these "owners" (--map, --follow)
   dial       connect to the worker "to" at "address", keep trying, and report it with link
   hang_up    stop dialing the worker "to"
@@ -83,7 +89,8 @@ to standard error. It must flush each reply. By the "type" of the line:
   error      a line of yours was ignored; see "message"
 
 With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
-it gets dial and hang_up. It may also send:
+it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps its
+state through slow saves and outages of the cluster. It may also send:
 
   {"type":"serving","partition":"carts/7","epoch":"0.74"}
   {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}

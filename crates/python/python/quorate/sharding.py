@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any, Literal, Self
 
@@ -10,6 +11,9 @@ from quorate._native import Condition, Record, Step, TransactionResult
 from quorate._tasks import Task, check_job
 
 Text = str | bytes
+
+# The local routes that the present request or task has entered, as lists that are emptied when a route ends.
+_held: ContextVar[tuple[list[_native.Shard], ...]] = ContextVar("held", default=())
 
 
 class Shard:
@@ -36,12 +40,16 @@ class Shard:
 
     @property
     def is_owned(self) -> bool:
-        """Whether this process still owns it. It turns false before another process gets the shard, and stays false."""
+        """Whether this process still owns it. It turns false before another process gets the shard, and stays false.
+
+        After a suspension, requests and tasks get new handles. If the handle that `load` got has reported the end, the state
+        is saved and loaded again.
+        """
         return self._native.is_owned
 
     @property
     def is_leaving(self) -> bool:
-        """Whether its handoff has begun, or its ownership has ended. It turns false if a failed save cancels the move."""
+        """Whether its handoff has begun, or its ownership has ended. It turns false if the move is cancelled."""
         return self._native.is_leaving
 
     @property
@@ -167,6 +175,10 @@ class Standby:
         return has_ended
 
 
+def _held_shards() -> list[_native.Shard]:
+    return [shard for route in _held.get() for shard in route]
+
+
 class Route:
     """Where a key is served, within a `with`: here if `shard` is set, else at `address`. A handoff waits for the `with`."""
 
@@ -178,6 +190,7 @@ class Route:
     def __init__(self, router: _native.Router, key: Any, *, is_number: bool = False) -> None:
         self._router, self._key, self._is_number = router, key, is_number
         self.shard = self.address = self.state = None
+        self._open: list[_native.Shard] = []
 
     async def __aenter__(self) -> Self:
         if self.shard is not None:
@@ -185,12 +198,17 @@ class Route:
         if self._is_number:
             shard = self._router.guard(self._key)
         else:
-            shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key)
+            shard, self.address = self._router.try_route(self._key) or await self._router.route(self._key, _held_shards())
         self.shard = Shard(shard) if shard else None
         self.state = shard.state() if shard else None
+        # A handoff still admits the further routes of a request, which must not extend that privilege.
+        if shard and not shard.is_leaving:
+            self._open.append(shard)
+            _held.set((*filter(None, _held.get()), self._open))
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        self._open.clear()
         if self.shard is not None:
             self.shard._native.release()
 
@@ -228,14 +246,14 @@ class Router:
 
 async def _dispatch(calls: _native.CallQueue, functions: dict[str, Callable[..., Any]]) -> None:
     while call := await calls.next():
-        running = Task(_run, call, functions.get(call.kind))
-        if call.kind in ("task", "follow"):
-            running.cancel_with(call)
+        Task(_run, call, functions.get(call.kind)).cancel_with(call)
+        del call  # It would keep its state alive until the next call.
 
 
 async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> None:
     shard, state = call.arguments()
     standby = call.standby()
+    _held.set(([shard],) if shard and call.kind == "task" else ())
     arguments = (Shard(shard), state) if shard else (Standby(standby) if standby else call.number,)
     try:
         call.finish(await function(*arguments) if function else None, None)
@@ -273,7 +291,7 @@ class StatefulShards:
 
     @property
     def is_ready(self) -> bool:
-        """For a readiness probe: false until the first loads have ended, while most loads fail, and outside the `with`."""
+        """For a readiness probe: false until the first loads have ended, while most loads or tasks fail, and outside `with`."""
         return self._native is not None and self._native.is_ready
 
     def owned(self) -> list[Shard]:
@@ -305,7 +323,7 @@ class Shards:
     def __init__(
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
-        defaults = {"has_task": False, "resizable": False, "standbys": None}
+        defaults = {"has_task": False, "resizable": False, "standbys": None, "load_timeout": None}
         options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **defaults, **options}
         self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
@@ -352,7 +370,7 @@ class Shards:
 
         The task returns once `shard.leaving()` is true, and the handoff waits for that, up to `handoff_timeout`. After that
         time, or if the shard is lost, it is cancelled, unless it runs in a thread. If it raises, it starts again; the third
-        exception within a minute gives the shard back.
+        exception within a minute gives the shard back, unless its state cannot be saved.
         """
         if self._joined is not None:
             raise RuntimeError("call with_task before the `with`")
@@ -370,12 +388,14 @@ class Shards:
         task: Callable[[Shard, Any], Any] | None = None,
         standbys: int | None = None,
         follow: Callable[[Standby], Any] | None = None,
+        load_timeout: float | None = None,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
         `load(shard, preloaded)` returns the state, and requests wait for it. `save(shard, state)` runs after the shard's last
         request. Both run concurrently across shards, and are retried if they raise. The third failed `load` gives the shard
-        back, and a `save` or `preload` that keeps failing cancels an optional move. With the option `warm_up`,
+        back, as does one that exceeds `load_timeout` seconds. A `save` that fails or hangs cancels or postpones the move. The
+        state also survives an outage of the coordinators. With the option `warm_up`,
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
         `task(shard, state)` runs between `load` and `save`, as in `with_task`.
 
@@ -397,7 +417,7 @@ class Shards:
             functions["preload"] = preload
         for name, function in functions.items():
             check_job(function, name, "a shard")
-        options = {**self._options[3], "has_task": "task" in functions, "standbys": standbys}
+        options = {**self._options[3], "has_task": "task" in functions, "standbys": standbys, "load_timeout": load_timeout}
         return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     async def warm_ups(self) -> AsyncIterator[WarmUp]:

@@ -14,7 +14,10 @@ use quorate_worker::Failure;
 use serde_json::Value;
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{HandlerFactory, process::failure};
+use super::{
+    HandlerFactory,
+    process::{classify, failure},
+};
 use crate::gate::{Gate, gate};
 
 /// The stack size of a Python thread on Linux.
@@ -30,7 +33,7 @@ pub(super) struct Instance {
     gate: &'static Gate,
     make: Arc<HandlerFactory>,
     config: String,
-    /// Created for the first message, so that an error in creating it fails that message.
+    /// Created for the first message.
     handler: OnceLock<Py<PyAny>>,
     /// Each coroutine has a clone of the sender until it ends.
     coroutines: Option<(mpsc::Sender<()>, Mutex<mpsc::Receiver<()>>)>,
@@ -96,6 +99,16 @@ impl Instance {
     ) -> Result<T, Failure> {
         let done = self.gate.enter(|py| work(py).map_err(|error| failure(py, &error)));
         done.unwrap_or_else(|| Err(Failure::retry("the program ends")))
+    }
+
+    /// Creates the handler, unless it exists. No message is at fault if that fails.
+    pub(super) fn create(&self) -> Result<(), Failure> {
+        if self.handler.get().is_some() {
+            return Ok(());
+        }
+        self.enter(|py| {
+            Ok(self.handler(py).map(drop).map_err(|it| classify(py, &it, Failure::cannot_start)))
+        })?
     }
 
     /// Returns the handler from `make_handler` in `quorate/components.py`, creating it on first

@@ -21,7 +21,7 @@ pub use self::{
     builder::{NodeBuilder, wrap_transport},
     start_error::{StartError, StartErrorKind},
 };
-use crate::{Client, Error, background::Threads, shards::pause::save_other_copies};
+use crate::{Client, Error, background::Threads, pause::save_other_copies};
 
 /// How long a dropped node tries to release its shards and singletons. Otherwise they expire.
 const RELEASE_MAX: Duration = Duration::from_secs(1);
@@ -97,7 +97,8 @@ impl Node {
     /// so during the shutdown.
     ///
     /// If the cluster has no quorum without this node, the other copies of its shard sets save their
-    /// shards first. [`StatefulShards::stop`](crate::StatefulShards::stop) reports failed saves.
+    /// shards first, and its singletons end their jobs.
+    /// [`StatefulShards::stop`](crate::StatefulShards::stop) reports failed saves.
     /// Cancelling the shutdown drops the node, so shards that are not saved yet are lost.
     pub async fn shutdown(mut self) {
         self.client.background.close().await;

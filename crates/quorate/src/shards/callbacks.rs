@@ -3,16 +3,20 @@
 //! The callbacks run as tasks of the host's runtime, so one that blocks or panics cannot disturb
 //! keep-alives. This module must not know the state's type.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_platform::task::inherit;
-use tokio::{runtime::Handle, sync::Notify};
-use tokio_util::task::AbortOnDropHandle;
+use quorate_client::internal::resumed;
+use tokio::{sync::Notify, time::Instant};
 
-use super::{Shard, Standby, shard::AnyState};
-use crate::{Error, JobError, background::LogLimit};
+use super::{Shard, ShardGuard, Standby, admission::Admission, state::AnyState};
+use crate::{
+    Error, JobError,
+    background::LogLimit,
+    host::Host,
+    user_value::{UserValue, call},
+};
 
 pub(super) type Callback<A, T> =
     Arc<dyn Fn(A) -> BoxFuture<'static, Result<T, JobError>> + Send + Sync>;
@@ -23,13 +27,21 @@ pub(super) struct Callbacks {
     pub(super) save: Callback<(Shard, AnyState), ()>,
     pub(super) preload: Option<Callback<u32, AnyState>>,
     pub(super) follow: Option<Callback<Standby, AnyState>>,
+    pub(super) clone: Option<fn(&AnyState) -> AnyState>,
 }
+
+/// The result of a warm-up or a standby, which the attempts of one load share.
+pub(super) type Preloaded = Arc<Mutex<Option<AnyState>>>;
 
 /// The state handling of one copy of a set.
 pub(super) struct StateKeeper {
     pub(super) set: String,
-    callbacks: Callbacks,
-    host: Handle,
+    callbacks: Arc<UserValue<Callbacks>>,
+    /// Saves have their own queue, since they have a deadline.
+    loads: Admission,
+    saves: Admission,
+    /// When a callback last returned.
+    returned_at: Mutex<Instant>,
     /// The latest cause for each shard whose loss the host has yet to read.
     losses: Mutex<BTreeMap<u32, String>>,
     pub(super) has_losses: Notify,
@@ -37,44 +49,105 @@ pub(super) struct StateKeeper {
 }
 
 impl StateKeeper {
-    pub(super) fn new(set: String, callbacks: Callbacks, host: Handle) -> Self {
-        let (losses, has_losses, log) = Default::default();
-        Self { set, callbacks, host, losses, has_losses, log }
+    /// Must be called on the host's runtime.
+    pub(super) fn new(set: String, callbacks: Callbacks, host: Host) -> Self {
+        Self {
+            set,
+            callbacks: Arc::new(UserValue::new(callbacks)),
+            loads: Admission::new(host.clone()),
+            saves: Admission::new(host),
+            returned_at: Mutex::new(Instant::now()),
+            losses: Mutex::default(),
+            has_losses: Notify::new(),
+            log: Mutex::default(),
+        }
     }
 
     pub(super) async fn load(
         &self,
         shard: Shard,
-        preloaded: Option<AnyState>,
+        preloaded: Preloaded,
     ) -> Result<AnyState, String> {
+        let _permit = self.loads.admit().await;
         let number = shard.number();
-        let loaded = call(&self.host, &self.callbacks.load, (shard, preloaded)).await;
-        loaded.map_err(|error| self.describe("load", number, &error))
+        let preloaded = match self.callbacks.clone {
+            Some(_) => preloaded.lock().clone(),
+            None => preloaded.lock().take(),
+        };
+        let consumes = preloaded.is_some() && self.callbacks.clone.is_none();
+        let loaded = call(&self.callbacks, async move |it| {
+            let preloaded = match it.clone {
+                Some(clone) => preloaded.as_ref().map(clone),
+                None => preloaded,
+            };
+            while_owned(&shard, async { (it.load)((shard.clone(), preloaded)).await }).await
+        });
+        let loaded = self.returned("load", number, loaded.await);
+        if loaded.is_err() && consumes {
+            tracing::error!(
+                set = self.set,
+                shard = number,
+                "a failed load has consumed the state of a standby or warm-up, so its retry gets none; see `clone_preloaded`"
+            );
+        }
+        loaded
     }
 
-    pub(super) async fn save(&self, shard: Shard, state: AnyState) -> Result<(), String> {
-        let number = shard.number();
-        let saved = call(&self.host, &self.callbacks.save, (shard, state)).await;
-        saved.map_err(|error| self.describe("save", number, &error))
+    /// The guard is kept for as long as the host's function runs.
+    pub(super) async fn save(&self, guard: ShardGuard, state: AnyState) -> Result<(), String> {
+        let _permit = self.saves.admit().await;
+        let number = guard.number();
+        let saved = call(&self.callbacks, async move |it| {
+            let _turn = guard.save_lock().lock().await;
+            let shard = guard.new_handle();
+            while_owned(&shard, async { (it.save)((shard.clone(), state)).await }).await?;
+            // It may have skipped its write when it saw that.
+            match shard.has_reported_end() {
+                true => Err("the shard was suspended meanwhile".into()),
+                false => Ok(()),
+            }
+        });
+        self.returned("save", number, saved.await)
     }
 
     /// Returns `None` if the host has no such function.
     pub(super) async fn preload(&self, number: u32) -> Result<Option<AnyState>, String> {
-        let Some(preload) = &self.callbacks.preload else { return Ok(None) };
-        let preloaded = call(&self.host, preload, number).await;
-        preloaded.map(Some).map_err(|error| self.describe("preload", number, &error))
+        let _permit = self.loads.admit().await;
+        let preloaded = call(&self.callbacks, async move |it| match &it.preload {
+            Some(preload) => preload(number).await.map(Some),
+            None => Ok(None),
+        });
+        self.returned("preload", number, preloaded.await)
     }
 
     pub(super) fn can_follow(&self) -> bool {
         self.callbacks.follow.is_some()
     }
 
+    /// It counts as a load until it is ready.
     pub(super) async fn follow(&self, standby: Standby) -> Result<AnyState, String> {
-        let (follow, number) =
-            (self.callbacks.follow.as_ref().ok_or("it keeps no standbys")?, standby.number());
-        call(&self.host, follow, standby)
-            .await
-            .map_err(|error| self.describe("follow", number, &error))
+        let permit = self.loads.admit().await;
+        let number = standby.number();
+        let mut is_ready = standby.is_ready.subscribe();
+        let catching_up = async move {
+            drop(is_ready.wait_for(|it| *it).await);
+            drop(permit);
+            std::future::pending().await
+        };
+        let followed = call(&self.callbacks, async move |it| {
+            let follow = it.follow.as_ref().ok_or("it keeps no standbys")?;
+            follow(standby).await
+        });
+        tokio::select! {
+            biased;
+            never = catching_up => never,
+            followed = followed => self.returned("follow", number, followed),
+        }
+    }
+
+    /// Returns how long ago a callback last returned.
+    pub(super) fn idle_time(&self) -> Duration {
+        self.returned_at.lock().elapsed()
     }
 
     pub(super) fn report_loss(&self, shard: u32, cause: String) {
@@ -98,25 +171,33 @@ impl StateKeeper {
         Some(Error::StateLost { set: self.set.clone(), shards, cause })
     }
 
-    fn describe(&self, function: &str, shard: u32, error: &JobError) -> String {
-        let cause = format!("{function} failed: {error}");
+    /// Logs a failure, and returns its cause.
+    pub(super) fn warn(&self, shard: u32, cause: String) -> String {
         if self.log.lock().is_due() {
             tracing::warn!(set = self.set, shard, cause, "cannot load or save a shard");
         }
         cause
     }
+
+    fn returned<T>(
+        &self,
+        function: &str,
+        shard: u32,
+        result: Result<T, String>,
+    ) -> Result<T, String> {
+        *self.returned_at.lock() = Instant::now();
+        result.map_err(|error| self.warn(shard, format!("{function} failed: {error}")))
+    }
 }
 
-/// Runs a function as a task of the host. Dropping the future cancels it.
-pub(super) async fn call<A, T>(
-    host: &Handle,
-    callback: &Callback<A, T>,
-    argument: A,
-) -> Result<T, JobError>
-where
-    A: Send + 'static,
-    T: Send + 'static,
-{
-    let callback = callback.clone();
-    AbortOnDropHandle::new(host.spawn(inherit(async move { callback(argument).await }))).await?
+/// Pauses `work` during a suspension. Cancelling it would waste a long load, and let a save's write overtake the next.
+async fn while_owned<T>(shard: &Shard, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            biased;
+            () = shard.partition().ended() => resumed(shard.partition()).await,
+            result = &mut work => return result,
+        }
+    }
 }

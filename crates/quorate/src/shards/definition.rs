@@ -53,6 +53,7 @@ pub(super) struct CopyOptions {
 pub(super) struct Definition {
     pub(super) name: Name,
     pub(super) count: u32,
+    pub(super) is_resized: bool,
 }
 
 impl Definition {
@@ -64,7 +65,11 @@ impl Definition {
         if !(1..=SHARDS_MAX).contains(&count) {
             return Err(invalid(format!("the count must be 1 to {SHARDS_MAX}, not {count}")));
         }
-        Ok(Self { name: Name::new(name).map_err(|error| invalid(error.to_string()))?, count })
+        Ok(Self {
+            name: Name::new(name).map_err(|error| invalid(error.to_string()))?,
+            count,
+            is_resized: false,
+        })
     }
 
     /// Returns the label that the shards require and their workers have. Its value is the first count, so
@@ -167,7 +172,7 @@ impl Definition {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let (Self { name, count }, processes) = (self, &network.spec.processes);
+        let (Self { name, count, .. }, processes) = (self, &network.spec.processes);
         let first = processes.first().and_then(|it| it.requires.get(&self.label().0)?.parse().ok());
         let Some(first) = first else {
             return Err(Error::Invalid(format!(
@@ -181,7 +186,7 @@ impl Definition {
                 "shard set {name} has {present} shards, not {count}. With the option `resizable`, it can grow to a multiple: see `quorate network resize --help`"
             )));
         }
-        Ok(Some((Self { name: name.clone(), count: first }, present)))
+        Ok(Some((Self { name: name.clone(), count: first, is_resized }, present)))
     }
 
     /// Like [`Definition::find`], but creates a missing set.

@@ -41,7 +41,7 @@ pub async fn enroll(
         (set, Definition::new(&set.name, set.count)?);
     wanted.worker(address, copy)?;
     let (definition, present) = wanted.create(client, copy).await?;
-    if present != definition.count && !copy.is_resizable {
+    if definition.is_resized && !copy.is_resizable {
         return Err(Error::Invalid(format!(
             "shard set {name} was resized to {present} shards, so each copy needs the option `resizable`"
         )));

@@ -15,30 +15,33 @@ use futures::{
 };
 use quorate_client::{
     Client, IncomingPartition, OwnedPartition,
-    internal::{Directive, Holder, Lifecycle, Step, following, incoming_counts, shard_counts},
+    internal::{
+        Directive, Holder, Lifecycle, Step, following, has_ended, incoming_counts, shard_counts,
+    },
 };
 use quorate_core::{Epoch, PartitionId};
-use quorate_platform::task;
 use tokio::{
     sync::{oneshot, watch},
     time::{Instant, sleep, timeout},
 };
-use tokio_util::{
-    sync::DropGuard,
-    task::{AbortOnDropHandle, TaskTracker},
-};
+use tokio_util::{sync::DropGuard, task::TaskTracker};
 
 use super::{
-    Shard, Standby, WarmUp, definition::numbers, owner::Owner, shard::AnyState, standby::Keys,
+    Shard, Standby, WarmUp, callbacks::Preloaded, definition::numbers, owner::Owner,
+    serving::Serving, standby::Keys, state::AnyState,
 };
 
 /// How a piece of the host's work has ended.
 enum Outcome {
     Loaded(Result<Vec<Option<AnyState>>, String>),
     Quiesced,
-    /// With the reason why the state is lost all the same, if it is.
-    Saved(Result<Option<&'static str>, String>),
-    Discarded,
+    /// What was still in flight has had its time to end.
+    Interrupted {
+        is_forced: bool,
+    },
+    Saved(Result<(), String>),
+    /// The state is dropped.
+    Ended,
     Prepared(Result<Vec<Option<AnyState>>, String>),
     /// A move did not happen, although this copy was ready.
     Abandoned,
@@ -56,6 +59,8 @@ pub(super) struct Hosting<'a> {
     owned: BTreeMap<PartitionId, Owned<'a>>,
     incoming: BTreeMap<PartitionId, Incoming>,
     followed: BTreeMap<PartitionId, Followed>,
+    /// What failed loads have left for their retries.
+    retained: BTreeMap<(PartitionId, Epoch), Vec<Preloaded>>,
     work: FuturesUnordered<Abortable<BoxFuture<'a, Done>>>,
     /// Shards whose ends are reported once the holder has released them.
     ended: Vec<Owned<'a>>,
@@ -64,6 +69,8 @@ pub(super) struct Hosting<'a> {
 struct Owned<'a> {
     epoch: Epoch,
     shards: Vec<Shard>,
+    /// One for each shard, until they are loaded.
+    preloaded: Vec<Preloaded>,
     /// Empty until all are loaded.
     serving: Vec<Serving<'a>>,
     work: Option<Work>,
@@ -111,8 +118,8 @@ impl Drop for Work {
 impl<'a> Hosting<'a> {
     /// `client` makes the host's fenced writes.
     pub(super) fn new(owner: &'a Owner, client: Client) -> Self {
-        let (owned, incoming, followed, work, ended) = Default::default();
-        Self { owner, client, owned, incoming, followed, work, ended }
+        let (owned, incoming, followed, retained, work, ended) = Default::default();
+        Self { owner, client, owned, incoming, followed, retained, work, ended }
     }
 
     /// Carries out all directives that the holder has.
@@ -129,10 +136,17 @@ impl<'a> Hosting<'a> {
                 Directive::Own(it, epoch, step) => {
                     self.step(&mut holder.lifecycle, (it, epoch), step)
                 }
+                Directive::Suspend => self.serving().for_each(|it| it.suspend()),
+                Directive::Resume => self.serving().for_each(Serving::resume),
             }
         }
         holder.notify();
         self.ended.clear();
+        self.retained.retain(|(id, epoch), _| holder.lifecycle.held(id, *epoch).is_some());
+    }
+
+    fn serving(&mut self) -> impl Iterator<Item = &mut Serving<'a>> {
+        self.owned.values_mut().flat_map(|it| &mut it.serving)
     }
 
     /// Waits until some work has ended. Cancel safe.
@@ -158,6 +172,10 @@ impl<'a> Hosting<'a> {
                 lifecycle.prepared(&id, now);
             }
             (Outcome::Prepared(Err(error)), _) => lifecycle.preload_failed(&id, &error, now),
+            (Outcome::Abandoned, _) if lifecycle.is_suspended() => {
+                let work = self.start(&id, sleep(owner.move_max()).map(|()| Outcome::Abandoned));
+                self.incoming.entry(id).and_modify(|it| it._work = work);
+            }
             (Outcome::Abandoned, _) => drop(self.incoming.remove(&id)),
             (Outcome::Readiness(is_ready), _) => {
                 let Some(mut followed) = self.followed.remove(&id) else { return };
@@ -172,21 +190,30 @@ impl<'a> Hosting<'a> {
             (Outcome::Loaded(Ok(states)), Some(owned)) => {
                 let serve = |(shard, state)| Serving::begin(owner, shard, state);
                 owned.serving = owned.shards.iter().cloned().zip(states).map(serve).collect();
+                owned.preloaded.clear();
                 lifecycle.loaded(&id, owned.epoch, now);
             }
             (Outcome::Loaded(Err(error)), Some(owned)) => {
                 owned.shards.iter().for_each(|it| owner.table.explain(it.number(), &error));
                 lifecycle.failed(&id, owned.epoch, &error, now);
+                if owned.preloaded.iter().any(|it| it.lock().is_some()) {
+                    self.retained.insert((id.clone(), owned.epoch), owned.preloaded.clone());
+                }
                 self.owned.remove(&id);
             }
             (Outcome::Quiesced, Some(owned)) => lifecycle.quiesced(&id, owned.epoch, now),
             (Outcome::Saved(Err(error)), Some(owned)) => {
                 lifecycle.failed(&id, owned.epoch, &error, now)
             }
-            (Outcome::Saved(Ok(loss)), Some(&mut Owned { epoch, .. })) => {
-                self.end(lifecycle, (&id, epoch), loss);
+            (Outcome::Interrupted { is_forced }, Some(owned)) => {
+                let saves = try_join_all(owned.serving.iter_mut().map(|it| it.save(is_forced)));
+                self.proceed(id, saves.map(|it| Outcome::Saved(it.map(drop))));
             }
-            (Outcome::Discarded, Some(&mut Owned { epoch, .. })) => {
+            (Outcome::Saved(Ok(())), Some(owned)) => {
+                let dropped = join_all(owned.serving.iter_mut().map(Serving::saved));
+                self.proceed(id, dropped.map(|_| Outcome::Ended));
+            }
+            (Outcome::Ended, Some(&mut Owned { epoch, .. })) => {
                 self.end(lifecycle, (&id, epoch), None)
             }
         }
@@ -198,7 +225,7 @@ impl<'a> Hosting<'a> {
         (partition, epoch): (OwnedPartition, Epoch),
         step: Step,
     ) {
-        let (id, owner) = (partition.id().clone(), self.owner);
+        let id = partition.id().clone();
         if self.owned.get(&id).is_some_and(|it| it.epoch != epoch) {
             self.owned.remove(&id);
         }
@@ -206,25 +233,46 @@ impl<'a> Hosting<'a> {
         let work = match (step, owned) {
             (Step::Load, None) => return self.load(partition),
             (Step::Load, Some(owned)) if owned.serving.is_empty() => return,
-            (Step::Load, Some(_)) => return lifecycle.loaded(&id, epoch, Instant::now()),
-            (Step::Quiesce, Some(owned)) if !owned.serving.is_empty() => {
-                owned.serving.iter().for_each(Serving::withdraw);
-                unguarded(&owned.shards).map(|()| Outcome::Quiesced).boxed()
+            (Step::Load, Some(owned)) => {
+                // Only its instances have changed, possibly together with the cancellation of a move.
+                owned.work = None;
+                owned.serving.iter_mut().for_each(Serving::serve_again);
+                return lifecycle.loaded(&id, epoch, Instant::now());
             }
-            (Step::Save { is_idle }, Some(owned)) => save(owner, owned, is_idle),
+            (Step::Quiesce, Some(owned)) if !owned.serving.is_empty() => {
+                join_all(owned.serving.iter_mut().map(Serving::quiesce))
+                    .map(|_| Outcome::Quiesced)
+                    .boxed()
+            }
+            (Step::Save { is_forced }, Some(owned)) => {
+                let ended = join_all(owned.serving.iter_mut().map(|it| it.interrupt(is_forced)));
+                ended.map(move |_| Outcome::Interrupted { is_forced }).boxed()
+            }
+            (Step::GiveUp, Some(owned)) if !owned.serving.iter().all(Serving::is_handed_off) => {
+                owned.work = None;
+                let cause = owned.serving[0].warn("save did not finish within the handoff timeout");
+                return lifecycle.failed(&id, epoch, &cause, Instant::now());
+            }
             (Step::Resume, Some(owned)) => {
-                return owned.serving.iter_mut().for_each(Serving::publish);
+                owned.work = None;
+                return owned.serving.iter_mut().for_each(Serving::serve_again);
             }
             // The next session waits for the requests in flight.
-            (Step::Discard(cause), Some(owned)) if !partition.may_act() => {
-                owned.serving.drain(..).for_each(|mut it| it.loss = Some(cause.clone()));
-                unguarded(&owned.shards).map(|()| Outcome::Discarded).boxed()
+            (Step::Discard(cause), Some(owned)) if has_ended(&partition) => {
+                join_all(owned.serving.drain(..).map(|it| it.discard(&cause)))
+                    .map(|_| Outcome::Ended)
+                    .boxed()
             }
             (Step::Discard(cause) | Step::Overdue(cause), _) => {
                 return self.end(lifecycle, (&id, epoch), Some(&cause));
             }
             _ => return self.end(lifecycle, (&id, epoch), None),
         };
+        self.proceed(id, work);
+    }
+
+    /// Replaces the work for an owned partition.
+    fn proceed(&mut self, id: PartitionId, work: impl Future<Output = Outcome> + Send + 'a) {
         let work = self.start(&id, work);
         self.owned.entry(id).and_modify(|it| it.work = Some(work));
     }
@@ -232,28 +280,37 @@ impl<'a> Hosting<'a> {
     fn load(&mut self, partition: OwnedPartition) {
         let (id, owner) = (partition.id(), self.owner);
         let incoming = self.incoming.remove(id).inspect(|it| _ = it.granted.send_replace(true));
-        let mut preloaded = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
+        let mut warm = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
         let mut followed = self.followed.remove(id);
         let shard = |number| {
             let keys = Keys::new(number, shard_counts(&partition), owner.definition.count);
             Shard::new(keys, partition.clone(), self.client.clone(), owner.inbox.clone())
         };
         let shards: Vec<Shard> = numbers(partition.processes()).map(shard).collect();
-        let loads = shards.iter().map(|shard| {
-            let (shard, mut preloaded, followed) =
-                (shard.clone(), preloaded.next().flatten(), followed.take());
+        let preloaded =
+            self.retained.remove(&(id.clone(), partition.epoch())).unwrap_or_else(|| {
+                shards.iter().map(|_| Preloaded::new(warm.next().flatten().into())).collect()
+            });
+        let loads = shards.iter().cloned().zip(preloaded.clone()).map(|(shard, preloaded)| {
+            let followed = followed.take();
             async move {
                 let Some(callbacks) = &owner.state else { return Ok(None) };
                 owner.table.explain(shard.number(), "load has not finished");
                 if let Some(followed) = followed {
-                    preloaded = followed.promote(owner).await;
+                    let state = followed.promote(owner).await;
+                    *preloaded.lock() = state;
                 }
                 callbacks.load(shard, preloaded).await.map(Some)
             }
         });
         let work = self.start(id, try_join_all(loads).map(Outcome::Loaded));
-        let owned =
-            Owned { epoch: partition.epoch(), shards, serving: Vec::new(), work: Some(work) };
+        let owned = Owned {
+            epoch: partition.epoch(),
+            shards,
+            preloaded,
+            serving: Vec::new(),
+            work: Some(work),
+        };
         self.owned.insert(id.clone(), owned);
     }
 
@@ -325,10 +382,12 @@ impl<'a> Hosting<'a> {
         loss: Option<&str>,
     ) {
         if let Some(mut owned) = self.owned.remove(id) {
-            if loss.is_some() && self.owner.state.is_none() {
+            if let Some(cause) = loss {
+                owned.serving.iter_mut().for_each(|it| it.lose(cause));
+            }
+            if self.owner.state.is_none() && !owned.serving.iter().all(Serving::is_handed_off) {
                 tracing::warn!(shard = %id, "releasing a shard whose guard was not dropped or whose Leaving event was not read");
             }
-            owned.serving.iter_mut().for_each(|it| it.loss = loss.map(str::to_owned));
             owned.shards.iter().for_each(|it| self.owner.table.explain(it.number(), ""));
             self.ended.push(owned);
         }
@@ -340,84 +399,5 @@ impl<'a> Hosting<'a> {
         let (work, handle) = abortable(work.map(|outcome| Done(id, outcome)).boxed());
         self.work.push(work);
         Work(handle)
-    }
-}
-
-fn unguarded(shards: &[Shard]) -> impl Future<Output = ()> + use<> {
-    let waits = shards.iter().cloned().map(|it| async move { it.unguarded().await });
-    join_all(waits.collect::<Vec<_>>()).map(drop)
-}
-
-/// Runs `save`, or has the host read and drop `Leaving`.
-fn save<'a>(owner: &'a Owner, owned: &mut Owned<'a>, is_idle: bool) -> BoxFuture<'a, Outcome> {
-    let is_running = |it: &Serving<'_>| it.task.as_ref().is_some_and(|it| !it.is_finished());
-    let loss = (!is_idle).then_some(match owned.serving.iter().any(is_running) {
-        true => "it was saved while its task still ran, after the handoff timeout",
-        false => "it was saved while a request still held it",
-    });
-    let saves = owned.serving.iter_mut().map(|serving| {
-        serving.task = None;
-        let (shard, state) = (serving.shard.clone(), serving.state.clone());
-        async move {
-            match owner.state.as_ref().zip(state) {
-                // A stuck request must not cost the changes of all others, so the state is saved regardless.
-                Some((callbacks, state)) => callbacks.save(shard, state).await?,
-                None if is_idle => {
-                    owner.events.leaving(&shard).await;
-                    shard.unguarded().await;
-                }
-                None => {}
-            }
-            Ok(())
-        }
-    });
-    try_join_all(saves.collect::<Vec<_>>()).map(move |it| Outcome::Saved(it.map(|_| loss))).boxed()
-}
-
-/// A shard that requests could reach. Dropping it reports how the ownership ended.
-struct Serving<'a> {
-    owner: &'a Owner,
-    shard: Shard,
-    state: Option<AnyState>,
-    task: Option<AbortOnDropHandle<()>>,
-    /// Why the shard is lost if it ends now. `None` once it is handed off.
-    loss: Option<String>,
-}
-
-impl<'a> Serving<'a> {
-    fn begin(owner: &'a Owner, shard: Shard, state: Option<AnyState>) -> Self {
-        let loss = Some("the ownership ended without a handoff".to_owned());
-        let mut serving = Self { owner, shard, state, task: None, loss };
-        owner.metrics.owned.inc();
-        serving.publish();
-        owner.events.gained(&serving.shard);
-        serving
-    }
-
-    fn publish(&mut self) {
-        self.shard.set_leaving(false);
-        self.owner.table.publish(&self.shard, self.state.clone());
-        let supervise = |job| super::job::supervise(job, self.shard.guard(self.state.clone()));
-        self.task =
-            self.owner.job.clone().map(supervise).map(task::spawn).map(AbortOnDropHandle::new);
-    }
-
-    fn withdraw(&self) {
-        self.owner.table.withdraw(&self.shard);
-        self.shard.set_leaving(true);
-    }
-}
-
-impl Drop for Serving<'_> {
-    fn drop(&mut self) {
-        let Owner { events, state, metrics, .. } = self.owner;
-        self.withdraw();
-        metrics.owned.dec();
-        let Some(cause) = self.loss.take() else { return metrics.handed_off.inc() };
-        metrics.lost.inc();
-        if let Some(callbacks) = state {
-            return callbacks.report_loss(self.shard.number(), cause);
-        }
-        events.lost(&self.shard);
     }
 }

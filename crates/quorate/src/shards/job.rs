@@ -1,17 +1,14 @@
 //! Runs the host's task for one owned shard, and restarts it after an error.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::{
-    Shard, ShardGuard,
-    callbacks::{Callback, call},
-    shard::AnyState,
-};
+use super::{Shard, ShardGuard, callbacks::Callback, shard::Remark, state::AnyState};
+use crate::user_value::{UserValue, call};
 
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// This many errors within the window give the shard back.
+/// This many errors within the window give the shard back, if it can be saved.
 const ERRORS_MAX: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
 
@@ -19,13 +16,17 @@ const WINDOW: Duration = Duration::from_secs(60);
 pub(super) type Task = Callback<(Shard, Option<AnyState>), ()>;
 
 /// A task, and the runtime of its host.
-pub(super) type Job = (Task, tokio::runtime::Handle);
+pub(super) type Job = Arc<UserValue<Task>>;
 
 /// Runs the task until it returns. The guard makes the shard's handoff wait for that.
-pub(super) async fn supervise((task, host): Job, shard: ShardGuard) {
+pub(super) async fn supervise(job: Job, shard: ShardGuard) {
     let mut errors: Vec<Instant> = Vec::new();
-    loop {
-        let run = call(&host, &task, (Shard::clone(&shard), shard.state.clone()));
+    while !shard.is_leaving() {
+        let guard = shard.guard(shard.state.clone());
+        let run = call(&job, async move |task| {
+            let guard = guard.held_by_current_task();
+            task((Shard::clone(&guard), guard.state.clone())).await
+        });
         let ended = tokio::select! {
             biased;
             () = shard.ended() => return,
@@ -35,8 +36,8 @@ pub(super) async fn supervise((task, host): Job, shard: ShardGuard) {
         tracing::error!(shard = %shard.partition().id(), %error, "the shard's task failed");
         errors.retain(|at| at.elapsed() < WINDOW);
         errors.push(Instant::now());
-        if errors.len() == ERRORS_MAX && !shard.is_leaving() {
-            return shard.give_back(format_args!("task failed: {error}"));
+        if errors.len() >= ERRORS_MAX {
+            shard.say(Remark::TaskFailed(format!("task failed: {error}")));
         }
         if timeout(RESTART_AFTER, shard.leaving()).await.is_ok() {
             return;

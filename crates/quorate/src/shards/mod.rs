@@ -9,6 +9,7 @@
 //!   events, or load and save             router
 //! ```
 
+mod admission;
 mod callbacks;
 mod definition;
 mod events;
@@ -18,10 +19,12 @@ mod job;
 mod map;
 pub(crate) mod metrics;
 mod owner;
-pub(crate) mod pause;
-mod router;
-mod shard;
+pub(crate) mod router;
+pub(crate) mod served;
+mod serving;
+pub(crate) mod shard;
 mod standby;
+mod state;
 pub(crate) mod stateful;
 mod table;
 mod warm_up;
@@ -32,7 +35,6 @@ use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{definition::OwnershipOptions, internal::resize};
 use quorate_platform::task::inherit;
 use tokio::{
-    runtime::Handle,
     sync::{mpsc, oneshot},
     task::JoinHandle,
     time::sleep,
@@ -44,7 +46,7 @@ use self::{
     definition::{CopyOptions, Definition},
     events::Events,
     owner::Owner,
-    pause::ServedSet,
+    served::ServedSet,
     shard::Inbox,
 };
 pub use self::{
@@ -58,6 +60,8 @@ pub use self::{
 use crate::{
     Client, Error, JobError,
     background::{LogLimit, RETRY_AFTER},
+    pause,
+    user_value::UserValue,
 };
 
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,6 +78,7 @@ impl Client {
             name,
             count,
             handoff_timeout: HANDOFF_TIMEOUT,
+            load_timeout: None,
             copy: CopyOptions::default(),
             ownership: OwnershipOptions::default(),
             task: None,
@@ -90,6 +95,7 @@ pub struct ShardSet {
     name: String,
     count: u32,
     handoff_timeout: Duration,
+    load_timeout: Option<Duration>,
     copy: CopyOptions,
     ownership: OwnershipOptions,
     task: Option<job::Task>,
@@ -104,9 +110,11 @@ impl std::fmt::Debug for ShardSet {
 }
 
 impl ShardSet {
-    /// Sets how long a moving shard waits for its requests, and then for its `Leaving` guard or `save`,
-    /// before it is released anyway. The second wait restarts whenever the host reads an event or
-    /// finishes another shard. The default is 10 s.
+    /// Sets how long a moving shard waits for its requests, and then for its `Leaving` guard or `save`. The
+    /// second wait restarts whenever the host reads an event or finishes another shard. The default is 10 s.
+    ///
+    /// After that, a shard [with state](ShardSet::with_state) is served again, unless this copy stops or has given it
+    /// back. Any other shard is released anyway.
     pub fn handoff_timeout(self, timeout: Duration) -> Self {
         Self { handoff_timeout: timeout, ..self }
     }
@@ -143,7 +151,7 @@ impl ShardSet {
     /// # Errors
     /// Fails with [`Error::Call`] unless all running copies are [resizable](ShardSet::resizable).
     pub async fn resize(self) -> Result<(), Error> {
-        let Definition { name: set, count } = Definition::new(&self.name, self.count)?;
+        let Definition { name: set, count, .. } = Definition::new(&self.name, self.count)?;
         let report = |progress: &str| tracing::info!(%set, progress, "resizing");
         Ok(resize(&self.client.raw, &set, count, report).await?)
     }
@@ -171,7 +179,7 @@ impl ShardSet {
     ///
     /// The task should return after [`Shard::leaving`]: the handoff waits for it, up to the handoff timeout. It is
     /// cancelled if the shard is lost. After an error or a panic it starts again a second later, and the third within a
-    /// minute [gives the shard back](Shard::give_back).
+    /// minute [gives the shard back](Shard::give_back), unless its state cannot be saved.
     pub fn with_task<Task>(mut self, task: impl Fn(Shard) -> Task + Send + Sync + 'static) -> Self
     where
         Task: Future<Output = Result<(), JobError>> + Send + 'static,
@@ -221,10 +229,11 @@ impl ShardSet {
         let ((worker, profile), count, options) =
             external::enroll(self, address, self.standbys).await?;
         let definition = Definition::new(&self.name, count)?;
+        let pause_key = served::pause_key(&definition.name);
         if background.node.get().is_some() {
-            pause::resume(&self.client, &definition.name).await?;
+            pause::resume(&self.client, &pause_key).await?;
         }
-        let is_paused = pause::follow(&self.client, &definition.name).await?;
+        let is_paused = pause::follow(&self.client, &pause_key).await?;
         let router = Router::open(&self.client, &definition, Some(worker.clone())).await?;
         let (events, stop) = (Arc::<Events>::default(), background.closing.child_token());
         let warm_ups = WarmUps::new(stop.clone());
@@ -241,7 +250,7 @@ impl ShardSet {
         };
         let owner = Owner {
             state,
-            job: self.task.clone().map(|task| (task, Handle::current())),
+            job: self.task.clone().map(|task| Arc::new(UserValue::new(task))),
             lock: background.run_lock(&format!("shards-{}", self.name)),
             inbox: Inbox { loads: Default::default(), remarks },
             is_paused,
@@ -255,6 +264,7 @@ impl ShardSet {
             worker,
             profile,
             handoff_timeout: self.handoff_timeout,
+            load_timeout: self.load_timeout,
             table: router.table().clone(),
             events: events.clone(),
             stop: stop.clone(),

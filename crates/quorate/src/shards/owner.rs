@@ -47,6 +47,7 @@ pub(super) struct Owner {
     pub(super) worker: Name,
     pub(super) profile: WorkerProfile,
     pub(super) handoff_timeout: Duration,
+    pub(super) load_timeout: Option<Duration>,
     /// The set's options when this copy started.
     pub(super) options: OwnershipOptions,
     pub(super) warms_up: bool,
@@ -85,7 +86,7 @@ impl Owner {
             tokio::select! {
                 biased;
                 () = self.client.background.aborting.cancelled() => {}
-                () = self.host.blocked(ttl) => {
+                () = self.until_blocked() => {
                     tracing::warn!(%set, blocked = ?ttl, "the host is blocked; giving up its shards");
                 }
                 () = term.serve(&mut remarks) => {}
@@ -115,6 +116,23 @@ impl Owner {
     /// Returns how long a move can take once this copy is ready for it.
     pub(super) fn move_max(&self) -> Duration {
         self.handoff_timeout + self.client.session_ttl * 2
+    }
+
+    /// Completes when the host has been blocked for the TTL. Its state is given up only if that gets the shards served: not
+    /// while it works through its callbacks, and not without a successor.
+    async fn until_blocked(&self) {
+        let ttl = self.client.session_ttl;
+        loop {
+            self.host.blocked(ttl).await;
+            if self
+                .state
+                .as_ref()
+                .is_none_or(|it| it.idle_time() >= ttl && self.table.has_successor())
+            {
+                return;
+            }
+            tracing::warn!(set = %self.definition.name, blocked = ?ttl, "the host is blocked");
+        }
     }
 
     async fn until_paused_is(&self, wanted: bool) {
@@ -155,6 +173,8 @@ impl<'a> Term<'a> {
         let options = HolderOptions {
             reports_loads: owner.state.is_some(),
             keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
+            keeps_state: owner.state.is_some(),
+            load_timeout: owner.load_timeout,
             handoff_timeout: owner.handoff_timeout,
             stop_warm_up: owner
                 .options
@@ -189,6 +209,7 @@ impl<'a> Term<'a> {
     async fn serve(&mut self, remarks: &mut Remarks) {
         let Self { owner, clients, holder, hosting, is_leaving } = self;
         let (set, mut log, mut is_paused) = (&owner.definition.name, LogLimit::default(), false);
+        let mut is_stopped = false;
         loop {
             if is_paused {
                 holder.lifecycle.hurry(Instant::now());
@@ -200,8 +221,10 @@ impl<'a> Term<'a> {
             }
             tokio::select! {
                 biased;
-                () = owner.stop.cancelled(), if !*is_leaving => {
+                () = owner.stop.cancelled(), if !is_stopped => {
+                    is_stopped = true;
                     *is_leaving = true;
+                    owner.table.set_has_left(true);
                     holder.stop();
                 }
                 () = owner.until_paused_is(true), if !is_paused => {
@@ -209,11 +232,13 @@ impl<'a> Term<'a> {
                         tracing::warn!(%set, "a stopping node ends the quorum; handing off all shards until it is back");
                     }
                     is_paused = true;
-                    holder.stop();
+                    holder.vacate();
                 }
                 done = hosting.done() => hosting.finish(&mut holder.lifecycle, done),
                 Some((it, remark)) = remarks.recv() => match remark {
                     Remark::GiveBack(error) => holder.lifecycle.give_back(it.id(), it.epoch(), &error, Instant::now()),
+                    Remark::TaskFailed(error) => holder.lifecycle.task_failed(it.id(), it.epoch(), &error, Instant::now()),
+                    Remark::Closed => holder.lifecycle.reload(it.id(), it.epoch(), Instant::now()),
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },
                 () = owner.events.read.notified() => holder.lifecycle.progressed(Instant::now()),

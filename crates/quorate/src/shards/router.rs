@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
-    ShardGuard,
+    Shard, ShardGuard,
     definition::{Definition, hash},
     map::Map,
     table::Table,
@@ -68,7 +68,7 @@ impl Router {
     /// Returns where a key is served, or `None` if its shard has no owner or is moving.
     #[must_use]
     pub fn try_route(&self, key: impl AsRef<[u8]>) -> Option<Route> {
-        self.0.table.route(hash(key.as_ref()))
+        self.0.table.route(hash(key.as_ref()), &[])
     }
 
     /// Returns the guard of a shard by its number, if this process serves it. Keep it while you work on the shard: a
@@ -80,18 +80,18 @@ impl Router {
 
     /// Returns where a key is served. Waits while its shard has no owner or is moving.
     ///
+    /// A request that holds a guard should route further keys in the same task. It then does not wait for a handoff that
+    /// waits for it.
+    ///
     /// # Errors
     /// Fails with [`Error::NoOwner`] after the session TTL plus the client's timeout (15 s by
     /// default), or within a second if this copy has left and no other remains. Fails with
     /// [`Error::Stopped`] after the node was shut down.
     pub async fn route(&self, key: impl AsRef<[u8]>) -> Result<Route, Error> {
         let hash = hash(key.as_ref());
-        match self.0.table.route(hash) {
+        match self.0.table.route(hash, &[]) {
             Some(route) => Ok(route),
-            None => {
-                let found = timeout(self.0.timeout, self.wait_for_owner(hash)).await;
-                found.unwrap_or_else(|_| Err(self.no_owner(hash, self.0.timeout)))
-            }
+            None => self.wait_for_route(hash, &self.0.table.held_by_current_task()).await,
         }
     }
 
@@ -103,7 +103,7 @@ impl Router {
         let moved = async {
             loop {
                 let changed = table.changed();
-                if !matches!(table.route(hash), Some(Route::Remote(at)) if &*at == owner) {
+                if !matches!(table.route(hash, &[]), Some(Route::Remote(at)) if &*at == owner) {
                     return;
                 }
                 changed.await;
@@ -112,11 +112,27 @@ impl Router {
         timeout(limit, moved).await.is_ok()
     }
 
-    async fn wait_for_owner(&self, hash: u32) -> Result<Route, Error> {
+    async fn wait_for_route(&self, hash: u32, held: &[Shard]) -> Result<Route, Error> {
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            found = timeout(self.0.timeout, self.wait_for_owner(hash, held)) => {
+                found.unwrap_or_else(|_| Err(self.no_owner(hash, self.0.timeout)))
+            }
+            () = self.0.table.interrupted.notified() => Err(Error::NoOwner {
+                set: self.0.definition.name.to_string(),
+                shard: self.0.table.number(hash),
+                waited: began.elapsed(),
+                cause: "a handoff on this copy is overdue, and may be waiting for this request".to_owned(),
+            }),
+        }
+    }
+
+    async fn wait_for_owner(&self, hash: u32, held: &[Shard]) -> Result<Route, Error> {
         let (table, began) = (&self.0.table, Instant::now());
         loop {
             let changed = table.changed();
-            if let Some(route) = table.route(hash) {
+            if let Some(route) = table.route(hash, held) {
                 return Ok(route);
             }
             if table.is_stopped() {
@@ -146,4 +162,12 @@ impl Router {
         };
         Error::NoOwner { set, shard, waited, cause }
     }
+}
+
+/// Like [`Router::route`], for a request that is no tokio task and has guards of the `held` shards.
+///
+/// # Errors
+/// Fails like [`Router::route`].
+pub async fn route_holding(router: &Router, key: &[u8], held: &[Shard]) -> Result<Route, Error> {
+    router.wait_for_route(hash(key), held).await
 }

@@ -1,7 +1,10 @@
 //! One shard in one epoch of its ownership.
+//!
+//! An epoch survives a suspension, but a handle that has reported its end keeps doing so. So `load`, each `save` and each
+//! period of serving have their own.
 
 use std::{
-    any::Any,
+    collections::BTreeMap,
     fmt::Display,
     ops::Deref,
     sync::{
@@ -11,30 +14,44 @@ use std::{
 };
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_client::{
     Call, Client, Error, FoundRecord, IntoKey, IntoRange, OwnedPartition, TransactionBuilder,
-    internal::{Loads, fenced_transaction, get_direct, owner_read_revision},
+    internal::{Loads, fenced_transaction, get_direct, has_ended, owner_read_revision},
     transaction::Commit,
 };
 use quorate_core::Epoch;
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    task,
+};
 use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
-use super::standby::Keys;
-
-/// The host's state of a shard.
-pub(super) type AnyState = Arc<dyn Any + Send + Sync>;
+use super::{standby::Keys, state::AnyState};
 
 /// A shard that this process owns, or owned, in one epoch. Cheap to clone. Holding one does not delay
 /// a handoff; a [`ShardGuard`] does.
 #[derive(Clone)]
-pub struct Shard(Arc<State>);
+pub struct Shard(Arc<Handle>);
+
+struct Handle {
+    state: Arc<State>,
+    has_ended: watch::Sender<bool>,
+    /// Whether `load` got it, so that the shard's state may depend on it.
+    is_first: bool,
+}
+
+/// A task. `None` stands for all code outside of tasks.
+type Holder = Option<task::Id>;
 
 struct State {
     keys: Keys,
     partition: OwnedPartition,
     client: Client,
     guards: TaskTracker,
+    /// How many of the guards each task has routed to.
+    holders: Mutex<BTreeMap<Holder, usize>>,
+    save_lock: tokio::sync::Mutex<()>,
     was_routed: AtomicBool,
     is_leaving: watch::Sender<bool>,
     is_given_back: AtomicBool,
@@ -56,13 +73,18 @@ pub(super) enum Remark {
     GiveBack(String),
     /// The standby at this address has fallen behind.
     Lagging(String),
+    /// Its task keeps failing with this error.
+    TaskFailed(String),
+    /// Its state has taken a suspension for the end of the ownership.
+    Closed,
 }
 
-/// Keeps a shard from being handed off until it is dropped, for at most the handoff timeout.
+/// Keeps a shard from being handed off until it is dropped. See [`ShardSet::handoff_timeout`](crate::ShardSet::handoff_timeout).
 #[derive(Debug)]
 pub struct ShardGuard {
     shard: Shard,
     pub(super) state: Option<AnyState>,
+    holder: Option<Holder>,
     _token: TaskTrackerToken,
 }
 
@@ -71,28 +93,49 @@ impl Shard {
         let guards = TaskTracker::new();
         // Closing a tracker only lets its wait end; it still hands out tokens.
         guards.close();
-        Self(Arc::new(State {
+        let state = Arc::new(State {
             keys,
             partition,
             client,
             guards,
+            holders: Mutex::default(),
+            save_lock: tokio::sync::Mutex::default(),
             was_routed: false.into(),
             is_leaving: watch::Sender::new(false),
             is_given_back: false.into(),
             inbox,
-        }))
+        });
+        Self(Arc::new(Handle { state, has_ended: watch::Sender::new(false), is_first: true }))
+    }
+
+    /// Returns another handle of the same epoch.
+    pub(super) fn new_handle(&self) -> Self {
+        let state = self.0.state.clone();
+        Self(Arc::new(Handle { state, has_ended: watch::Sender::new(false), is_first: false }))
+    }
+
+    /// Makes this handle report that the shard is not owned, for good.
+    pub(super) fn end_handle(&self) {
+        let is_news = !self.0.has_ended.send_replace(true);
+        if is_news && self.0.is_first && !has_ended(self.partition()) {
+            self.say(Remark::Closed);
+        }
+    }
+
+    pub(super) fn has_reported_end(&self) -> bool {
+        *self.0.has_ended.borrow()
     }
 
     /// Returns the shard's number, from 0 to the count minus 1.
     #[must_use]
     pub fn number(&self) -> u32 {
-        self.0.keys.number
+        self.0.state.keys.number
     }
 
     /// Returns whether a key is in this shard. That does not change within an epoch.
     #[must_use]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
-        self.0.keys.contains(key.as_ref())
+        self.0.state.keys.contains(key.as_ref())
     }
 
     /// Returns the names of this shard and of those that it was [split](crate::ShardSet::resize) from, newest first, such
@@ -102,7 +145,7 @@ impl Shard {
     /// [contains](Shard::contains).
     #[must_use]
     pub fn lineage(&self) -> Vec<String> {
-        self.0.keys.lineage()
+        self.0.state.keys.lineage()
     }
 
     /// Reports that the ready standby at this address has fallen behind. It starts again, and is not preferred in a
@@ -111,45 +154,56 @@ impl Shard {
         self.say(Remark::Lagging(standby.to_string()));
     }
 
-    fn say(&self, remark: Remark) {
+    pub(super) fn say(&self, remark: Remark) {
         // A copy that has left owns nothing.
-        drop(self.0.inbox.remarks.send((self.0.partition.clone(), remark)));
+        drop(self.0.state.inbox.remarks.send((self.0.state.partition.clone(), remark)));
     }
 
     pub(super) fn count(&self) -> u32 {
-        self.0.keys.count()
+        self.0.state.keys.count()
     }
 
     /// Returns the fencing token of this ownership: every later owner of the shard has a higher
     /// one. Pass it to an external system that rejects lower ones.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
-        self.0.partition.epoch()
+        self.0.state.partition.epoch()
     }
 
     /// Returns whether this process still owns the shard. It turns false before another process is
     /// granted the shard, even if this one is paused or cut off. Once false, it stays false.
+    ///
+    /// After a suspension, requests and tasks get new handles. If the handle that `load` got has reported the end, the
+    /// state is saved and loaded again.
     #[must_use]
     pub fn is_owned(&self) -> bool {
-        self.0.partition.may_act()
+        if !self.partition().may_act() {
+            self.end_handle();
+        }
+        !self.has_reported_end()
     }
 
     /// Waits until [`Shard::is_owned`] is false.
     pub async fn ended(&self) {
-        self.0.partition.ended().await;
+        let mut has_ended = self.0.has_ended.subscribe();
+        tokio::select! {
+            biased;
+            _ = has_ended.wait_for(|it| *it) => {}
+            () = self.partition().ended() => self.end_handle(),
+        }
     }
 
-    /// Returns whether the shard's handoff has begun, or its ownership has ended. It turns false again if a failed save
-    /// cancels the move.
+    /// Returns whether the shard's handoff has begun, or its ownership has ended. It turns false again if the move is
+    /// cancelled.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        *self.0.is_leaving.borrow() || !self.is_owned()
+        *self.0.state.is_leaving.borrow() || !self.is_owned()
     }
 
     /// Waits until [`Shard::is_leaving`] is true. Work that holds a [`ShardGuard`] should then finish: fenced writes
     /// succeed until it has. Cancel-safe.
     pub async fn leaving(&self) {
-        let mut is_leaving = self.0.is_leaving.subscribe();
+        let mut is_leaving = self.0.state.is_leaving.subscribe();
         tokio::select! {
             biased;
             _ = is_leaving.wait_for(|it| *it) => {}
@@ -158,9 +212,9 @@ impl Shard {
     }
 
     /// Gives up a shard that this copy cannot serve. It is handed off as usual, and tried on another copy. The registry
-    /// shows it as failed, with this error.
+    /// shows it as failed, with this error. State that cannot be saved within the handoff timeout is lost.
     pub fn give_back(&self, error: impl Display) {
-        if !self.0.is_given_back.swap(true, Ordering::Relaxed) {
+        if !self.0.state.is_given_back.swap(true, Ordering::Relaxed) {
             self.say(Remark::GiveBack(error.to_string()));
         }
     }
@@ -174,7 +228,7 @@ impl Shard {
     /// # Errors
     /// Fails if the cluster is unreachable or rejects the read.
     pub async fn get(&self, key: impl IntoKey) -> Result<Option<FoundRecord>, Error> {
-        let (State { client, partition, .. }, key) = (&*self.0, key.into_key());
+        let (State { client, partition, .. }, key) = (&*self.0.state, key.into_key());
         let Some(revision) = owner_read_revision(partition) else {
             return Ok(client.get(key).await?.value);
         };
@@ -187,7 +241,7 @@ impl Shard {
     /// Starts a fenced transaction: once this epoch has ended, it fails with `STALE_EPOCH` and changes
     /// nothing.
     pub fn transaction(&self) -> TransactionBuilder {
-        fenced_transaction(&self.0.client, &self.0.partition)
+        fenced_transaction(&self.0.state.client, &self.0.state.partition)
     }
 
     /// Writes an entry, fenced by this epoch. See [`Shard::transaction`].
@@ -203,35 +257,48 @@ impl Shard {
     /// Reports the shard's load to the balancer, from 0 (idle) to 1 (fully busy); other values are
     /// clamped. The latest value is sent once a second. Without reports, all shards count as equal.
     pub fn report_load(&self, load: f64) {
-        self.0.inbox.loads.set(&self.0.partition, load);
+        self.0.state.inbox.loads.set(&self.0.state.partition, load);
     }
 
     pub(super) fn set_leaving(&self, is_leaving: bool) {
-        self.0.is_leaving.send_replace(is_leaving);
+        self.0.state.is_leaving.send_replace(is_leaving);
     }
 
     pub(super) fn partition(&self) -> &OwnedPartition {
-        &self.0.partition
+        &self.0.state.partition
     }
 
     pub(super) fn guard(&self, state: Option<AnyState>) -> ShardGuard {
-        ShardGuard { shard: self.clone(), state, _token: self.0.guards.token() }
+        ShardGuard { shard: self.clone(), state, holder: None, _token: self.0.state.guards.token() }
     }
 
     /// Returns the guard of a routed request.
     pub(super) fn admit(&self, state: Option<AnyState>) -> ShardGuard {
-        self.0.was_routed.store(true, Ordering::Relaxed);
-        self.guard(state)
+        self.0.state.was_routed.store(true, Ordering::Relaxed);
+        self.guard(state).held_by_current_task()
+    }
+
+    pub(super) fn is_held_by_current_task(&self) -> bool {
+        self.0.state.holders.lock().contains_key(&task::try_id())
+    }
+
+    pub(super) fn is_guarded(&self) -> bool {
+        !self.0.state.guards.is_empty()
+    }
+
+    /// Held while the host's `save` runs.
+    pub(super) fn save_lock(&self) -> &tokio::sync::Mutex<()> {
+        &self.0.state.save_lock
     }
 
     /// Returns whether a request has reached the shard, so that the host may have state for it.
     pub(super) fn was_routed(&self) -> bool {
-        self.0.was_routed.load(Ordering::Relaxed)
+        self.0.state.was_routed.load(Ordering::Relaxed)
     }
 
     /// Waits until all guards of the shard are dropped.
     pub(super) async fn unguarded(&self) {
-        self.0.guards.wait().await;
+        self.0.state.guards.wait().await;
     }
 }
 
@@ -239,6 +306,31 @@ impl std::fmt::Debug for Shard {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut shard = f.debug_struct("Shard");
         shard.field("number", &self.number()).field("epoch", &self.epoch()).finish_non_exhaustive()
+    }
+}
+
+/// Returns another guard of a shard, for work that may outlive the caller's guard.
+#[must_use]
+pub fn guard_of(shard: &Shard) -> ShardGuard {
+    shard.guard(None)
+}
+
+impl ShardGuard {
+    pub(super) fn held_by_current_task(mut self) -> Self {
+        let holder = *self.holder.insert(task::try_id());
+        *self.shard.0.state.holders.lock().entry(holder).or_default() += 1;
+        self
+    }
+}
+
+impl Drop for ShardGuard {
+    fn drop(&mut self) {
+        let Some(holder) = self.holder else { return };
+        let mut holders = self.shard.0.state.holders.lock();
+        match holders.get_mut(&holder) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(holders.remove(&holder)),
+        }
     }
 }
 

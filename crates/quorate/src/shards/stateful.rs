@@ -6,20 +6,24 @@
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, TryFutureExt as _};
-use tokio::runtime::Handle;
 
 use super::{
     Router, Shard, ShardGuard, ShardSet, Shards, Standby,
     callbacks::{Callbacks, StateKeeper},
-    shard::AnyState,
+    state::AnyState,
 };
-use crate::{Error, JobError};
+use crate::{
+    Error, JobError,
+    host::{Host, Probe},
+};
 
 /// A shard set whose shards each have a state `S`. See [`ShardSet::with_state`].
 #[must_use = "call serve_at"]
 pub struct StatefulShardSet<S> {
     set: ShardSet,
     callbacks: Callbacks,
+    /// Measures how busy the callbacks keep the host. `None` uses its event loop.
+    pacer: Option<Host>,
     state: PhantomData<fn() -> S>,
 }
 
@@ -35,8 +39,8 @@ pub struct StatefulShards<S> {
 impl ShardSet {
     /// Gives each shard a state in memory. Both functions run on the runtime that calls `serve_at`,
     /// concurrently across shards. They are retried after an error or a panic and can be cancelled, so
-    /// they must be idempotent. After three failures, `load` gives the shard back, and `save` cancels a move that was
-    /// optional.
+    /// they must be idempotent. After three failures, `load` gives the shard back, and `save` cancels or postpones the
+    /// move. The state also survives an outage of the coordinators. It is dropped on a thread for blocking work.
     ///
     /// `load` runs after the grant, and requests wait for it. Its second argument is the result of
     /// [`StatefulShardSet::warm_up`] or [`StatefulShardSet::standbys`], if any. `save` runs after the shard's last request and before
@@ -53,22 +57,20 @@ impl ShardSet {
     {
         let callbacks = Callbacks {
             load: Arc::new(move |(shard, preloaded)| {
-                load(shard, preloaded.map(typed).and_then(Arc::into_inner)).map_ok(erase).boxed()
+                load(shard, preloaded.and_then(AnyState::into_inner)).map_ok(AnyState::new).boxed()
             }),
-            save: Arc::new(move |(shard, state)| save(shard, typed(state)).boxed()),
+            save: Arc::new(move |(shard, state)| save(shard, state.shared()).boxed()),
             preload: None,
             follow: None,
+            clone: None,
         };
-        StatefulShardSet { set: self, callbacks, state: PhantomData }
+        StatefulShardSet { set: self, callbacks, pacer: None, state: PhantomData }
     }
 }
 
-fn typed<S: Send + Sync + 'static>(state: AnyState) -> Arc<S> {
-    state.downcast().expect("the callbacks produce an S")
-}
-
-fn erase<S: Send + Sync + 'static>(state: S) -> AnyState {
-    Arc::new(state)
+/// Limits the concurrency of a set's callbacks by how promptly `probe` completes.
+pub fn paced_by<S>(set: StatefulShardSet<S>, probe: Probe) -> StatefulShardSet<S> {
+    StatefulShardSet { pacer: Some(Host(probe)), ..set }
 }
 
 impl<S: Send + Sync + 'static> StatefulShardSet<S> {
@@ -84,7 +86,7 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Preload: Future<Output = Result<S, JobError>> + Send + 'static,
     {
         self.callbacks.preload =
-            Some(Arc::new(move |number| preload(number).map_ok(erase).boxed()));
+            Some(Arc::new(move |number| preload(number).map_ok(AnyState::new).boxed()));
         Self { set: self.set.warm_up(timeout), ..self }
     }
 
@@ -102,8 +104,25 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Follow: Future<Output = Result<S, JobError>> + Send + 'static,
     {
         self.callbacks.follow =
-            Some(Arc::new(move |standby| follow(standby).map_ok(erase).boxed()));
+            Some(Arc::new(move |standby| follow(standby).map_ok(AnyState::new).boxed()));
         self.set.standbys = Some(count);
+        self
+    }
+
+    /// Gives each attempt of `load` a clone of what the standby or the warm-up has built. Otherwise the first attempt gets
+    /// the value itself, and takes it along if it fails. Put a large state into an `Arc`.
+    pub fn clone_preloaded(mut self) -> Self
+    where
+        S: Clone,
+    {
+        self.callbacks.clone = Some(|state| AnyState::new(S::clone(&state.shared())));
+        self
+    }
+
+    /// Cancels a `load` that takes longer than this, and gives its shard back. The time restarts whenever a load that began
+    /// at about the same time finishes, so loads may wait for each other. By default there is no limit.
+    pub fn load_timeout(mut self, timeout: Duration) -> Self {
+        self.set.load_timeout = Some(timeout);
         self
     }
 
@@ -116,7 +135,7 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         Task: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         self.set.task = Some(Arc::new(move |(shard, state)| {
-            task(shard, typed(state.expect("a shard of this set has a state"))).boxed()
+            task(shard, state.expect("a shard of this set has a state").shared()).boxed()
         }));
         self
     }
@@ -126,8 +145,9 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
     /// # Errors
     /// Fails like [`ShardSet::serve_at`].
     pub async fn serve_at(self, address: impl ToString) -> Result<StatefulShards<S>, Error> {
-        let Self { set, callbacks, state } = self;
-        let keeper = Arc::new(StateKeeper::new(set.name.clone(), callbacks, Handle::current()));
+        let Self { set, callbacks, pacer, state } = self;
+        let pacer = pacer.unwrap_or_else(|| set.client.host());
+        let keeper = Arc::new(StateKeeper::new(set.name.clone(), callbacks, pacer));
         let shards = set.start(address.to_string(), Some(keeper.clone())).await?;
         Ok(StatefulShards { shards, keeper, state })
     }
@@ -157,7 +177,7 @@ impl<S: 'static> StatefulShards<S> {
     }
 
     /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or it has had
-    /// none for three seconds, and while it fails to load more shards than it has served, and more than one.
+    /// none for three seconds, and while most of its loads or tasks fail, and more than one.
     /// [`Client::is_ready`](crate::Client::is_ready) includes it.
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -192,7 +212,7 @@ impl<S: 'static> StatefulShards<S> {
 /// Returns the state of a routed shard, if it has one of this type.
 #[must_use]
 pub fn state_of<S: 'static>(shard: &ShardGuard) -> Option<&S> {
-    shard.state.as_ref()?.downcast_ref()
+    shard.state.as_ref()?.get()
 }
 
 impl<S> fmt::Debug for StatefulShardSet<S> {

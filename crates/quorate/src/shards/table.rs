@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_core::internal::replicas::SHARDS_MAX;
 use tokio::sync::{Notify, futures::Notified};
 
-use super::{Route, Shard, ShardGuard, shard::AnyState};
+use super::{Route, Shard, ShardGuard, state::AnyState};
 
 const PAGE_SLOTS: u32 = 64;
 
@@ -26,10 +26,12 @@ pub(super) struct Table {
     /// The number of shards, including those that wait for their parents to split.
     count: AtomicU32,
     changed: Notify,
+    /// Fails the requests that wait for a route.
+    pub(super) interrupted: Notify,
     /// Why the table may be outdated.
     problem: Mutex<Option<String>>,
     is_stopped: AtomicBool,
-    /// Whether this process has left the set, for good or during a pause.
+    /// Whether this process leaves or has left the set, for good or during a pause.
     has_left: AtomicBool,
     /// Whether another copy accepts shards.
     has_successor: AtomicBool,
@@ -41,11 +43,19 @@ pub(super) struct Table {
 struct Slot {
     local: Option<Shard>,
     state: Option<AnyState>,
+    /// Whether the local shard waits for its requests to finish.
+    is_draining: bool,
     /// Why a shard that was granted to this process is not served yet.
     loading: Option<String>,
     remote: Option<Arc<str>>,
     /// The shard that still has its keys.
     parent: Option<u32>,
+}
+
+impl Slot {
+    fn served(&self) -> Option<&Shard> {
+        self.local.as_ref().filter(|it| !self.is_draining && it.is_owned())
+    }
 }
 
 impl Table {
@@ -54,6 +64,7 @@ impl Table {
             pages: (0..SHARDS_MAX / PAGE_SLOTS).map(|_| OnceLock::new()).collect(),
             count: count.into(),
             changed: Notify::new(),
+            interrupted: Notify::new(),
             problem: Mutex::default(),
             is_stopped: false.into(),
             has_left: false.into(),
@@ -69,23 +80,38 @@ impl Table {
     }
 
     /// Returns the route of the keys with this hash, or `None` if their shard has no owner or is moving.
-    pub(super) fn route(&self, hash: u32) -> Option<Route> {
+    ///
+    /// A request that has `held` guards of a leaving shard is still admitted to a draining one. Otherwise the request and
+    /// the handoffs would wait for each other. Its new guard does not count as held, so the drain ends.
+    pub(super) fn route(&self, hash: u32, held: &[Shard]) -> Option<Route> {
         let mut slot = self.slot(hash % self.count.load(Ordering::Acquire))?.read();
         if let Some(parent) = slot.parent {
             drop(slot);
             slot = self.slot(parent)?.read();
         }
         match &slot.local {
-            Some(shard) if shard.is_owned() => (hash % shard.count() == shard.number())
-                .then(|| Route::Local(shard.admit(slot.state.clone()))),
-            _ => slot.remote.clone().map(Route::Remote),
+            Some(shard) if !shard.is_owned() => slot.remote.clone().map(Route::Remote),
+            Some(shard) if hash % shard.count() != shard.number() => None,
+            Some(shard) if slot.is_draining => held
+                .iter()
+                .any(|it| it.is_leaving() && it.is_guarded())
+                .then(|| Route::Local(shard.guard(slot.state.clone()))),
+            Some(shard) => Some(Route::Local(shard.admit(slot.state.clone()))),
+            None => slot.remote.clone().map(Route::Remote),
         }
     }
 
     /// Returns the guard of a shard that this process serves.
     pub(super) fn guard(&self, number: u32) -> Option<ShardGuard> {
         let slot = self.slot(number)?.read();
-        slot.local.as_ref().filter(|it| it.is_owned()).map(|it| it.admit(slot.state.clone()))
+        slot.served().map(|it| it.admit(slot.state.clone()))
+    }
+
+    /// Returns the shards whose guards the calling task has routed to.
+    pub(super) fn held_by_current_task(&self) -> Vec<Shard> {
+        let held =
+            |slot: &Slot| slot.local.as_ref().filter(|it| it.is_held_by_current_task()).cloned();
+        self.slots().filter_map(|slot| held(&slot.read())).collect()
     }
 
     pub(super) fn set_count(&self, count: u32) {
@@ -99,15 +125,20 @@ impl Table {
 
     /// Returns the shards that this process serves, sorted by number.
     pub(super) fn local(&self) -> Vec<Shard> {
-        let shards = self.slots().filter_map(|slot| slot.read().local.clone());
-        shards.filter(Shard::is_owned).collect()
+        self.slots().filter_map(|slot| slot.read().served().cloned()).collect()
     }
 
     /// Routes a shard's requests to this process.
     pub(super) fn publish(&self, shard: &Shard, state: Option<AnyState>) {
         self.change(shard.number(), |slot| {
             (slot.local, slot.state, slot.loading) = (Some(shard.clone()), state, None);
+            slot.is_draining = false;
         });
+    }
+
+    /// Admits no new requests to a shard.
+    pub(super) fn drain(&self, shard: &Shard) {
+        self.change(shard.number(), |slot| slot.is_draining = true);
     }
 
     /// Stops routing a shard's requests to this process, unless a later epoch has replaced this
@@ -156,7 +187,12 @@ impl Table {
         self.changed.notify_waiters();
     }
 
-    /// Returns whether this process has left, and no copy remains that could take a shard.
+    /// Returns whether another copy could take a shard now.
+    pub(super) fn has_successor(&self) -> bool {
+        self.has_successor.load(Ordering::SeqCst) && self.problem.lock().is_none()
+    }
+
+    /// Returns whether this process leaves, and no copy remains that could take a shard.
     pub(super) fn is_abandoned(&self) -> bool {
         self.has_left.load(Ordering::SeqCst) && !self.has_successor.load(Ordering::SeqCst)
     }

@@ -2,14 +2,23 @@
 //!
 //! Invariants: the changes of one revision appear together. An invalid value affects only its own key.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
 
 use quorate_core::{Filter, Key, Kind};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::{Values, decode_entry, name};
-use crate::{Error, background::LogLimit, mirror::LiveMirror};
+use crate::{
+    Error,
+    background::LogLimit,
+    mirror::LiveMirror,
+    user_value::{UserValue, blocking},
+};
 
 /// The latest valid values under a prefix. Cheap to clone. See [`Values::follow`].
 #[derive(Debug)]
@@ -22,10 +31,10 @@ struct Contents<T> {
 }
 
 /// The task behind a [`FollowedMap`].
-struct Updater<T> {
+struct Updater<T: Send + Sync + 'static> {
     prefix: Arc<str>,
     mirror: LiveMirror,
-    contents: watch::Sender<Contents<T>>,
+    contents: UserValue<watch::Sender<Contents<T>>>,
     /// The keys whose stored value is invalid, each with its error.
     invalid: BTreeMap<Key, String>,
     log: LogLimit,
@@ -49,7 +58,8 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Values<T> {
         let keys: Vec<_> = mirror.keys().cloned().collect();
         let (contents, _) = watch::channel(Contents { values: BTreeMap::new(), problem: None });
         let (invalid, log) = Default::default();
-        let mut updater = Updater { prefix, mirror, contents, invalid, log };
+        let mut updater =
+            Updater { prefix, mirror, contents: UserValue::new(contents), invalid, log };
         updater.refresh(keys);
         let map = FollowedMap(updater.contents.subscribe());
         client.background.follow(updater.run());
@@ -95,7 +105,7 @@ impl<T> Clone for FollowedMap<T> {
     }
 }
 
-impl<T: DeserializeOwned> Updater<T> {
+impl<T: DeserializeOwned + Send + Sync + 'static> Updater<T> {
     /// Runs until the last handle is dropped.
     async fn run(mut self) {
         let mut log = LogLimit::default();
@@ -105,7 +115,16 @@ impl<T: DeserializeOwned> Updater<T> {
                 changed = self.mirror.next() => changed,
             };
             match changed {
-                Ok(changed) => self.refresh(changed.into_iter().map(|(key, _)| key)),
+                Ok(changed) if changed.is_empty() => self.refresh([]),
+                Ok(changed) => {
+                    let refresh = move || {
+                        self.refresh(changed.into_iter().map(|(key, _)| key));
+                        self
+                    };
+                    // It fails only if the runtime shuts down.
+                    let Ok(updater) = blocking(refresh).await else { return };
+                    self = updater;
+                }
                 Err(error) => {
                     if log.is_due() {
                         tracing::warn!(prefix = &*self.prefix, %error, "cannot follow a prefix; retrying");
@@ -121,7 +140,16 @@ impl<T: DeserializeOwned> Updater<T> {
         let mut changes = Vec::new();
         for key in keys {
             self.invalid.remove(&key);
-            match self.mirror.get(&key).map(|record| decode_entry(&self.prefix, &key, record)) {
+            let decode = |record| {
+                let decoded =
+                    catch_unwind(AssertUnwindSafe(|| decode_entry(&self.prefix, &key, record)));
+                let panicked = |_| Error::Decode {
+                    key: key.text().into(),
+                    cause: "its deserializer panicked".to_owned(),
+                };
+                decoded.map_err(panicked)?
+            };
+            match self.mirror.get(&key).map(decode) {
                 None => {
                     changes.extend(name(&self.prefix, &key).map(|name| (name.to_owned(), None)))
                 }
@@ -138,16 +166,20 @@ impl<T: DeserializeOwned> Updater<T> {
     }
 
     fn publish(&self, changes: Vec<(String, Option<Arc<T>>)>, problem: Option<String>) {
+        let mut replaced = Vec::new();
         self.contents.send_if_modified(|contents| {
             let is_modified = !changes.is_empty();
             contents.problem = problem;
             for (name, value) in changes {
-                match value {
+                replaced.extend(match value {
                     Some(value) => contents.values.insert(name, value),
                     None => contents.values.remove(&name),
-                };
+                });
             }
             is_modified
         });
+        if !replaced.is_empty() {
+            drop(UserValue::new(replaced));
+        }
     }
 }

@@ -11,4 +11,5 @@ mod node;
 mod rig;
 mod secured;
 mod shards;
+mod user_code;
 mod worker;

@@ -87,9 +87,10 @@ async fn an_owner_reports_its_loss_and_its_standby_ends() {
     let standby = soon("a standby", standbys.recv()).await.unwrap();
 
     program.isolate();
+    cancelling("the promotion", async || standby.ended().await).await;
+    program.heal();
     let loss = cancelling("the loss", async || owner.lost().await).await;
     assert!(matches!(loss, Error::StateLost { .. }));
-    cancelling("the promotion", async || standby.ended().await).await;
 }
 
 #[tokio::test(crate = "simulated")]

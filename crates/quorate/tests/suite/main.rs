@@ -7,6 +7,8 @@ mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
 mod follow;
+mod keeping;
+mod outages;
 mod policies;
 mod replicas;
 mod scenarios;

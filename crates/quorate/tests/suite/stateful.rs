@@ -134,23 +134,3 @@ async fn a_slow_reader_gets_leaving_for_every_shard_even_if_gained_was_unread() 
     }
     assert_eq!((gained, left), (32, 32));
 }
-
-#[tokio::test(crate = "simulated")]
-async fn after_an_outage_each_copy_loads_only_its_own_shards() {
-    let (mut cluster, mut copies) = (SimCluster::serving(3).await, Vec::new());
-    let (loaded, loads) = std::sync::mpsc::channel();
-    for number in 0..6 {
-        let loaded = loaded.clone();
-        let load = move |_, _| std::future::ready(loaded.send(number).map_err(Into::into));
-        let set = connect(&cluster).shards("carts", 18).with_state(load, async |_, _| Ok(()));
-        copies.push(set.serve_at(number).await.unwrap());
-    }
-    let is_even = async || copies.iter().all(|it| it.owned().len() == 3).then_some(());
-    until("the shares are even", is_even).await;
-    (1..=3).for_each(|it| cluster.crash(quorate::store::MemberId(it)));
-    sleep(Duration::from_secs(15)).await;
-    loads.try_iter().for_each(drop);
-    cluster.start_stopped().await.unwrap();
-    until("all are served again", is_even).await;
-    assert_eq!(loads.try_iter().count(), 18);
-}

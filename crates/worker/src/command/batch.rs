@@ -88,17 +88,20 @@ impl BatchCommand {
         let mut running =
             GuardedCommand::start(&self.spec, &self.context, self.context.message_bytes_max)?;
         let stdin = running.stdin.take();
+        let mut unwritten = input.as_slice();
         let write = async {
             if let Some(mut stdin) = stdin {
                 // A program may exit without reading all its input. Only the exit code matters.
-                let _ = stdin.write_all(&input).await;
+                let _ = stdin.write_all_buf(&mut unwritten).await;
             }
             std::future::pending().await
         };
-        tokio::select! {
+        let result = tokio::select! {
             result = self.collect(&mut running, total) => result,
             never = write => never,
-        }
+        };
+        running.written = input.len() - unwritten.len();
+        result.map_err(|failure| running.failed_start(component).unwrap_or(failure))
     }
 
     /// Reads the output until the program exits or exceeds a limit.

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    io::{self, PipeWriter},
+    io::{self, PipeReader, PipeWriter},
     os::fd::AsFd as _,
     pin::pin,
     process::Stdio,
@@ -11,7 +11,7 @@ use std::{
 
 use futures::FutureExt as _;
 use quorate_client::session::{BootClock, Clock as _};
-use rustix::process::Signal;
+use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt as _, Take},
@@ -42,6 +42,10 @@ const UNBUFFERED: &str = "PYTHONUNBUFFERED";
 pub(super) struct GuardedCommand {
     /// The command's standard input. `None` once closed.
     pub(super) stdin: Option<pipe::Sender>,
+    /// Its reading end, which shows what the command has left unread. Closed once the command has replied.
+    pub(super) unread: Option<PipeReader>,
+    /// How many bytes were written to it.
+    pub(super) written: usize,
     stdout: LineReader<Take<OutputPipe>>,
     ending: oneshot::Receiver<Exit>,
     exit: Option<Exit>,
@@ -50,7 +54,7 @@ pub(super) struct GuardedCommand {
 
 /// A command's exit status. An `Err` is not caused by any message: the command could not be
 /// started, or the lease expired.
-type Exit = Result<How, String>;
+type Exit = Result<How, Failure>;
 
 /// An output line or the exit of a command.
 #[derive(Debug)]
@@ -109,6 +113,8 @@ impl GuardedCommand {
         Ok(Self {
             stdin: Some(pipe::Sender::from_owned_fd(writer.into())?),
             stdout: LineReader::new(stdout.take(u64::MAX), line_bytes_max),
+            unread: Some(reader),
+            written: 0,
             ending,
             exit: None,
             stop: Some(stop.drop_guard()),
@@ -121,7 +127,7 @@ impl GuardedCommand {
             if let Some(exit) = &self.exit {
                 return match self.stdout.next().await? {
                     Some(line) => Ok(Event::Line(line)),
-                    None => exit.clone().map(Event::Exit).map_err(Failure::retry),
+                    None => exit.clone().map(Event::Exit),
                 };
             }
             let exit = tokio::select! {
@@ -129,11 +135,20 @@ impl GuardedCommand {
                 exit = &mut self.ending => exit,
                 Some(line) = self.stdout.next().map(Result::transpose) => return Ok(Event::Line(line?)),
             };
-            self.exit = Some(exit.unwrap_or_else(|_| Err("the worker is stopping".to_owned())));
+            self.exit =
+                Some(exit.unwrap_or_else(|_| Err(Failure::retry("the worker is stopping"))));
             // A daemon that left the process group may hold the pipe open: read only what is in it now.
             let pipe = self.stdout.input();
             pipe.set_limit(pipe.get_ref().available()?);
         }
+    }
+
+    /// Returns the failure of a command that has exited without reading any input, which no message can have caused.
+    pub(super) fn failed_start(&self, component: &str) -> Option<Failure> {
+        let how = *self.exit.as_ref()?.as_ref().ok()?;
+        let unread = ioctl_fionread(self.unread.as_ref()?).ok()?;
+        let why = describe_exit(component, how) + " before it read its input";
+        (unread == self.written as u64).then(|| Failure::cannot_start(why))
     }
 
     /// Sets whether the next line is expected within microseconds.
@@ -204,9 +219,9 @@ async fn supervise(
         tokio::select! {
             news = guard.news() => match news {
                 Some(News::Ended(ended)) if !ended.ran_out => break Ok(ended.how),
-                Some(News::Failed(why)) => break Err(format!("cannot start {program}: {why}")),
-                Some(News::Late | News::Ended(_)) => break Err("the worker may not act any more".to_owned()),
-                None => break Err("its guard was killed".to_owned()),
+                Some(News::Failed(why)) => break Err(Failure::cannot_start(format!("cannot start {program}: {why}"))),
+                Some(News::Late | News::Ended(_)) => break Err(Failure::retry("the worker may not act any more")),
+                None => break Err(Failure::retry("its guard was killed")),
                 Some(News::Started(_) | News::Stopped(_)) => {}
             },
             _ = ticks.tick() => guard.extend(until(&context)),
@@ -230,7 +245,15 @@ mod tests {
         let (reader, mut writer) = io::pipe().unwrap();
         let stdout = LineReader::new(OutputPipe::new(reader.into()).unwrap().take(u64::MAX), 16);
         let (exit, ending) = oneshot::channel();
-        let mut command = GuardedCommand { stdin: None, stdout, ending, exit: None, stop: None };
+        let mut command = GuardedCommand {
+            stdin: None,
+            unread: None,
+            written: 0,
+            stdout,
+            ending,
+            exit: None,
+            stop: None,
+        };
 
         writer.write_all(b"li").unwrap();
         while command.partial_line().is_empty() {

@@ -100,7 +100,9 @@ impl LineCommand {
         };
         let mut stdin = running.stdin.take();
         if let Some(stdin) = stdin.as_ref().filter(|_| !self.requests.unwritten().is_empty()) {
-            self.requests.wrote(stdin.try_write(self.requests.unwritten()).unwrap_or(0));
+            let bytes = stdin.try_write(self.requests.unwritten()).unwrap_or(0);
+            self.requests.wrote(bytes);
+            running.written += bytes;
         }
         let now = Instant::now();
         let is_fast = self.asked_at.replace(now).is_some_and(|before| now - before < FAST);
@@ -108,6 +110,7 @@ impl LineCommand {
         match self.await_reply(&mut running, &mut stdin, &mut request).await? {
             Outcome::Reply(result) if self.requests.is_written(&request) => {
                 running.stdin = stdin;
+                running.unread = None;
                 self.running = Some(running);
                 result
             }
@@ -121,20 +124,24 @@ impl LineCommand {
         running: &mut GuardedCommand,
         stdin: &mut Option<Sender>,
     ) -> Result<Option<Event>, Failure> {
+        let mut written = 0;
         // Concurrent with reading: a program may fill its output pipe before it has read a large message.
         let write = async {
             while let Some(stdin) = stdin.as_mut().filter(|_| !self.requests.unwritten().is_empty())
                 && let Ok(bytes @ 1..) = stdin.write(self.requests.unwritten()).await
             {
                 self.requests.wrote(bytes);
+                written += bytes;
             }
             std::future::pending().await
         };
-        tokio::select! {
+        let event = tokio::select! {
             biased;
             never = write => never,
             event = timeout(IDLE, running.next()) => event.ok().transpose(),
-        }
+        };
+        running.written += written;
+        event
     }
 
     async fn await_reply(
@@ -170,8 +177,11 @@ impl LineCommand {
                 }
                 Some(Event::Exit(how)) => {
                     let why = describe_exit(&self.spec.component, how) + " before it replied";
+                    let failure = running
+                        .failed_start(&self.spec.component)
+                        .unwrap_or_else(|| Failure::crash(why));
                     let reply = doubtful.filter(|_| how == How::Exit(0));
-                    return Ok(Outcome::Restart(reply.map_or(Err(Failure::crash(why)), |it| it.1)));
+                    return Ok(Outcome::Restart(reply.map_or(Err(failure), |it| it.1)));
                 }
                 None => {
                     let partial = running.partial_line();

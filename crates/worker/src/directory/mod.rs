@@ -166,6 +166,13 @@ impl Directory {
         self.feeds.retain(|feed, _| !feed.is_of(network));
     }
 
+    /// Returns whether any worker is draining a partition of the network.
+    pub(crate) fn is_moving(&self, network: &Name) -> bool {
+        let mut partitions =
+            self.networks.get(network).into_iter().flat_map(|it| it.partitions.values());
+        partitions.any(|it| it.state == PartitionState::Releasing)
+    }
+
     /// Returns the pool whose grant a partition needs before it runs, and its demand. The outer `None` means that this is not
     /// known yet.
     pub(crate) fn requirement(&self, id: &PartitionId) -> Option<Option<(&Name, &Resources)>> {

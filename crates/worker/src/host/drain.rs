@@ -53,6 +53,7 @@ pub(super) fn drain(
             running.stop_source();
             sources.push(running.ended.clone());
         } else {
+            running.pause.set_flushing(true);
             processes.push(Draining::new(running));
         }
     }

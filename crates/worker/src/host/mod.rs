@@ -29,8 +29,8 @@ use std::{
 
 use futures::future::BoxFuture;
 use quorate_client::{
-    Client, Error, Ownership, OwnershipEvent, Reason, SessionOptions, WorkerProfile,
-    internal::{RunLock, Successor, with_run_lock},
+    Client, Error, Reason, SessionOptions, WorkerProfile,
+    internal::{Holder, HolderOptions, RunLock, Successor},
     security::Security,
 };
 use quorate_core::{
@@ -239,30 +239,19 @@ impl Worker {
         let (bound, listener) = bind(options.listen).map_err(listen)?;
         let acceptor = acceptor(client.security(), options.secures_links)?;
         let profile = profile(&options, &components, bound, &acceptor);
-        let own = ownership_loops(&client, &name, &profile, &options.session);
-        let mut ownership = own(&client);
-        // A name is free once its last session has ended, which may be that of this worker's
-        // previous run.
-        let mut refused_since = None;
+        let own = holders(&client, &name, &profile, &options.session);
+        let mut holder = own(&client);
         loop {
-            let event = tokio::select! {
-                event = ownership.next() => event,
+            let advanced = tokio::select! {
+                advanced = holder.advance(true) => advanced,
                 () = &mut end => break,
             };
-            let since = refused_since.take().unwrap_or_else(tokio::time::Instant::now);
-            let session = match event {
-                Ok(OwnershipEvent::Registered(session)) => session,
-                Ok(_) => continue,
-                Err(error) if error.reason() == Some(Reason::AlreadyExists) => {
-                    if refused_since.insert(since).elapsed() >= options.session.ttl * 2 {
-                        return Err(error.into());
-                    }
-                    sleep(RETRY_AFTER).await;
-                    continue;
-                }
+            let session = match advanced.map(|()| holder.session()) {
+                Ok(Some(session)) => session.id(),
+                Ok(None) => continue,
                 Err(error) if error.reason() == Some(Reason::WrongCluster) => {
                     client = follow_restore(&client).ok_or(error)?;
-                    ownership = own(&client);
+                    holder = own(&client);
                     continue;
                 }
                 Err(error) if may_register_later(&error) => {
@@ -287,27 +276,33 @@ impl Worker {
                 started = start => started?,
                 () = &mut end => break,
             };
-            if incarnation.run(&mut ownership, end.as_mut(), &mut emit).await? {
+            if incarnation.run(&mut holder, end.as_mut(), &mut emit).await? {
                 break;
             }
             emit(WorkerEvent::SessionLost);
         }
-        ownership.leave().await?;
+        holder.leave().await?;
         Ok(())
     }
 }
 
-/// Returns a function that makes the worker's ownership loop for a client. A later run takes over from this one once it
+/// Returns a function that makes the worker's holder for a client. A later run takes over from this one once it
 /// and its commands are dead.
-fn ownership_loops<'a>(
+fn holders<'a>(
     client: &Client,
     name: &'a Name,
     profile: &'a WorkerProfile,
     session: &'a SessionOptions,
-) -> impl Fn(&Client) -> Ownership + use<'a> {
+) -> impl Fn(&Client) -> Holder + use<'a> {
     let lock = RunLock::acquire(client, None, &format!("worker-{name}"));
     let lock = lock.and_then(RunLock::shared_with_children);
-    move |it| with_run_lock(it.own_partitions(name, profile.clone(), session.clone()), lock.clone())
+    // A drain has its own limits.
+    let handoff_timeout = Duration::MAX;
+    let options =
+        HolderOptions { reports_loads: true, handoff_timeout, lock, ..HolderOptions::default() };
+    move |it| {
+        Holder::new(it.own_partitions(name, profile.clone(), session.clone()), options.clone())
+    }
 }
 
 fn bind(address: SocketAddr) -> io::Result<(SocketAddr, std::net::TcpListener)> {

@@ -33,7 +33,7 @@ use crate::{
     failed::DeadLetterQueue,
     flow::{ProcessId, ProcessName, ProcessStats},
     problems::{ProblemKind, Problems, ProcessProblems},
-    process::{InstanceOptions, Pause, ProcessContext, StateHandle, Watchdog, supervise},
+    process::{InstanceOptions, Pause, ProcessContext, Startup, StateHandle, Watchdog, supervise},
     shared_flow::SharedFlow,
     source::{self, SourceOptions},
     store::{Fence, ProcessStore},
@@ -71,6 +71,7 @@ impl WorkerContext {
     ) -> ProcessContext {
         ProcessContext {
             problems: self.problems.of_process(name.clone()),
+            startup: Arc::default(),
             name: name.logical(),
             stored_name: name,
             config: Arc::new(setup.config.clone()),
@@ -135,6 +136,7 @@ impl WorkerContext {
             })
             .boxed(),
             Component::Source(_) if shard.index > 0 => {
+                context.startup.loaded();
                 let idle = idle(context.problems, running.stop.subscribe(), placement);
                 running.state.hold.clone().run_until_cancelled_owned(idle).map(drop).boxed()
             }
@@ -187,6 +189,7 @@ pub(super) struct Running {
     pub(super) name: ProcessName,
     pub(super) pause: Arc<Pause>,
     pub(super) state: Arc<StateHandle>,
+    pub(super) startup: Arc<Startup>,
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
     /// Since when the process has had messages for a receiver without an open edge.
@@ -242,6 +245,7 @@ impl Running {
             pause: Arc::default(),
             state: Arc::default(),
             setup,
+            startup: context.startup.clone(),
             problems: context.problems.clone(),
             unreachable_since: None,
             started_at: Instant::now(),

@@ -2,10 +2,10 @@
 //!
 //! A batch that fails permanently is bisected to isolate the message at fault.
 
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 use futures::future::BoxFuture;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::{
     BatchOptions, Failure, InstanceOptions,
@@ -25,13 +25,15 @@ impl BatchInstance {
     pub(super) async fn run(mut self, BatchOptions { messages_max, wait }: BatchOptions) {
         let InstanceOptions { flow, process, number, pause, .. } = self.options.clone();
         while let Some(mut work) = flow.work(process, number, messages_max).await {
-            let deadline = Instant::now() + wait;
+            let mut is_due = pin!(timeout(wait, pause.until_flushing()));
             // An instance that is scaled away meanwhile still handles what it has taken.
-            while work.len() < messages_max
-                && let Ok(Some(more)) =
-                    timeout_at(deadline, flow.work(process, number, messages_max - work.len()))
-                        .await
-            {
+            while work.len() < messages_max {
+                let more = tokio::select! {
+                    biased;
+                    more = flow.work(process, number, messages_max - work.len()) => more,
+                    _ = &mut is_due => None,
+                };
+                let Some(more) = more else { break };
                 work.extend(more);
             }
             let work = self.options.without_dead_letters(work).await;

@@ -66,7 +66,9 @@ impl Handler {
         messages: &[&Message],
         state: Option<Bytes>,
     ) -> Result<Output, Failure> {
-        self.try_call(messages, state).await.map_err(|failure| match failure.kind {
+        let result = self.try_call(messages, state).await;
+        self.context.startup.record(&result);
+        result.map_err(|failure| match failure.kind {
             FailureKind::Crash if !self.pipeline.crashed() => Failure::retry(failure),
             _ => failure,
         })
@@ -134,7 +136,7 @@ async fn until_paused(pause: Option<&Pause>) {
 
 fn make(maker: &ProcessMaker, context: &ProcessContext) -> Result<Box<dyn AnyProcess>, Failure> {
     let made = std::panic::catch_unwind(AssertUnwindSafe(|| maker.make(context)));
-    made.map_err(|_| Failure::retry("the component panicked while it was created"))
+    made.map_err(|_| Failure::cannot_start("the component panicked while it was created"))
 }
 
 impl Attempts {
@@ -148,7 +150,7 @@ impl Attempts {
         match failure.kind {
             FailureKind::Final => true,
             FailureKind::Crash => self.crashes >= attempts_max,
-            FailureKind::Retry => false,
+            FailureKind::Retry | FailureKind::Start => false,
         }
     }
 

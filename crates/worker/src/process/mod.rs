@@ -10,6 +10,7 @@ mod ledger;
 mod output;
 mod pause;
 mod pipeline;
+mod startup;
 mod state;
 mod supervisor;
 mod timers;
@@ -28,6 +29,7 @@ pub(crate) use self::{
     batch_log::BatchLog,
     instance::{InstanceOptions, now_ms},
     pause::Pause,
+    startup::Startup,
     state::{SavedState, StateHandle, StateStats},
     supervisor::supervise,
     watchdog::Watchdog,
@@ -134,6 +136,8 @@ pub(crate) enum FailureKind {
     Final,
     /// The process crashed: retried a limited number of times.
     Crash,
+    /// The component did not start, so the message is not at fault. It is retried until the partition has moved.
+    Start,
 }
 
 impl Failure {
@@ -160,6 +164,13 @@ impl Failure {
     #[must_use]
     pub fn crash(why: impl fmt::Display) -> Self {
         Self::new(FailureKind::Crash, &why)
+    }
+
+    /// For the Python package only. Not part of the released API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cannot_start(why: impl fmt::Display) -> Self {
+        Self::new(FailureKind::Start, &why)
     }
 }
 
@@ -229,6 +240,7 @@ pub(crate) struct ProcessContext {
     /// Maximum size of an emitted message: key and data.
     pub(crate) message_bytes_max: usize,
     pub(crate) problems: ProcessProblems,
+    pub(crate) startup: Arc<Startup>,
     /// The worker's credentials.
     pub(crate) security: quorate_client::security::Security,
 }

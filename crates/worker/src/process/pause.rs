@@ -14,6 +14,8 @@ use tokio::sync::watch;
 #[derive(Debug, Default)]
 pub(crate) struct Pause {
     is_set: watch::Sender<bool>,
+    /// Whether batches start without waiting for more messages, because something waits for them.
+    flushes: watch::Sender<bool>,
     /// How many instances hold messages and are not waiting for the pause to end.
     working: AtomicUsize,
     calls: Mutex<Vec<Weak<AtomicU64>>>,
@@ -37,6 +39,15 @@ impl Drop for Working {
 impl Pause {
     pub(crate) fn set(&self, is_set: bool) {
         self.is_set.send_replace(is_set);
+    }
+
+    pub(crate) fn set_flushing(&self, flushes: bool) {
+        self.flushes.send_if_modified(|it| std::mem::replace(it, flushes) != flushes);
+    }
+
+    pub(super) async fn until_flushing(&self) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.flushes.subscribe().wait_for(|it| *it).await;
     }
 
     /// Whether an instance may have results that it has not reported.

@@ -29,7 +29,7 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
     let _quiet =
         Some(options.state_handle.quiet.clone().drop_guard()).filter(|_| options.maker.keeps_state);
     tokio::select! {
-        () = load(&mut options) => {}
+        () = load(&mut options) => options.context.startup.loaded(),
         () = async { while placement.changed().await.is_ok() {} } => return,
     }
     let (mut tasks, mut instances) = (JoinSet::new(), BTreeMap::new());

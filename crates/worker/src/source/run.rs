@@ -154,6 +154,7 @@ pub(crate) async fn run(options: SourceOptions) {
 impl Running {
     async fn run(&mut self) {
         self.take_over().await;
+        self.options.context.startup.loaded();
         let (mut backoff, mut stop) = (Backoff::up_to(RETRY_MAX), self.options.stop.clone());
         loop {
             let opened_at = Instant::now();
@@ -242,7 +243,7 @@ impl Running {
                 () = sleep_until(self.write_at), if can_store => self.store().await,
                 () = &mut check => check.as_mut().reset(self.check().await),
                 () = &mut held, if !is_held => is_held = true,
-                item = counted(async { source.next().await }, &waited_us), if wants_next => match item {
+                item = counted(async { source.next().await }, &waited_us).inspect(|it| context.startup.record(it)), if wants_next => match item {
                     Ok(item) => {
                         if item.is_none() {
                             self.replay.bound = 0;

@@ -10,6 +10,7 @@ mod dead_letters;
 mod deployments;
 mod identity;
 mod lag;
+mod lifecycle;
 mod links;
 #[cfg(feature = "nats")]
 mod nats;

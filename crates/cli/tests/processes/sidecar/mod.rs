@@ -4,6 +4,7 @@
 
 mod counter;
 mod crashes;
+mod keeping;
 mod links;
 mod replicas;
 mod rig;

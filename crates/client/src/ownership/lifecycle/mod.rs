@@ -1,41 +1,40 @@
-//! The lifecycle of a host's partitions, for shards in Rust and Python and for the sidecar. Pure: the caller passes
-//! the time in, and carries out the effects.
+//! The lifecycle of a host's partitions, for shards in Rust and Python, the sidecar and dataflow workers. Pure: the
+//! caller passes the time in, and carries out the effects.
 //!
 //! ```text
 //!   granted -> Loading -> Serving -> Quiescing -> Saving -> released
 //!                 |          ^                      |
-//!                 |          +-- move cancelled ----+ after a failed save
+//!                 |          +-- move cancelled ----+ after a failed or overdue save
 //!                 +--> given back as failed                any phase -> Lost -> released
 //! ```
 //!
-//! Invariants: a partition is released or given back only after its host has answered the last directive. Its phase
-//! goes back only while no directive is outstanding, so an answer cannot cross a directive of the same epoch. Any other
-//! handoff is therefore completed even if its move is cancelled.
+//! Invariants:
+//! - A partition is released or given back only after its host has answered the last directive.
+//! - State that cannot be saved is discarded only if the ownership has ended, or the host insists on leaving.
+//! - A partition returns from `Saving` only after the host's answer, so that cannot cross a directive of the same epoch.
+//!   A save that succeeds therefore completes its handoff even if the move was cancelled.
+//! - A suspended host is told to start nothing, and its failures do not count.
 
+mod answers;
 mod incoming;
 mod readiness;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use quorate_core::{
-    Epoch, PartitionId,
-    internal::status::{Report, error_text},
-};
+use quorate_core::{Epoch, PartitionId, internal::status::Report};
 use tokio::time::Instant;
 
-use self::readiness::Readiness;
-use super::{IncomingPartition, OwnedPartition, OwnershipEvent};
+use self::{readiness::Readiness, timers::Progress};
+use super::{IncomingPartition, OwnedPartition, OwnershipEvent, holder::HolderOptions};
 
-/// The attempts to load or save before the cluster is told.
-const ATTEMPTS: u32 = 3;
-/// The pause after the first failed attempt. Each further one doubles it.
-const RETRY_MIN: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+/// Longer timeouts mean never, and could overflow the clock.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// What the host must do with a partition. It supersedes the partition's earlier directives.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,10 +47,12 @@ pub enum Step {
     Quiesce,
     /// Save it. Answer `stopped` or `failed`.
     Save {
-        /// False if the work in flight did not finish in time.
-        is_idle: bool,
+        /// Whether to save even if work is still in flight. Otherwise that is a failure.
+        is_forced: bool,
     },
-    /// Serve it again, with the state that could not be saved.
+    /// Its save is overdue. Keep the state and answer `failed`, or `stopped` if it is saved after all.
+    GiveUp,
+    /// Its move is cancelled: serve it again.
     Resume,
     /// Stop immediately, for this reason. Answer `stopped`.
     Discard(String),
@@ -68,13 +69,20 @@ pub enum Directive {
     Cancel(IncomingPartition),
     /// A step for an owned partition. Answers name this epoch.
     Own(OwnedPartition, Epoch, Step),
+    /// The lease has run out. Stop acting, and keep everything. `Resume` follows, or `Step::Discard` for each partition.
+    Suspend,
+    /// The session has survived.
+    Resume,
 }
 
 /// What the cluster must be told.
 #[derive(Debug)]
-pub(super) enum Notice {
+pub enum Notice {
+    /// The host has warmed up for it.
     Ready(PartitionId),
+    /// A fact about it.
     Report(PartitionId, Report),
+    /// The host has stopped it.
     Release(OwnedPartition),
     /// Release it, with this error.
     GiveBack(OwnedPartition, String),
@@ -104,8 +112,26 @@ struct Entry {
     error: Option<String>,
     /// When the next attempt starts. Until then no directive is outstanding.
     retry_at: Option<Instant>,
-    /// Why the host has asked to give it back.
-    give_back: Option<String>,
+    /// When the outstanding load began, and whether it has been reported as slow.
+    loading: Option<(Instant, bool)>,
+    /// Whether the last directive was `Step::GiveUp`.
+    is_given_up: bool,
+    departure: Option<Departure>,
+    /// A failing task starts no handoff before this, since the last one could not save.
+    stays_until: Option<Instant>,
+    /// The directive that waits for the end of a suspension.
+    deferred: Option<Step>,
+}
+
+/// Why the host wants a partition gone.
+#[derive(Debug)]
+enum Departure {
+    /// It insists, because of this error.
+    GiveBack(String),
+    /// Its task fails with this error. It stays unless it can be saved.
+    TaskFailed(String),
+    /// It must be saved and loaded again.
+    Reload,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,14 +148,18 @@ enum Stop {
 pub struct Lifecycle {
     /// Whether the host answers `Load`. Otherwise it serves what it is granted.
     reports_loads: bool,
+    keeps_state: bool,
+    load_timeout: Option<Duration>,
     handoff_timeout: Duration,
     entries: BTreeMap<PartitionId, Entry>,
     incoming: BTreeMap<PartitionId, IncomingPartition>,
     stop: Option<Stop>,
     /// Whether the cluster knows of the stop. Otherwise it might grant a released partition to this host again.
     is_drained: bool,
-    /// When the host last finished a step. It may save one partition at a time, so a save is overdue only if none ends.
-    progress: Option<Instant>,
+    /// Whether the host leaves even at the cost of its state.
+    insists: bool,
+    is_suspended: bool,
+    progress: Progress,
     /// No timer is due before this.
     wake_at: Option<Instant>,
     readiness: Readiness,
@@ -138,15 +168,19 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(super) fn new(reports_loads: bool, handoff_timeout: Duration) -> Self {
+    pub(super) fn new(options: &HolderOptions) -> Self {
         Self {
-            reports_loads,
-            handoff_timeout,
+            reports_loads: options.reports_loads,
+            keeps_state: options.keeps_state,
+            load_timeout: options.load_timeout.map(|it| it.min(TIMEOUT_MAX)),
+            handoff_timeout: options.handoff_timeout.min(TIMEOUT_MAX),
             entries: BTreeMap::new(),
             incoming: BTreeMap::new(),
             stop: None,
             is_drained: false,
-            progress: None,
+            insists: false,
+            is_suspended: false,
+            progress: Progress::default(),
             wake_at: None,
             readiness: Readiness::default(),
             directives: VecDeque::new(),
@@ -166,6 +200,12 @@ impl Lifecycle {
         self.entries.get(id).filter(|it| it.epoch == epoch).map(|it| &it.partition)
     }
 
+    /// Returns whether the host has loaded a partition that it holds.
+    #[must_use]
+    pub fn is_loaded(&self, id: &PartitionId) -> bool {
+        !self.reports_loads || self.readiness.serving.contains(id)
+    }
+
     /// Returns whether a stop has handed everything off.
     #[must_use]
     pub fn is_finished(&self) -> bool {
@@ -178,77 +218,10 @@ impl Lifecycle {
         self.stop.is_none() && (!self.reports_loads || self.readiness.is_ready())
     }
 
-    /// The host has loaded the partition, and serves it.
-    pub fn loaded(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) {
-        let Some(entry) = self.answering(id, epoch, Phase::Loading) else { return };
-        (entry.phase, entry.attempts, entry.error) = (Phase::Serving, 0, None);
-        let is_leaving = entry.since.take().is_some();
-        self.progress = Some(now);
-        self.readiness.served(id, now);
-        self.notices.push(Notice::Report(id.clone(), Report::Serving(epoch)));
-        if is_leaving {
-            self.hand_off(id, now);
-        }
-    }
-
-    /// The host's load or save has failed. For a partition that it serves, this says that it has stopped doing so.
-    pub fn failed(&mut self, id: &PartitionId, epoch: Epoch, error: &str, now: Instant) {
-        let entry = self.entries.get_mut(id);
-        let Some(entry) = entry.filter(|it| it.epoch == epoch && it.retry_at.is_none()) else {
-            return;
-        };
-        let error = entry.error.insert(error_text(error)).clone();
-        entry.attempts += 1;
-        match entry.phase {
-            Phase::Loading if entry.attempts < ATTEMPTS && entry.since.is_none() => {}
-            Phase::Saving if self.stop.is_none() && entry.may_stay() => return self.resume(id),
-            Phase::Saving if entry.attempts == ATTEMPTS && entry.is_requested => {
-                self.notices.push(Notice::Report(id.clone(), Report::SaveFailed(epoch, error)));
-            }
-            Phase::Saving => {}
-            Phase::Lost => return self.end(id),
-            phase => {
-                entry.give_back = Some(error);
-                if phase == Phase::Loading {
-                    self.readiness.failed(id, now);
-                }
-                return self.end(id);
-            }
-        }
-        let pause = RETRY_MIN.saturating_mul(2_u32.saturating_pow(entry.attempts - 1));
-        let retry_at = *entry.retry_at.insert(now + pause.min(RETRY_MAX));
-        self.wake(retry_at);
-    }
-
-    /// The host cannot serve the partition any more. It is handed off as usual, and reported as failed.
-    pub fn give_back(&mut self, id: &PartitionId, epoch: Epoch, error: &str, now: Instant) {
-        let Some(entry) = self.entries.get_mut(id).filter(|it| it.epoch == epoch) else { return };
-        entry.give_back.get_or_insert_with(|| error_text(error));
-        self.hand_off(id, now);
-    }
-
-    /// The partition's work in flight is done.
-    pub fn quiesced(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) {
-        if self.answering(id, epoch, Phase::Quiescing).is_some() {
-            self.direct(id, Phase::Saving, Step::Save { is_idle: true }, Some(now));
-        }
-    }
-
-    /// The host has stopped the partition. Returns false if it was not asked to; an outdated answer is ignored.
-    pub fn stopped(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) -> bool {
-        let Some(entry) = self.entries.get(id).filter(|it| it.epoch == epoch) else { return true };
-        if entry.phase <= Phase::Serving && entry.since.is_none() {
-            return false;
-        }
-        // What was stopped by force gives the others no more time.
-        self.progress = entry.since.map(|_| now).or(self.progress);
-        self.end(id);
-        true
-    }
-
-    /// The host is working through its directives.
-    pub fn progressed(&mut self, now: Instant) {
-        self.progress = Some(now);
+    /// Returns whether the host waits for the cluster to confirm its session.
+    #[must_use]
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
     }
 
     /// Hands off everything now, if a stop is waiting for warm-ups.
@@ -264,6 +237,31 @@ impl Lifecycle {
         let is_first = self.stop.is_none();
         self.stop.get_or_insert(Stop::Announcing);
         is_first
+    }
+
+    /// From now on, what cannot be saved in time is discarded.
+    pub(super) fn insist(&mut self, now: Instant) {
+        if !std::mem::replace(&mut self.insists, true) {
+            self.ids().iter().for_each(|id| self.restart_handoff(id, now));
+        }
+    }
+
+    pub(super) fn suspend(&mut self) {
+        self.is_suspended = true;
+        self.directives.push_back(Directive::Suspend);
+    }
+
+    /// Ends a suspension. All timeouts start again.
+    pub(super) fn resume(&mut self, now: Instant) {
+        self.is_suspended = false;
+        self.directives.push_back(Directive::Resume);
+        for entry in self.entries.values_mut() {
+            entry.since = entry.since.map(|_| now);
+            entry.loading = entry.loading.map(|(_, is_reported)| (now, is_reported));
+            let deferred = entry.deferred.take();
+            self.directives.extend(deferred.map(|it| entry.directive(it)));
+        }
+        self.wake(now);
     }
 
     /// The announcement of the stop has ended. If the cluster has it, the handoffs may wait this long for warm-ups.
@@ -290,7 +288,7 @@ impl Lifecycle {
                 self.promote(&it);
                 let id = it.id().clone();
                 self.entries.insert(id.clone(), Entry::new(it));
-                self.load(&id);
+                self.load(&id, now);
             }
             OwnershipEvent::ReleaseRequested(it) if holds(&it) => self.changed(it, true, now),
             OwnershipEvent::ReleaseRequested(it) => {
@@ -301,6 +299,7 @@ impl Lifecycle {
             // Even if it was never loaded: it lists processes that left another partition.
             OwnershipEvent::Deleted(it) => self.lose(it, now),
             OwnershipEvent::SessionLost(_) => {
+                self.is_suspended = false;
                 let all: Vec<_> = self.entries.values().map(|it| it.partition.clone()).collect();
                 all.into_iter().for_each(|it| self.lose(it, now));
                 self.cancel_warm_ups();
@@ -308,63 +307,6 @@ impl Lifecycle {
             OwnershipEvent::WarmUp(it) if self.stop.is_none() => self.prepare(it),
             OwnershipEvent::WarmUpCancelled(id) => self.cancel_warm_up(&id),
             _ => {}
-        }
-    }
-
-    /// Returns when [`Self::tick`] may have work.
-    pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.wake_at.into_iter().chain(self.readiness.wake_at()).min()
-    }
-
-    /// Starts the retries that are due, and ends the waits that have timed out.
-    pub(super) fn tick(&mut self, now: Instant) {
-        self.readiness.tick(now);
-        if self.wake_at.take_if(|at| *at <= now).is_none() {
-            return;
-        }
-        match self.stop {
-            Some(Stop::WarmingUp(until)) if until <= now => self.hand_off_all(now),
-            Some(Stop::WarmingUp(until)) => self.wake(until),
-            _ => {}
-        }
-        let timed = self.entries.iter().filter(|(_, it)| it.since.or(it.retry_at).is_some());
-        for id in timed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            let entry = &self.entries[&id];
-            let progress = self.progress.filter(|_| entry.phase != Phase::Quiescing);
-            let deadline =
-                entry.since.map(|at| at.max(progress.unwrap_or(at)) + self.handoff_timeout);
-            let retry_at = entry.retry_at;
-            if deadline.is_some_and(|at| at <= now) {
-                self.time_out(&id, now);
-                continue;
-            }
-            match (retry_at, entry.phase) {
-                (Some(at), _) if at > now => self.wake(at),
-                (Some(_), Phase::Loading) => self.load(&id),
-                (Some(_), phase) => {
-                    self.direct(&id, phase, Step::Save { is_idle: true }, entry.since)
-                }
-                (None, _) => {}
-            }
-            deadline.into_iter().for_each(|at| self.wake(at));
-        }
-    }
-
-    fn time_out(&mut self, id: &PartitionId, now: Instant) {
-        let Some(entry) = self.entries.get_mut(id) else { return };
-        let cause = entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
-        if entry.phase == Phase::Saving && entry.error.is_some() {
-            entry.give_back = Some(error_text(&format!("its unsaved state is lost: {cause}")));
-        }
-        match entry.phase {
-            Phase::Quiescing => {
-                self.direct(id, Phase::Saving, Step::Save { is_idle: false }, Some(now))
-            }
-            // The host is not working on it, or has nothing to save.
-            phase if phase == Phase::Loading || entry.retry_at.is_some() => {
-                self.direct(id, Phase::Lost, Step::Discard(cause), Some(now));
-            }
-            _ => self.direct(id, Phase::Lost, Step::Overdue(cause), None),
         }
     }
 
@@ -377,19 +319,18 @@ impl Lifecycle {
         (entry.epoch, entry.partition) = (partition.epoch(), partition);
         entry.is_requested = is_requested;
         let (phase, since) = (entry.phase, entry.since);
+        let stays = self.stop.is_none() && entry.may_stay();
         match phase {
-            Phase::Saving
-                if self.stop.is_none() && entry.may_stay() && entry.retry_at.is_some() =>
-            {
-                self.resume(&id);
-            }
+            Phase::Quiescing if stays && is_other => self.load(&id, now),
+            Phase::Quiescing if stays => self.serve_again(&id),
+            Phase::Saving if stays && entry.retry_at.is_some() => self.serve_again(&id),
             _ if !is_other => {}
             Phase::Loading | Phase::Serving if is_requested || since.is_some() => {
                 self.direct(&id, Phase::Quiescing, Step::Quiesce, Some(now));
             }
-            Phase::Loading | Phase::Serving => self.load(&id),
+            Phase::Loading | Phase::Serving => self.load(&id, now),
             Phase::Quiescing => self.direct(&id, phase, Step::Quiesce, since),
-            Phase::Saving => self.direct(&id, phase, Step::Save { is_idle: true }, since),
+            Phase::Saving => self.save(&id, since.unwrap_or(now)),
             Phase::Lost => self.direct(&id, phase, Step::Discard(ENDED.to_owned()), since),
         }
         if is_requested {
@@ -405,22 +346,45 @@ impl Lifecycle {
         let known: BTreeSet<_> = entry.partition.processes().iter().map(|it| &it.id).collect();
         let is_covered = is_known && partition.processes().iter().all(|it| known.contains(&it.id));
         entry.epoch = if is_covered { entry.epoch } else { partition.epoch() };
-        (entry.partition, entry.is_requested, entry.give_back) = (partition, true, None);
+        (entry.partition, entry.is_requested, entry.departure) = (partition, true, None);
         if !is_covered || entry.phase != Phase::Lost {
-            let since = entry.since.or(Some(now));
+            // A handoff's clock has stood still during a suspension.
+            let since = entry.since.filter(|_| !self.keeps_state).or(Some(now));
             self.direct(&id, Phase::Lost, Step::Discard(ENDED.to_owned()), since);
         }
     }
 
-    fn load(&mut self, id: &PartitionId) {
+    fn load(&mut self, id: &PartitionId, now: Instant) {
         let phase = if self.reports_loads { Phase::Loading } else { Phase::Serving };
-        if self.reports_loads {
-            self.readiness.began(id);
-        }
         self.direct(id, phase, Step::Load, None);
+        if let Some(entry) = self.entries.get_mut(id).filter(|_| self.reports_loads) {
+            entry.loading = Some((now, false));
+            self.readiness.began(id);
+            self.time_load(now);
+        }
     }
 
-    fn resume(&mut self, id: &PartitionId) {
+    fn save(&mut self, id: &PartitionId, since: Instant) {
+        let is_forced = self.must_leave(&self.entries[id]) || !self.keeps_state;
+        self.direct(id, Phase::Saving, Step::Save { is_forced }, Some(since));
+    }
+
+    fn must_leave(&self, entry: &Entry) -> bool {
+        self.insists || matches!(entry.departure, Some(Departure::GiveBack(_)))
+    }
+
+    /// Gives a handoff in progress its whole time again, since the state now depends on it.
+    fn restart_handoff(&mut self, id: &PartitionId, now: Instant) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if entry.phase == Phase::Saving && entry.retry_at.is_some() {
+            self.direct(id, Phase::Quiescing, Step::Quiesce, Some(now));
+        } else {
+            entry.since = entry.since.map(|_| now);
+            self.wake(now + self.handoff_timeout);
+        }
+    }
+
+    fn serve_again(&mut self, id: &PartitionId) {
         self.direct(id, Phase::Serving, Step::Resume, None);
         if let Some(entry) = self.entries.get_mut(id) {
             (entry.attempts, entry.error) = (0, None);
@@ -432,6 +396,10 @@ impl Lifecycle {
         let Some(entry) = self.entries.get(id) else { return };
         match entry.phase {
             Phase::Loading if entry.retry_at.is_some() => self.end(id),
+            // The host has not been told of it yet.
+            Phase::Loading if entry.deferred == Some(Step::Load) => {
+                self.discard(id, ENDED.to_owned(), now)
+            }
             Phase::Loading if entry.since.is_none() => {
                 self.direct(id, Phase::Loading, Step::Interrupt, Some(now));
             }
@@ -442,16 +410,29 @@ impl Lifecycle {
 
     fn hand_off_all(&mut self, now: Instant) {
         self.stop = Some(Stop::HandingOff);
-        for id in self.entries.keys().cloned().collect::<Vec<_>>() {
-            self.hand_off(&id, now);
-        }
+        self.ids().iter().for_each(|id| self.hand_off(id, now));
+    }
+
+    fn discard(&mut self, id: &PartitionId, cause: String, now: Instant) {
+        self.direct(id, Phase::Lost, Step::Discard(cause), Some(now));
+    }
+
+    fn ids(&self) -> Vec<PartitionId> {
+        self.entries.keys().cloned().collect()
     }
 
     /// Moves a partition to a phase, and tells the host. The handoff timeout counts from `since`.
     fn direct(&mut self, id: &PartitionId, phase: Phase, step: Step, since: Option<Instant>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         (entry.phase, entry.since, entry.retry_at) = (phase, since, None);
-        self.directives.push_back(Directive::Own(entry.partition.clone(), entry.epoch, step));
+        entry.loading = None;
+        entry.is_given_up = step == Step::GiveUp;
+        entry.deferred = None;
+        if self.is_suspended && phase != Phase::Lost {
+            entry.deferred = Some(step);
+        } else {
+            self.directives.push_back(entry.directive(step));
+        }
         if let Some(since) = since {
             self.wake(since + self.handoff_timeout);
         }
@@ -460,24 +441,16 @@ impl Lifecycle {
     /// Lets go of a partition that the host has stopped.
     fn end(&mut self, id: &PartitionId) {
         let Some(entry) = self.entries.remove(id) else { return };
-        self.readiness.ended(id);
-        match entry.give_back {
-            Some(error) => self.notices.push(Notice::GiveBack(entry.partition, error)),
-            None if entry.is_requested || self.stop.is_none() || self.is_drained => {
+        self.readiness.released(id);
+        match entry.departure {
+            Some(Departure::GiveBack(error) | Departure::TaskFailed(error)) => {
+                self.notices.push(Notice::GiveBack(entry.partition, error))
+            }
+            _ if entry.is_requested || self.stop.is_none() || self.is_drained => {
                 self.notices.push(Notice::Release(entry.partition));
             }
-            None => {}
+            _ => {}
         }
-    }
-
-    /// Returns the entry, if it waits for the host's answer in this phase.
-    fn answering(&mut self, id: &PartitionId, epoch: Epoch, phase: Phase) -> Option<&mut Entry> {
-        let entry = self.entries.get_mut(id)?;
-        (entry.epoch == epoch && entry.phase == phase && entry.retry_at.is_none()).then_some(entry)
-    }
-
-    fn wake(&mut self, at: Instant) {
-        self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 }
 
@@ -494,12 +467,20 @@ impl Entry {
             attempts: 0,
             error: None,
             retry_at: None,
-            give_back: None,
+            loading: None,
+            is_given_up: false,
+            departure: None,
+            stays_until: None,
+            deferred: None,
         }
+    }
+
+    fn directive(&self, step: Step) -> Directive {
+        Directive::Own(self.partition.clone(), self.epoch, step)
     }
 
     /// Returns whether neither the cluster nor the host wants it gone.
     fn may_stay(&self) -> bool {
-        !self.is_requested && self.give_back.is_none()
+        !self.is_requested && self.departure.is_none()
     }
 }

@@ -8,8 +8,6 @@ use quorate_core::{Partition, PartitionState, RestoreEpoch, Revision, SessionId}
 use super::*;
 use crate::session::{BootClock, Lease, SessionLoss};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-
 #[derive(Debug, Clone, Copy)]
 enum Input {
     Grant,
@@ -19,6 +17,9 @@ enum Input {
     Succeed,
     Fail,
     GiveBack,
+    TaskFails,
+    /// Begins or ends one.
+    Suspension,
     Stop,
     Wait(u64),
 }
@@ -33,6 +34,8 @@ fn input() -> impl Strategy<Value = Input> {
         8 => Just(Input::Fail),
         1 => Just(Input::GiveBack),
         1 => Just(Input::Stop),
+        2 => Just(Input::TaskFails),
+        3 => Just(Input::Suspension),
         8 => prop_oneof![Just(500), Just(2_000), Just(10_000)].prop_map(Input::Wait),
     ]
 }
@@ -64,14 +67,18 @@ struct Model {
     /// The directive that the host has yet to answer.
     open: Option<Step>,
     has_state: bool,
+    /// Whether the session has ended or the host insists, since the last grant.
+    may_lose: bool,
 }
 
 impl Model {
     fn take(&mut self, input: Input) {
         let (it, now) = (self.partition.clone(), self.now);
         let (lifecycle, id, epoch) = (&mut self.lifecycle, it.id(), it.epoch());
+        self.may_lose |= matches!(input, Input::LoseSession | Input::GiveBack | Input::Stop);
         match (input, lifecycle.holds_any()) {
             (Input::Grant, false) => {
+                self.may_lose = lifecycle.insists;
                 self.partition = partition(epoch.revision.get() + 1);
                 lifecycle.apply(OwnershipEvent::Assigned(self.partition.clone()), now);
             }
@@ -81,7 +88,13 @@ impl Model {
                 lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Closed), now)
             }
             (Input::GiveBack, _) if self.has_state => lifecycle.give_back(id, epoch, "no", now),
-            (Input::Stop, _) if lifecycle.begin_stop() => lifecycle.announced(true, None, now),
+            (Input::Stop, _) if lifecycle.begin_stop() => {
+                lifecycle.insist(now);
+                lifecycle.announced(true, None, now);
+            }
+            (Input::TaskFails, _) => lifecycle.task_failed(id, epoch, "no", now),
+            (Input::Suspension, _) if lifecycle.is_suspended => lifecycle.resume(now),
+            (Input::Suspension, _) if lifecycle.keeps_state => lifecycle.suspend(),
             (Input::Wait(ms), _) => {
                 self.now += Duration::from_millis(ms);
                 lifecycle.tick(self.now);
@@ -99,7 +112,7 @@ impl Model {
                 self.has_state = true;
                 self.lifecycle.loaded(id, epoch, now);
             }
-            Some(Step::Load | Step::Interrupt | Step::Save { .. }) if !succeeds => {
+            Some(Step::Load | Step::Interrupt | Step::Save { .. } | Step::GiveUp) if !succeeds => {
                 self.lifecycle.failed(id, epoch, "planted", now);
             }
             Some(Step::Quiesce) => self.lifecycle.quiesced(id, epoch, now),
@@ -114,9 +127,23 @@ impl Model {
     fn check(&mut self) {
         for directive in self.lifecycle.directives.drain(..) {
             let Directive::Own(_, _, step) = directive else { continue };
+            let ends = matches!(step, Step::Discard(_) | Step::Overdue(_));
+            assert!(ends || !self.lifecycle.is_suspended, "{step:?} while suspended");
+            let is_unresponsive = match self.open {
+                Some(Step::Save { .. }) => !self.lifecycle.keeps_state,
+                Some(Step::GiveUp) => true,
+                _ => false,
+            };
+            assert!(
+                !ends || !self.has_state || self.may_lose || is_unresponsive,
+                "a needless loss"
+            );
             match step {
                 Step::Load => assert!(self.open.is_none() && !self.has_state, "a second load"),
-                Step::Resume => assert!(self.open.is_none() && self.has_state, "it may be saved"),
+                Step::Resume => assert!(
+                    matches!(self.open, None | Some(Step::Quiesce)) && self.has_state,
+                    "it may be saved"
+                ),
                 Step::Quiesce | Step::Save { .. } => assert!(self.has_state, "nothing to save"),
                 _ => {}
             }
@@ -133,9 +160,10 @@ impl Model {
 
 proptest! {
     #[test]
-    fn nothing_is_released_before_it_has_stopped_and_every_stop_ends(inputs in vec(input(), 0..80)) {
-        let (lifecycle, now) = (Lifecycle::new(true, TIMEOUT), Instant::now());
-        let mut model = Model { lifecycle, now, partition: partition(0), open: None, has_state: false };
+    fn nothing_is_released_before_it_has_stopped_and_every_stop_ends(inputs in vec(input(), 0..80), keeps_state: bool) {
+        let lifecycle = Lifecycle::new(&HolderOptions { reports_loads: true, keeps_state, ..HolderOptions::default() });
+        let mut model =
+            Model { lifecycle, now: Instant::now(), partition: partition(0), open: None, has_state: false, may_lose: false };
         inputs.into_iter().chain([Input::Stop]).for_each(|it| model.take(it));
         // A host that never answers is told to stop by force.
         (0..3).for_each(|_| model.take(Input::Wait(10_000)));

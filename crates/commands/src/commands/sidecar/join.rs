@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use quorate::{Error, ShardSet, internal};
 use quorate_client::{
     Client, ErrorKind, WorkerProfile,
-    internal::{HolderOptions, Loads, RunLock},
+    internal::{HolderOptions, RunLock},
 };
 use quorate_core::internal::policy::shard_set_label;
 use quorate_replica::log;
@@ -84,8 +84,7 @@ pub(super) async fn worker(
     client: &Client,
     args: &Args,
     address: String,
-    reports_loads: bool,
-    lock: Option<Arc<RunLock>>,
+    options: HolderOptions,
 ) -> Result<Worker, Error> {
     let (name, mut profile, mode) = if let Some(set) = shard_set(client, args) {
         let ((name, profile), first, _) = loop {
@@ -105,15 +104,6 @@ pub(super) async fn worker(
     };
     profile.capacity = args.capacity.clone().unwrap_or_default();
     profile.labels = args.labels.iter().cloned().chain(profile.labels).collect();
-    let options = HolderOptions {
-        reports_loads,
-        keeps_standbys: true,
-        handoff_timeout: args.handoff_timeout,
-        stop_warm_up: None,
-        drains_older_cluster: false,
-        lock,
-        loads: Loads::default(),
-    };
     Ok(Worker::new(client, &name, profile, args.ttl, mode, options))
 }
 

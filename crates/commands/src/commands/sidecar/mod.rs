@@ -27,7 +27,7 @@ use futures::{
 use quorate::internal::OwnerMap;
 use quorate_client::{
     Client,
-    internal::{RunLock, when_some},
+    internal::{HolderOptions, RunLock, when_some},
 };
 use quorate_replica::log;
 use quorate_worker::guard::{How, Pace};
@@ -296,12 +296,24 @@ impl Sidecar<'_> {
                 | Reply::Failed { .. }
         );
         match (reply, self.probe, &mut self.worker) {
-            (Reply::Started { address, reports, links }, Probe::Starting(_), _) => {
+            (Reply::Started { address, reports, links, keeps_state }, Probe::Starting(_), _) => {
                 let address = address.ok_or("missing field `address`")?;
                 self.wants_links = links.unwrap_or(false);
-                let (reports, lock) = (reports.unwrap_or(false), self.lock.clone());
-                self.joining =
-                    Some(Box::pin(join::worker(self.client, args, address, reports, lock)));
+                let options = HolderOptions {
+                    reports_loads: reports.unwrap_or(false),
+                    keeps_standbys: true,
+                    keeps_state: keeps_state.unwrap_or(false),
+                    load_timeout: args.load_timeout,
+                    handoff_timeout: args.handoff_timeout,
+                    lock: self.lock.clone(),
+                    ..HolderOptions::default()
+                };
+                if args.load_timeout.is_some() && !options.reports_loads {
+                    log::warn!(
+                        "--load-timeout has no effect without \"reports\":true in `started`"
+                    );
+                }
+                self.joining = Some(Box::pin(join::worker(self.client, args, address, options)));
                 self.probe = Probe::Replied(now);
             }
             (Reply::Started { .. }, Probe::Off, _) => {}
@@ -317,6 +329,7 @@ impl Sidecar<'_> {
                     .observe(line)?;
             }
             (_, _, None) => return Err("this program has no partitions".to_owned()),
+            (Reply::Suspended {}, _, Some(worker)) => worker.confirm_suspension()?,
             (Reply::Ready { partition, standby }, _, Some(worker)) => {
                 worker.ready(&id(&partition)?, standby.as_deref())
             }

@@ -30,7 +30,10 @@ pub(super) enum Event {
     Cancelled(Subject),
     Gained(Subject),
     Leaving(Subject),
+    Overdue(Subject),
     Lost(Subject),
+    Suspended,
+    Resumed,
     Map {
         #[serde(skip_serializing_if = "Option::is_none")]
         shards: Option<u32>,
@@ -174,14 +177,40 @@ impl Event {
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Reply {
-    Started { address: Option<String>, reports: Option<bool>, links: Option<bool> },
+    Started {
+        address: Option<String>,
+        reports: Option<bool>,
+        links: Option<bool>,
+        keeps_state: Option<bool>,
+    },
+    Suspended {},
     Pong {},
-    Ready { partition: String, standby: Option<String> },
-    Unready { partition: String, epoch: Option<String>, worker: Option<String> },
-    Released { partition: String, epoch: String },
-    Load { partition: String, load: f64 },
-    Serving { partition: String, epoch: String },
-    Failed { partition: String, epoch: Option<String>, error: String },
+    Ready {
+        partition: String,
+        standby: Option<String>,
+    },
+    Unready {
+        partition: String,
+        epoch: Option<String>,
+        worker: Option<String>,
+    },
+    Released {
+        partition: String,
+        epoch: String,
+    },
+    Load {
+        partition: String,
+        load: f64,
+    },
+    Serving {
+        partition: String,
+        epoch: String,
+    },
+    Failed {
+        partition: String,
+        epoch: Option<String>,
+        error: String,
+    },
     Link(LinkLine),
     Get(Request),
     Transaction(Request),

@@ -6,8 +6,10 @@
 //!                                          `lost`           SIGKILL   granted to another
 //! ```
 //!
-//! Invariant: while the program holds partitions, its deadline is before the expiry of the session
-//! that they were granted to. A program that releases them all outlives that session.
+//! A program that keeps its state gets `suspended` instead of `lost`.
+//!
+//! Invariant: while the program may act for a partition, its deadline is before the expiry of the session that this was
+//! granted to. A program that releases them all, or confirms a suspension, outlives that session.
 
 use std::{
     collections::BTreeMap,
@@ -39,13 +41,18 @@ pub(super) struct Worker {
     pub(super) name: Name,
     mode: Mode,
     ttl: Duration,
+    keeps_state: bool,
+    /// Whether the program's last such event is `suspended`, and not `resumed`.
+    is_suspended: bool,
+    /// How many `suspended` it has yet to confirm. A late reply must not confirm the next one.
+    unconfirmed: u32,
     /// The latest deadline that was given without a session.
     idle_until: Duration,
     /// Each partition's latest epoch and load. A `load` line has no epoch, and outlasts a change of it.
     latest: BTreeMap<PartitionId, (Epoch, Option<f64>)>,
     /// The partitions that the program is asked to save, with the last error, which is empty before the first.
     unsaved: BTreeMap<PartitionId, String>,
-    /// The first state that was discarded after a failed save.
+    /// The first state that was discarded unsaved.
     pub(super) loss: Option<String>,
     loads: Loads,
     log: LogLimit,
@@ -64,6 +71,9 @@ impl Worker {
         let ownership = client.own_partitions(name, profile, session).with_warm_up();
         Self {
             loads: options.loads.clone(),
+            keeps_state: options.keeps_state,
+            is_suspended: false,
+            unconfirmed: 0,
             holder: Holder::new(ownership, options),
             name: name.clone(),
             mode,
@@ -84,12 +94,33 @@ impl Worker {
                 Directive::Prepare(it) => Some(Event::Prepare(self.mode.incoming(&it))),
                 Directive::Cancel(it) => Some(Event::Cancelled(self.mode.incoming(&it))),
                 Directive::Own(it, epoch, step) => self.event(&it, epoch, &step)?,
+                Directive::Suspend => {
+                    self.is_suspended = true;
+                    self.unconfirmed += 1;
+                    Some(Event::Suspended)
+                }
+                Directive::Resume => {
+                    self.is_suspended = false;
+                    Some(Event::Resumed)
+                }
             };
             event.iter().for_each(|it| program.send(it));
         }
+        let is_empty = !self.holder.lifecycle.holds_any();
+        if self.is_suspended && is_empty && !self.holder.lifecycle.is_suspended() {
+            // The session has ended, and the next one starts afresh.
+            self.is_suspended = false;
+            program.send(&Event::Resumed);
+        }
+
         if let Some(until) = self.lease_deadline() {
             program.extend(until);
-        } else if !self.holder.lifecycle.holds_any() {
+        } else if self.is_suspended && (is_empty || self.unconfirmed == 0) {
+            // Short, because the suspension ends only with a lease that covers it.
+            self.idle_until = self.idle_until.max(BootClock.now() + self.ttl / 2);
+            self.holder.require_lease_until(self.idle_until.saturating_sub(self.ttl / 10));
+            program.extend(self.idle_until);
+        } else if is_empty && (!self.keeps_state || self.holder.session().is_none()) {
             self.idle_until = idle_deadline(self.ttl);
             program.extend(self.idle_until);
         }
@@ -115,8 +146,11 @@ impl Worker {
                 self.unsaved.entry(id.clone()).or_default();
                 Event::Leaving
             }
-            Step::Discard(_) => {
-                if let Some(cause) = self.unsaved.remove(id).filter(|it| !it.is_empty()) {
+            Step::GiveUp => Event::Overdue,
+            Step::Discard(cause) => {
+                let failed_save = self.unsaved.remove(id).filter(|it| !it.is_empty());
+                let had_state = self.keeps_state && self.holder.lifecycle.is_loaded(id);
+                if let Some(cause) = failed_save.or(had_state.then(|| cause.clone())) {
                     log::error!(partition = %id, cause, "a partition's unsaved state is lost");
                     self.loss.get_or_insert(format!("the state of {id} is lost: {cause}"));
                 }
@@ -168,6 +202,13 @@ impl Worker {
             }
             advanced => advanced,
         }
+    }
+
+    /// Handles `suspended`.
+    pub(super) fn confirm_suspension(&mut self) -> Result<(), String> {
+        self.unconfirmed =
+            self.unconfirmed.checked_sub(1).ok_or("`suspended` must follow that event")?;
+        Ok(())
     }
 
     /// Handles `released`. One for another epoch is a duplicate or was overtaken by an event.
@@ -289,15 +330,7 @@ mod tests {
         spec.policy.strategy = name("round-robin");
         client.apply_network(&name("n"), spec).await.unwrap();
 
-        let options = HolderOptions {
-            reports_loads: false,
-            keeps_standbys: false,
-            handoff_timeout: Duration::from_secs(10),
-            stop_warm_up: None,
-            drains_older_cluster: false,
-            lock: None,
-            loads: Loads::default(),
-        };
+        let options = HolderOptions::default();
         let profile = WorkerProfile { address: "w:7400".into(), ..WorkerProfile::default() };
         let ttl = Duration::from_secs(10);
         let mut worker = Worker::new(&client, &name("w"), profile, ttl, Mode::Network, options);

@@ -2,6 +2,7 @@
 
 mod granted;
 mod linked;
+mod owned;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +13,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_client::{
-    Client, Error, OwnedPartition, Ownership, OwnershipEvent, Reason, WatchEvent,
-    internal::take_deleted,
-};
+use quorate_client::{Client, Error, OwnedPartition, Reason, WatchEvent, internal::Holder};
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
 use quorate_tls_core::Acceptor;
 use tokio::{
@@ -27,7 +25,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     WorkerEvent, WorkerLimits, WorkerOptions,
-    drain::drain,
     grants::Grants,
     loads::Loads,
     peers::Peers,
@@ -39,7 +36,7 @@ use crate::{
     control_groups::ControlGroups,
     denial::{Denials, is_denial},
     directory::{Directory, Feed, Placements, WatchedNews, follow, replaced_by},
-    flow::{PeerId, ProcessId, ProcessName, RunId},
+    flow::{PeerId, ProcessName, RunId},
     link::{Authorizer, Identity, Inbound, LinkServer},
     metrics::WorkerMetrics,
     problems::{ProblemKind, Problems, publish},
@@ -77,6 +74,8 @@ pub(super) struct Incarnation {
     running: BTreeMap<ProcessName, Running>,
     /// Processes already reported as having a component that this worker lacks.
     unknown: BTreeSet<ProcessName>,
+    /// Processes that have failed to start here. Their partitions are loading until they have handled a message.
+    unproven: BTreeSet<ProcessName>,
     /// Partitions that wait for a grant from their pool.
     waiting: BTreeSet<PartitionId>,
     grants: Grants,
@@ -95,6 +94,8 @@ pub(super) struct Incarnation {
 /// A partition that this worker owns.
 struct Owned {
     partition: OwnedPartition,
+    /// Whether the lifecycle waits for its processes to start.
+    is_loading: bool,
     /// The task that drains the partition before a move.
     move_task: Option<AbortOnDropHandle<()>>,
 }
@@ -153,6 +154,7 @@ impl Incarnation {
             owned: BTreeMap::new(),
             running: BTreeMap::new(),
             unknown: BTreeSet::new(),
+            unproven: BTreeSet::new(),
             waiting: BTreeSet::new(),
             peers: Peers::new(flow, identity),
             grants: Grants::new(client, session),
@@ -174,7 +176,7 @@ impl Incarnation {
     /// Fails if the worker's access was revoked. All processes have stopped by then.
     pub(super) async fn run(
         &mut self,
-        ownership: &mut Ownership,
+        holder: &mut Holder,
         mut end: Pin<&mut (dyn Future<Output = ()> + Send)>,
         emit: &mut (impl FnMut(WorkerEvent) + Send),
     ) -> Result<bool, Error> {
@@ -187,19 +189,17 @@ impl Incarnation {
         let mut clock = interval(CLOCK_EVERY);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            self.obey(holder, emit).await;
+            if holder.session().is_none() {
+                return Ok(false);
+            }
             tokio::select! {
-                event = ownership.next() => match event {
-                    Ok(OwnershipEvent::SessionLost(why)) => {
-                        tracing::warn!(?why, "the session is lost; stopping all processes");
-                        self.stop_all(emit).await;
-                        return Ok(false);
-                    }
+                advanced = holder.advance(true) => match advanced {
+                    Ok(()) => {}
                     Err(error) if error.reason() == Some(Reason::WrongCluster) => {
                         // The keep-alives end the session, and registering again decides what follows.
                         tracing::debug!(%error, "another cluster responds");
-                        sleep(RETRY_AFTER).await;
                     }
-                    Ok(event) => self.on_ownership_event(event, ownership, emit).await,
                     Err(error) => {
                         if !is_denial(&error) {
                             tracing::warn!(%error, "the cluster is unreachable");
@@ -209,64 +209,29 @@ impl Incarnation {
                             self.stop_all(emit).await;
                             return Err(error);
                         }
-                        sleep(RETRY_AFTER).await;
                     }
                 },
                 Some((feed, event)) = self.watched.1.recv() => self.on_watch_event(&feed, event, emit).await,
                 (network, has_ended) = self.suspensions.changed() => self.on_suspension_change(&network, has_ended, emit).await,
                 news = self.grants.changed() => self.on_grant_news(news, emit).await,
-                Some(drained) = self.drained.1.recv() => self.release(drained, ownership, emit).await,
+                Some(drained) = self.drained.1.recv() => self.release(drained, holder, emit).await,
                 () = self.peers.changed() => self.reports.send(&self.directory, &self.peers),
                 has_new_links = self.reports.changed() => self.on_link_news(has_new_links),
                 _ = loads.tick() => self.loads.report(&mut self.running),
-                _ = checks.tick() => self.check(emit).await,
-                _ = clock.tick() => self.metrics.set_time(),
+                _ = checks.tick() => {
+                    self.report_failed(holder);
+                    self.check(emit).await;
+                }
+                _ = clock.tick() => {
+                    self.metrics.set_time();
+                    self.report_loaded(holder);
+                }
                 _ = callers.tick() => self.surroundings.flow.with(crate::flow::Flow::forget_callers),
                 () = end.as_mut() => {
-                    self.leave(emit).await;
+                    self.leave(holder, emit).await;
                     return Ok(true);
                 }
             }
-        }
-    }
-
-    async fn on_ownership_event(
-        &mut self,
-        event: OwnershipEvent,
-        ownership: &mut Ownership,
-        emit: &mut (impl FnMut(WorkerEvent) + Send),
-    ) {
-        match event {
-            OwnershipEvent::Assigned(partition) | OwnershipEvent::Changed(partition) => {
-                let id = partition.id().clone();
-                Feed::of_network(&id.network).into_iter().for_each(|feed| self.watch(feed));
-                let before = self.owned.insert(id.clone(), Owned { partition, move_task: None });
-                if let Some(task) = before.and_then(|before| before.move_task) {
-                    // The drain must not close inlets after they were reopened.
-                    task.abort();
-                    let _ = task.await;
-                    self.cancel_move(&id).await;
-                }
-                self.sync(&id.network, emit).await;
-            }
-            OwnershipEvent::ReleaseRequested(partition) => self.prepare_move(partition),
-            OwnershipEvent::Deleted(partition) => {
-                let deleted = [vec![partition], take_deleted(ownership)].concat();
-                // Their processes may belong to other partitions now, of this worker or of another one.
-                deleted.iter().for_each(|it| drop(self.owned.remove(it.id())));
-                for partition in deleted {
-                    self.sync(&partition.id().network, emit).await;
-                    ownership.release(&partition);
-                }
-            }
-            OwnershipEvent::Lost(partition) | OwnershipEvent::Released(partition) => {
-                let id = partition.id();
-                if self.owned.get(id).is_some_and(|it| it.partition.epoch() == partition.epoch()) {
-                    self.owned.remove(id);
-                    self.sync(&id.network, emit).await;
-                }
-            }
-            _ => {}
         }
     }
 
@@ -303,20 +268,6 @@ impl Incarnation {
         self.reports.send(&self.directory, &self.peers);
     }
 
-    /// Stops the processes of a drained partition, and releases it.
-    async fn release(
-        &mut self,
-        (id, epoch): Drained,
-        ownership: &mut Ownership,
-        emit: &mut (impl FnMut(WorkerEvent) + Send),
-    ) {
-        let owned = self.owned.get(&id).filter(|it| it.partition.epoch() == epoch);
-        let Some(partition) = owned.map(|it| it.partition.clone()) else { return };
-        self.owned.remove(&id);
-        self.sync(&id.network, emit).await;
-        ownership.release(&partition);
-    }
-
     /// Reconciles the running processes of a network with those that should run here.
     async fn sync(&mut self, network: &Name, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         let mut wanted: BTreeMap<ProcessName, OwnedPartition> = BTreeMap::new();
@@ -344,6 +295,11 @@ impl Incarnation {
             self.run_process(name, partition, emit);
         }
         let running = self.running.values().filter(|it| it.name.network == *network);
+        // A drain also waits for the batches downstream of it, on any worker.
+        let flushes = self.suspensions.drains(network)
+            || self.directory.is_moving(network)
+            || self.owned.iter().any(|(id, it)| id.network == *network && it.move_task.is_some());
+        running.clone().for_each(|it| it.pause.set_flushing(flushes));
         let draining = running.filter(|_| self.suspensions.drains(network));
         let is_drained = self.suspensions.is_drained(network);
         let drained = draining.map(|it| it.quiesce(&self.surroundings.flow, is_drained)).collect();
@@ -508,47 +464,28 @@ impl Incarnation {
         self.sync_grants();
     }
 
-    /// Starts to drain a partition that will move to another worker.
-    fn prepare_move(&mut self, partition: OwnedPartition) {
-        let id = partition.id().clone();
-        let drain = self.drain(self.running.values().filter(|it| it.partition() == id).collect());
-        let (drained, sender) = ((id.clone(), partition.epoch()), self.drained.0.clone());
-        let task = tokio::spawn(async move {
-            drain.await;
-            // Fails only if the worker has stopped.
-            let _ = sender.send(drained).await;
-        });
-        let move_task = Some(AbortOnDropHandle::new(task));
-        self.owned.insert(id, Owned { partition, move_task });
-    }
-
-    fn drain(&self, running: Vec<&Running>) -> impl Future<Output = ()> + use<> {
-        drain(&running, self.surroundings.flow.clone(), self.limits.move_max)
-    }
-
-    /// Cancels the move of a partition.
-    async fn cancel_move(&mut self, id: &PartitionId) {
-        let of_it = self.running.iter().filter(|(_, it)| it.partition() == *id);
-        let (sources, others): (Vec<_>, Vec<_>) = of_it.partition(|(_, it)| it.is_source);
-        others.iter().for_each(|(_, it)| it.pause.set(false));
-        let others: Vec<ProcessId> = others.into_iter().map(|(_, it)| it.id).collect();
-        let sources: Vec<ProcessName> = sources.into_iter().map(|(name, _)| name.clone()).collect();
-        self.surroundings.flow.with(|flow| flow.cancel_move(&others));
-        // The sources have stopped reading. They restart from their stored offsets.
-        self.stop(sources, &mut |_| {}).await;
-    }
-
     fn watch(&mut self, feed: Feed) {
         let (client, sender) = (&self.client, &self.watched.0);
         self.watches.entry(feed).or_insert_with_key(|feed| follow(client, feed, sender));
     }
 
     /// Shuts down gracefully: drains all processes, then stops them.
-    async fn leave(&mut self, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
+    async fn leave(&mut self, holder: &mut Holder, emit: &mut (impl FnMut(WorkerEvent) + Send)) {
         self.owned.values_mut().for_each(|owned| owned.move_task = None);
         // As one group, so that messages still pass between its own partitions.
         let drain = self.drain(self.running.values().collect());
-        drain.await;
+        // The announcement keeps further partitions away, and makes other workers flush their batches.
+        holder.stop();
+        let announce = async {
+            loop {
+                drop(holder.advance(false).await);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = drain => {}
+            () = announce => {}
+        }
         self.stop_all(emit).await;
     }
 

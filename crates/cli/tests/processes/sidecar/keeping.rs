@@ -1,0 +1,72 @@
+//! A program that keeps its state through outages and slow saves.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::{copy, operate, rig::Scripted};
+use crate::harness::{Cluster, NOWHERE, runs, signal};
+
+/// Returns the owner of the only shard, and its `gained`.
+fn keeper(cluster: &Cluster, flags: &str) -> (Scripted, Value) {
+    let started =
+        json!({"type": "started", "address": NOWHERE, "keeps_state": true, "reports": true});
+    let owner =
+        Scripted::start_with(cluster, format!("s --shards 1 --name a {flags}").trim(), started);
+    let gained = owner.receives("gained");
+    (owner, gained)
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_outlives_an_outage_only_if_it_confirms_its_suspension() {
+    let cluster = Cluster::start();
+    let (mut owner, gained) = keeper(&cluster, "");
+    owner.reply("serving", gained.clone());
+    signal(cluster.running.child.id(), Signal::STOP);
+    owner.reply("suspended", owner.receives("suspended"));
+    // Ten pings take more than the TTL.
+    (0..10).for_each(|_| assert!(owner.ping()["deadline_ms"].is_null()));
+    signal(cluster.running.child.id(), Signal::CONT);
+    owner.receives("resumed");
+    owner.reply("get", json!({"id": 1, "partition": "s/0", "epoch": gained["epoch"], "key": "k"}));
+    assert!(owner.receives("result")["error"].is_null());
+
+    signal(cluster.running.child.id(), Signal::STOP);
+    owner.receives("suspended");
+    assert!(!owner.sidecar.running.ended().success() && !runs(owner.sidecar.program()));
+    signal(cluster.running.child.id(), Signal::CONT);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_overdue_save_cancels_a_move_and_loses_state_only_in_a_stop() {
+    let cluster = Cluster::start();
+    let (mut owner, gained) = keeper(&cluster, "");
+    owner.reply("serving", gained.clone());
+    let _other = copy(&cluster, "b", "");
+    operate(&cluster, "partition move s/0 --to s.b");
+    owner.receives("leaving");
+    let mut event = owner.receives("overdue");
+    // The save is retried until the cluster has cancelled the move.
+    while event != gained {
+        assert_ne!(event["type"], "lost");
+        event["error"] = "the database does not respond".into();
+        owner.reply("failed", event);
+        event = owner.next();
+    }
+
+    owner.sidecar.signal(Signal::TERM);
+    owner.receives("leaving");
+    owner.reply("released", owner.receives("lost"));
+    owner.sidecar.exits(1, "the state of s/0 is lost");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_load_that_exceeds_its_timeout_is_given_back() {
+    let cluster = Cluster::start();
+    let (owner, gained) = keeper(&cluster, "--load-timeout 1s");
+    owner.reply("released", owner.receives("lost"));
+    assert_ne!(owner.receives("gained")["epoch"], gained["epoch"]);
+    assert!(!owner.sidecar.log().contains("state is lost"));
+}

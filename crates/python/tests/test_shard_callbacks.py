@@ -1,0 +1,117 @@
+"""Callbacks that hang or fail, finalizers that block, and requests for two keys cost no state."""
+
+import asyncio
+import threading
+
+from test_shards import until
+from test_worker import PATIENCE_S, eventually
+
+
+async def nothing(*_):
+    return None
+
+
+def test_a_save_that_hangs_in_a_thread_cancels_the_move_and_is_not_overtaken(client):
+    is_up = threading.Event()
+    begun = []
+    database = {}
+
+    def save(shard, state):
+        value = list(state)
+        begun.append(shard.number)
+        assert is_up.wait(PATIENCE_S)
+        database[shard.number] = value
+
+    def copy(address):
+        return client.shards("hung", 2, address=address).with_state(lambda it, _: list(database.get(it.number, [])), save)
+
+    def change(shards):
+        with shards.router.guard(begun[0]) as route:
+            if route.shard:
+                route.state.append("later")
+            return route.shard
+
+    with copy("old:1") as old:
+        eventually("all are loaded", lambda: len(old.owned()) == 2)
+        with copy("new:1"):
+            eventually("the owner serves again", lambda: begun and change(old))
+            assert begun.count(begun[0]) == 1
+            is_up.set()
+    assert database[begun[0]] == ["later"]
+
+
+def test_finalizers_of_discarded_states_do_not_run_on_the_event_loop(run):
+    threads = []
+
+    class State:
+        def __del__(self):
+            threads.append(threading.get_ident())
+
+    async def work(client):
+        async def load(*_):
+            return State()
+
+        async with client.shards("finalized", 8, address="a:1").with_state(load, nothing) as shards:
+            await until(lambda: len(shards.owned()) == 8)
+        await until(lambda: len(threads) == 8)
+        assert threading.get_ident() not in threads
+
+    run(work)
+
+
+def test_a_request_routes_a_second_key_during_a_stop(run):
+    async def work(client):
+        has_first = asyncio.Event()
+
+        async def request(router):
+            async with router.route("first") as first:
+                has_first.set()
+                await first.shard.leaving()
+                async with router.route("second") as second:
+                    return second.shard.number
+
+        async with client.shards("nested", 1, address="a:1").with_state(nothing, nothing) as shards:
+            running = asyncio.create_task(request(shards.router))
+            await has_first.wait()
+        assert await running == 0
+
+    run(work)
+
+
+def test_every_attempt_of_a_load_gets_the_state_of_the_standby(run):
+    async def work(client):
+        attempts = []
+
+        async def load(_, preloaded):
+            attempts.append(preloaded)
+            if len(attempts) == 2:
+                raise OSError("planted")
+
+        async def follow(_):
+            return "followed"
+
+        def copy(address):
+            return client.shards("retried", 1, address=address).with_state(load, nothing, standbys=1, follow=follow)
+
+        old = await copy("old:1").__aenter__()
+        await until(old.owned)
+        async with copy("new:1") as new:
+            await old.__aexit__()
+            await until(new.owned)
+        assert attempts == [None, "followed", "followed"]
+
+    run(work)
+
+
+def test_a_load_that_exceeds_its_timeout_is_cancelled_and_tried_again(run):
+    async def work(client):
+        hanging = asyncio.get_running_loop().create_future()
+
+        async def load(*_):
+            if not hanging.cancelled():
+                await hanging
+
+        async with client.shards("limited", 1, address="a:1").with_state(load, nothing, load_timeout=1) as shards:
+            await until(shards.owned)
+
+    run(work)

@@ -1,0 +1,215 @@
+//! One loaded shard: its entry in the routing table, its task and its saves.
+//!
+//! Invariant: a save that was given up keeps running, and holds a guard. So the next handoff waits for it as for a request,
+//! and its write cannot overtake a later one. It is cancelled only if the state would otherwise be lost.
+
+use std::time::Duration;
+
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate_platform::task;
+use tokio::{sync::oneshot, time::timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Shard, job::supervise, owner::Owner, state::AnyState};
+
+/// How long cancelled work may take to drop its guards.
+const CANCEL_MAX: Duration = Duration::from_secs(1);
+
+/// A shard that requests could reach. Dropping it reports how the ownership ended.
+pub(super) struct Serving<'a> {
+    owner: &'a Owner,
+    /// The handle that requests and the task get.
+    shard: Shard,
+    state: Option<AnyState>,
+    is_published: bool,
+    task: Option<AbortOnDropHandle<()>>,
+    save: Option<AbortOnDropHandle<()>>,
+    /// Why a save that succeeds may still be incomplete.
+    doubt: Option<&'static str>,
+    /// Why the shard is lost if it ends now. `None` once it is handed off.
+    loss: Option<String>,
+}
+
+impl<'a> Serving<'a> {
+    pub(super) fn begin(owner: &'a Owner, shard: Shard, state: Option<AnyState>) -> Self {
+        let mut serving = Self {
+            owner,
+            shard: shard.new_handle(),
+            state,
+            is_published: false,
+            task: None,
+            save: None,
+            doubt: None,
+            loss: Some("the ownership ended without a handoff".to_owned()),
+        };
+        owner.metrics.owned.inc();
+        serving.publish();
+        owner.events.gained(&serving.shard);
+        serving
+    }
+
+    pub(super) fn serve_again(&mut self) {
+        if !self.is_published {
+            self.publish();
+        }
+    }
+
+    fn publish(&mut self) {
+        self.is_published = true;
+        self.shard.set_leaving(false);
+        self.owner.table.publish(&self.shard, self.state.clone());
+        let Some(job) = self.owner.job.clone() else { return };
+        let guard = self.shard.guard(self.state.clone());
+        let previous = self.task.take();
+        self.task = Some(AbortOnDropHandle::new(task::spawn(async move {
+            // It may be finishing for a move that was cancelled.
+            if let Some(previous) = previous {
+                drop(previous.await);
+            }
+            supervise(job, guard).await;
+        })));
+    }
+
+    /// Stops requests and the task, whose handle ends.
+    pub(super) fn suspend(&self) {
+        self.shard.end_handle();
+        let cause = "this copy is suspended until a coordinator confirms its session";
+        self.owner.table.explain(self.shard.number(), cause);
+    }
+
+    pub(super) fn resume(&mut self) {
+        self.shard.end_handle();
+        self.shard = self.shard.new_handle();
+        if self.is_published {
+            self.publish();
+        }
+    }
+
+    /// Accepts no new work. The future waits for the work in flight.
+    pub(super) fn quiesce(&mut self) -> impl Future<Output = ()> + use<'a> {
+        let table = &self.owner.table;
+        let shard = self.shard.clone();
+        self.is_published = false;
+        shard.set_leaving(true);
+        table.drain(&shard);
+        async move {
+            shard.unguarded().await;
+            table.withdraw(&shard);
+            // A request of another shard may have been admitted just before that.
+            shard.unguarded().await;
+        }
+    }
+
+    /// Cancels what still keeps the state from being saved. The future gives it a moment to end.
+    pub(super) fn interrupt(&mut self, is_forced: bool) -> impl Future<Output = ()> + use<> {
+        let shard = self.shard.clone();
+        self.owner.table.withdraw(&shard);
+        let is_late = shard.is_guarded() && self.state.is_some();
+        if is_late && self.task.take().is_some_and(|it| !it.is_finished()) {
+            tracing::warn!(shard = %shard.partition().id(), "cancelling a task that did not return after `leaving`");
+        }
+        if is_late && is_forced {
+            if self.is_saving() {
+                self.doubt = Some(
+                    "an earlier save hung and was cancelled, and its write may still replace the last one",
+                );
+            }
+            self.save = None;
+            self.owner.table.interrupted.notify_waiters();
+        }
+        let limit = CANCEL_MAX.min(self.owner.handoff_timeout / 2);
+        async move {
+            if is_late {
+                drop(timeout(limit, shard.unguarded()).await);
+            }
+        }
+    }
+
+    /// Starts `save`, or has the host read and drop `Leaving`.
+    pub(super) fn save(&mut self, is_forced: bool) -> BoxFuture<'a, Result<(), String>> {
+        let is_idle = !self.shard.is_guarded();
+        if !is_idle && !is_forced {
+            let cause = match self.is_saving() {
+                true => "an earlier save has not returned",
+                false => "a request or task still holds it after the handoff timeout",
+            };
+            return std::future::ready(Err(self.warn(cause))).boxed();
+        } else if !is_idle {
+            // A stuck request must not cost the changes of all others, so the state is saved regardless.
+            self.doubt.get_or_insert("it was saved while a request still held it, or its task");
+        }
+
+        let owner = self.owner;
+        let shard = self.shard.clone();
+        let Some((keeper, state)) = owner.state.clone().zip(self.state.clone()) else {
+            return Box::pin(async move {
+                if is_idle {
+                    owner.events.leaving(&shard).await;
+                    shard.unguarded().await;
+                }
+                Ok(())
+            });
+        };
+        let (sender, saved) = oneshot::channel();
+        let guard = shard.guard(None);
+        // Nobody receives the result of a save that was given up.
+        let save = async move { drop(sender.send(keeper.save(guard, state).await)) };
+        self.save = Some(AbortOnDropHandle::new(task::spawn(save)));
+        saved.map(|it| it.unwrap_or_else(|_| Err("save was cancelled".to_owned()))).boxed()
+    }
+
+    /// Logs why the shard cannot be saved, and returns that.
+    pub(super) fn warn(&self, cause: &str) -> String {
+        self.owner
+            .state
+            .iter()
+            .fold(cause.to_owned(), |cause, it| it.warn(self.shard.number(), cause))
+    }
+
+    /// Records that it is handed off, and drops the state. The future waits for the destructor, which may free what the
+    /// next owner needs, such as a file lock.
+    pub(super) fn saved(&mut self) -> impl Future<Output = ()> + use<> {
+        self.loss = self.doubt.map(str::to_owned);
+        let dropped = self.state.take().filter(|_| self.doubt.is_none()).map(|it| it.dropped());
+        futures::future::OptionFuture::from(dropped).map(drop)
+    }
+
+    /// Records why it ends, unless it is handed off already.
+    pub(super) fn lose(&mut self, cause: &str) {
+        self.loss = self.loss.as_ref().map(|_| cause.to_owned());
+    }
+
+    /// Reports the end now. The future waits for the requests in flight, and for the state's destructor.
+    pub(super) fn discard(mut self, cause: &str) -> impl Future<Output = ()> + use<> {
+        self.lose(cause);
+        let shard = self.shard.clone();
+        let dropped = self.state.as_ref().map(AnyState::dropped);
+        async move {
+            shard.unguarded().await;
+            futures::future::OptionFuture::from(dropped).await;
+        }
+    }
+
+    pub(super) fn is_handed_off(&self) -> bool {
+        self.loss.is_none()
+    }
+
+    fn is_saving(&self) -> bool {
+        self.shard.save_lock().try_lock().is_err()
+    }
+}
+
+impl Drop for Serving<'_> {
+    fn drop(&mut self) {
+        let Owner { events, state, metrics, table, .. } = self.owner;
+        table.withdraw(&self.shard);
+        self.shard.set_leaving(true);
+        metrics.owned.dec();
+        let Some(cause) = self.loss.take() else { return metrics.handed_off.inc() };
+        metrics.lost.inc();
+        if let Some(callbacks) = state {
+            return callbacks.report_loss(self.shard.number(), cause);
+        }
+        events.lost(&self.shard);
+    }
+}
