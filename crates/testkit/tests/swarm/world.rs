@@ -1,0 +1,150 @@
+//! What the copies of one seed share: their database, the misbehaviour of their code, and the oracle.
+
+use std::{
+    collections::BTreeMap, future::pending, ops::Range, panic::resume_unwind, time::Duration,
+};
+
+use parking_lot::Mutex;
+use quorate::{JobError, store::Epoch};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    oracle::Oracle,
+    plan::{Callback, Fault, Feature, Plan},
+};
+
+pub(crate) const SET: &str = "hits";
+pub(crate) const SHARDS: u32 = 4;
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
+
+/// The number of hits of each key.
+pub(crate) type Counters = BTreeMap<String, u64>;
+
+pub(crate) fn keys() -> Vec<String> {
+    (0..16).map(|it| format!("key{it}")).collect()
+}
+
+pub(crate) struct World {
+    pub(crate) plan: Plan,
+    pub(crate) oracle: Mutex<Oracle>,
+    pub(crate) misbehaviours: Mutex<Vec<Misbehaviour>>,
+    /// By name, with the highest epoch that has read or written it.
+    database: Mutex<BTreeMap<String, (Epoch, Option<Counters>)>>,
+    random: Mutex<StdRng>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Misbehaviour {
+    pub(crate) callback: Callback,
+    pub(crate) fault: Fault,
+    pub(crate) scope: Scope,
+    /// `None` lasts until the operator's last action.
+    pub(crate) until: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Shard(u32),
+    Run(usize),
+    All,
+}
+
+/// Where a callback runs: in which run of a copy, and for which shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) run: usize,
+    pub(crate) shard: u32,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        Self {
+            plan: Plan::draw(&mut random),
+            oracle: Mutex::new(Oracle::new()),
+            misbehaviours: Mutex::default(),
+            database: Mutex::default(),
+            random: Mutex::new(random),
+        }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.plan.features.contains(&feature)
+    }
+
+    pub(crate) fn pick<T: Clone>(&self, all: &[T]) -> Option<T> {
+        all.choose(&mut *self.random.lock()).cloned()
+    }
+
+    pub(crate) fn duration(&self, ms: Range<u64>) -> Duration {
+        Duration::from_millis(self.random.lock().random_range(ms))
+    }
+
+    pub(crate) async fn rest(&self, ms: Range<u64>) {
+        sleep(self.duration(ms)).await;
+    }
+
+    /// Awaits a cancel-safe call of the library.
+    pub(crate) async fn wait<F: Future>(&self, call: impl Fn() -> F) -> F::Output {
+        while self.has(Feature::Cancellation) {
+            if let Ok(output) = timeout(self.duration(1..2_000), call()).await {
+                return output;
+            }
+        }
+        call().await
+    }
+
+    pub(crate) fn fault(&self, callback: Callback, place: Place) -> Option<Fault> {
+        let scopes = [Scope::All, Scope::Run(place.run), Scope::Shard(place.shard)];
+        let applies = |it: &&Misbehaviour| {
+            it.callback == callback
+                && scopes.contains(&it.scope)
+                && it.until.is_none_or(|until| Instant::now() < until)
+        };
+        self.misbehaviours.lock().iter().find(applies).map(|it| it.fault)
+    }
+
+    /// Does the work of a callback, well or badly.
+    pub(crate) async fn work(&self, callback: Callback, place: Place) -> Result<(), JobError> {
+        let Some(fault) = self.fault(callback, place) else {
+            self.rest(1..100).await;
+            return Ok(());
+        };
+        let call = self.oracle.lock().misbehaves(callback, fault, place);
+        match fault {
+            Fault::Slow | Fault::FailsLate => self.rest(1_000..25_000).await,
+            Fault::Hangs => {
+                while self.fault(callback, place).is_some() {
+                    sleep(SECOND).await;
+                }
+            }
+            Fault::NeverReturns => pending().await,
+            Fault::Fails | Fault::Panics => {}
+        }
+        self.oracle.lock().returns(call);
+        match fault {
+            Fault::Fails | Fault::FailsLate => Err("planted".into()),
+            // Unlike `panic!`, it prints nothing.
+            Fault::Panics => resume_unwind(Box::new("planted")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads from the database, and fences earlier epochs.
+    pub(crate) fn read(&self, name: &str, epoch: Epoch) -> Option<Counters> {
+        let mut database = self.database.lock();
+        let (fence, counters) = database.entry(name.to_owned()).or_insert((epoch, None));
+        *fence = epoch.max(*fence);
+        counters.clone()
+    }
+
+    pub(crate) fn write(&self, name: &str, epoch: Epoch, new: Counters) -> Result<(), JobError> {
+        let mut database = self.database.lock();
+        if database[name].0 > epoch {
+            return Err("fenced".into());
+        }
+        database.insert(name.to_owned(), (epoch, Some(new)));
+        Ok(())
+    }
+}
