@@ -1,10 +1,9 @@
-//! The workers of a [`World`]: they start, load, report, hand off, stop and die.
+//! The workers of a [`World`]: their settings, and how they start, stop and die.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Command, Epoch, Event, Name, Partition, PartitionId, PartitionState, RecordValue as _,
-    RegisterWorker, Replicas, Reply, Resources, SessionId,
+    Command, Name, Partition, PartitionId, RegisterWorker, Reply, Resources, SessionId,
     fixtures::name,
     internal::{
         is_evicted,
@@ -13,12 +12,15 @@ use quorate_core::{
     },
 };
 
-use super::world::{TTL_MS, World};
+use super::{
+    host::{Holding, Run},
+    world::{TTL_MS, World},
+};
 
 pub(super) const LOAD_ERROR: &str = "the load failed";
 pub(super) const SAVE_ERROR: &str = "the save failed";
 /// How long an announced stop waits for its handoffs.
-const STOP_MS: u64 = 30_000;
+pub(super) const STOP_MS: u64 = 30_000;
 /// An owner that dies sooner after the grant of a former poison partition is indistinguishable from its next victim.
 const SURVIVED_MS: u64 = 3_000;
 
@@ -46,27 +48,6 @@ pub(super) struct Agent {
     /// When it starts next.
     pub(super) starts_ms: Option<u64>,
     pub(super) run: Option<Run>,
-}
-
-/// A running process.
-#[derive(Debug, Clone)]
-pub(super) struct Run {
-    pub(super) session: SessionId,
-    pub(super) started_ms: u64,
-    pub(super) held: BTreeMap<PartitionId, Holding>,
-    /// After it has announced a stop: when it exits at the latest, and how long it then stays down.
-    pub(super) stop: Option<(u64, Option<u64>)>,
-    /// Since when it warms up for each partition.
-    warming: BTreeMap<PartitionId, u64>,
-    /// When it has caught up with each partition, as the standby since an epoch.
-    pub(super) following: BTreeMap<(PartitionId, Epoch), u64>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Holding {
-    pub(super) epoch: Epoch,
-    pub(super) is_served: bool,
-    granted_ms: u64,
 }
 
 pub(super) fn agent(zone: &str) -> Agent {
@@ -107,7 +88,7 @@ impl World {
     pub(super) fn announce_stop(&mut self, worker: &Name, down_ms: Option<u64>) {
         let agent = self.agents.get_mut(worker).unwrap();
         let Some(run) = &mut agent.run else { return self.stop(worker, down_ms) };
-        run.stop = Some((self.now_ms + STOP_MS, down_ms));
+        run.begin_stop(self.now_ms, down_ms);
         let (session, warms_up) = (run.session, agent.warms_ms.is_some());
         self.policy(PolicyCommand::Stop { worker: worker.clone(), session, warms_up }).unwrap();
     }
@@ -151,15 +132,7 @@ impl World {
                 panic!("no session")
             };
             let agent = self.agents.get_mut(&name).unwrap();
-            let (held, warming, following) = Default::default();
-            agent.run = Some(Run {
-                session,
-                started_ms: self.now_ms,
-                held,
-                stop: None,
-                warming,
-                following,
-            });
+            agent.run = Some(Run::new(&name, session, agent, self.now_ms));
             agent.starts_ms = None;
             let mut labels = agent.labels.clone();
             labels.extend(
@@ -172,134 +145,6 @@ impl World {
             let (address, capacity) = ("127.0.0.1:1".to_owned(), Resources::default());
             let worker = RegisterWorker { name, session, address, capacity, labels };
             self.apply(Command::RegisterWorker(worker));
-        }
-    }
-
-    /// Delivers an event's grants to the workers.
-    pub(super) fn deliver(&mut self, event: &Event) {
-        for change in &event.changes {
-            let after = change.current.as_ref().and_then(|it| Partition::of(&it.value));
-            if let Some((id, partition)) = change.key.as_partition().zip(after)
-                && let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch)
-                && let Some(agent) = self.agents.get_mut(&owner.worker)
-                && let Some(run) = agent.run.as_mut().filter(|it| it.session == owner.session)
-            {
-                let (is_served, granted_ms) = (false, self.now_ms);
-                run.held.entry(id).or_insert(Holding { epoch, is_served, granted_ms });
-            }
-        }
-    }
-
-    /// Standbys catch up, or fail.
-    pub(super) fn follow(&mut self) {
-        for (id, record) in self.state.clone().all::<Replicas>() {
-            for it in record.standbys.iter().filter(|it| !it.is_ready) {
-                let Some(agent) = self
-                    .agents
-                    .get_mut(&it.worker)
-                    .filter(|agent| agent.session() == Some(it.session))
-                else {
-                    continue;
-                };
-                let takes_ms =
-                    agent.follows_ms.expect("a worker of an earlier release is never a standby");
-                let following = agent.run.as_mut().unwrap().following.entry((id.clone(), it.since));
-                if agent.cannot_load {
-                    self.oracle.failed.insert((id.clone(), it.session));
-                    self.send(it.session, &id, Report::PreloadFailed(LOAD_ERROR.into()));
-                } else if *following.or_insert(self.now_ms + takes_ms) <= self.now_ms {
-                    self.send(it.session, &id, Report::Standby(it.since, true));
-                }
-            }
-        }
-    }
-
-    /// Targets warm up, and owners save and release.
-    pub(super) fn answer_moves(&mut self) {
-        if self.moving.0 != self.state.revision() {
-            let is_moving =
-                |it: &Partition| it.target.is_some() || it.state == PartitionState::Releasing;
-            let moving =
-                self.state.all::<Partition>().filter(|(_, it)| it.owner.is_some() && is_moving(it));
-            self.moving =
-                (self.state.revision(), moving.map(|(id, it)| (id, it.clone())).collect());
-        }
-        for (id, partition) in self.moving.1.clone() {
-            if partition.state == PartitionState::Releasing {
-                self.hand_off(&id, &partition.owner.unwrap().worker);
-            } else {
-                self.warm_up(id, &partition.target.unwrap());
-            }
-        }
-        let has_stopped = |(name, agent): (&Name, &Agent)| {
-            let run = agent.run.as_ref()?;
-            let (until_ms, down_ms) = run.stop?;
-            (run.held.is_empty() || until_ms <= self.now_ms).then(|| (name.clone(), down_ms))
-        };
-        for (worker, down_ms) in self.agents.iter().filter_map(has_stopped).collect::<Vec<_>>() {
-            self.stop(&worker, down_ms);
-        }
-    }
-
-    /// An owner that cannot save keeps the partition if its report cancels the move.
-    fn hand_off(&mut self, id: &PartitionId, worker: &Name) {
-        let Some(agent) = self.agents.get(worker).filter(|it| !it.hangs) else { return };
-        let Some(run) = &agent.run else { return };
-        let Some(&Holding { epoch, is_served, .. }) = run.held.get(id) else { return };
-        if agent.cannot_save && agent.loads_ms.is_some() && is_served {
-            let (session, report) = (run.session, Report::SaveFailed(epoch, SAVE_ERROR.into()));
-            self.send(session, id, report);
-            if self.state.partition(id).unwrap().state == PartitionState::Assigned {
-                return;
-            }
-        }
-        self.agents.get_mut(worker).unwrap().run.as_mut().unwrap().held.remove(id);
-        self.apply(Command::ReleasePartition { id: id.clone(), epoch });
-    }
-
-    fn warm_up(&mut self, id: PartitionId, target: &Name) {
-        let Some(agent) = self.agents.get_mut(target) else { return };
-        let Some((run, warms_ms)) = agent.run.as_mut().zip(agent.warms_ms) else { return };
-        if self.now_ms - *run.warming.entry(id.clone()).or_insert(self.now_ms) < warms_ms {
-            return;
-        }
-        run.warming.remove(&id);
-        let session = run.session;
-        if agent.loads_ms.is_some() && (agent.cannot_load || self.unloadable.contains(&id)) {
-            self.oracle.failed.insert((id.clone(), session));
-            self.send(session, &id, Report::PreloadFailed(LOAD_ERROR.into()));
-        } else {
-            self.policy(PolicyCommand::Ready(id, session)).unwrap();
-        }
-    }
-
-    /// Ends the loads that have taken their time. Each worker reports them in one batch.
-    pub(super) fn load(&mut self) {
-        let mut batches = Vec::new();
-        for (worker, agent) in &mut self.agents {
-            let Some(run) = &mut agent.run else { continue };
-            let mut reports = Vec::new();
-            run.held.retain(|id, it| {
-                if it.is_served || self.now_ms < it.granted_ms + agent.loads_ms.unwrap_or(0) {
-                    return true;
-                }
-                let is_unloadable = self.unloadable.contains(id);
-                it.is_served = agent.loads_ms.is_none() || !(agent.cannot_load || is_unloadable);
-                if it.is_served {
-                    self.oracle.served(id);
-                    reports.push((id.clone(), Report::Serving(it.epoch)));
-                } else {
-                    self.oracle.gave_back(id, (worker, run.session), is_unloadable);
-                    reports.push((id.clone(), Report::Failed(it.epoch, LOAD_ERROR.into())));
-                }
-                it.is_served
-            });
-            if agent.loads_ms.is_some() && !reports.is_empty() {
-                batches.push(PolicyCommand::Report(run.session, reports));
-            }
-        }
-        for batch in batches {
-            self.policy(batch).unwrap();
         }
     }
 

@@ -59,7 +59,7 @@ fn heal(world: &mut World) {
     world.run(180_000);
     // The balancer may have just moved a partition. Its load ends now.
     world.agents.values_mut().for_each(|it| it.loads_ms = Some(0));
-    world.load();
+    world.work(super::host::Work::Load);
     let holds = holds(world);
     assert_eq!((world.unserved(), holds.crash_loops.len(), holds.probation.len()), (0, 0, 0));
     assert!(!holds.crashing.contains(&name("n")));

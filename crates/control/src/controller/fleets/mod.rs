@@ -3,6 +3,7 @@
 
 mod agent;
 mod crashes;
+mod host;
 mod kills;
 mod links;
 mod oracle;

@@ -23,7 +23,7 @@ use quorate_core::{
 use quorate_plan::internal::describe_holds;
 
 use super::{
-    agent::{Agent, LOAD_ERROR},
+    agent::{Agent, LOAD_ERROR, SAVE_ERROR},
     world::{TICK_MS, TTL_MS},
 };
 
@@ -72,6 +72,8 @@ pub(super) struct Oracle {
     pub(super) failed: BTreeSet<(PartitionId, SessionId)>,
     /// The unowned partitions that were given back, and by whom.
     given_back: BTreeMap<PartitionId, Name>,
+    /// The partitions that their present owners have failed to save.
+    pub(super) unsaved: BTreeSet<PartitionId>,
     /// The sessions that have announced a stop.
     stopping: BTreeSet<SessionId>,
     /// By network: the number of its workers just before each recent exit.
@@ -135,6 +137,7 @@ impl Oracle {
         let session = partition.owner.as_ref().unwrap().session;
         assert!(!self.stopping.contains(&session), "{id} was granted to the stopping {worker}");
         self.given_back.remove(id);
+        self.unsaved.remove(id);
         self.grants += 1;
         let Some((earlier, last)) = self.last.insert(id.clone(), (epoch, worker.clone())) else {
             return;
@@ -209,7 +212,11 @@ impl Oracle {
             let Some(owner) = &partition.owner else {
                 let failed = self.given_back.get(&id).map(|it| (OwnerState::Failed, it));
                 assert_eq!(found, failed, "the status of the unowned {id}");
-                assert!(status.is_none_or(|it| it.error == LOAD_ERROR), "{id}: {status:?}");
+                assert!(
+                    status
+                        .is_none_or(|it| it.error == LOAD_ERROR || it.error.ends_with(SAVE_ERROR)),
+                    "{id}: {status:?}"
+                );
                 continue;
             };
             let agent = agents.get(&owner.worker).filter(|it| it.session() == Some(owner.session));
@@ -246,7 +253,11 @@ impl Oracle {
                     self.waiting.insert(id, Wait { since_ms: now_ms, ..wait });
                 }
                 Some(_) => {
-                    let is_late = self.is_late(wait, options.warm_up_ms.unwrap_or(0), now_ms);
+                    // After a failed save, the owner serves for 30 s.
+                    let is_unsaved = self.unsaved.contains(&id);
+                    let limit_ms =
+                        options.warm_up_ms.max(is_unsaved.then_some(30_000)).unwrap_or(0);
+                    let is_late = self.is_late(wait, limit_ms, now_ms);
                     assert!(!is_late, "{id} is past its warm-up");
                 }
                 None => {

@@ -133,7 +133,7 @@ fn a_partition_that_fails_everywhere_is_retried_with_backoff() {
 }
 
 #[test]
-fn a_failed_save_cancels_an_optional_move_but_not_a_drain() {
+fn a_failed_save_cancels_an_optional_move_and_postpones_a_drain() {
     let mut world = fleet(1, 8, |_| {});
     world.agent("w0").cannot_save = true;
     world.add("w1", Agent::default());
@@ -141,7 +141,15 @@ fn a_failed_save_cancels_an_optional_move_but_not_a_drain() {
     let PartitionStatus { state, error, .. } = status(&world, &partition("n/0"));
     assert_eq!((state, &*error), (OwnerState::Serving, SAVE_ERROR));
     world.apply(Command::DrainWorker { name: name("w0"), drain: true });
-    world.run(1_000);
+    let mut paused_ms = 0;
+    let grants = world.run_with(700_000, |it| {
+        let is_paused =
+            it.state.partition(&partition("n/0")).unwrap().state == PartitionState::Releasing;
+        paused_ms += TICK_MS * u64::from(is_paused);
+    });
+    assert!(grants == 0 && paused_ms < 35_000, "{grants} grants, paused for {paused_ms} ms");
+    world.agent("w0").cannot_save = false;
+    world.run(32_000);
     assert_eq!(world.owned_by("w1").len(), 8);
 }
 

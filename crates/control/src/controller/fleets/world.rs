@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId, Rejection, Reply,
-    Request, Revision, SessionId, Stamp, State, Term, apply_request,
+    Request, SessionId, Stamp, State, Term, apply_request,
     definition::{NetworkOptions, OwnershipOptions},
     fixtures::{chain, empty_state, name},
     internal::{define_network, policy::PolicyCommand},
@@ -12,7 +12,7 @@ use quorate_core::{
 use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;
 
-use super::{agent::Agent, oracle::Oracle, replicas};
+use super::{agent::Agent, host::Work, oracle::Oracle, replicas};
 use crate::{
     activity::HoldReason,
     controller::{
@@ -60,8 +60,6 @@ pub(super) struct World {
     pub(super) expiring: BTreeMap<SessionId, u64>,
     leader: Leader,
     leads_from_ms: u64,
-    /// The partitions that are moving, as of a revision.
-    pub(super) moving: (Revision, Vec<(PartitionId, Partition)>),
 }
 
 impl World {
@@ -86,7 +84,6 @@ impl World {
             expiring: BTreeMap::new(),
             leader: Leader::default(),
             leads_from_ms: 0,
-            moving: (Revision(0), Vec::new()),
         };
         world.apply(default_settings_command().unwrap());
         world.apply(Command::RaiseLevel { to: Level::NEWEST });
@@ -200,12 +197,13 @@ impl World {
         self.pass(&mut leader.deadlines);
         self.held = self.pass(&mut leader.balancer).unwrap_or(self.held);
         self.pass(&mut leader.join_balancer);
-        self.follow();
+        self.work(Work::Follow);
         self.pass(&mut leader.replicator);
-        self.answer_moves();
+        self.work(Work::Move);
+        self.end_stops();
         self.pass(&mut leader.assigner);
         self.leader = leader;
-        self.load();
+        self.work(Work::Load);
         self.let_die();
         self.oracle.check_statuses(&self.state, &self.agents);
         self.oracle.check_bounds(&self.state, &self.agents, self.now_ms);
