@@ -31,7 +31,7 @@ pub use crate::{
         lifecycle::{Directive, Lifecycle, Notice, Step},
         outbox::Loads,
         partition::{fenced_transaction, has_ended, owner_read_revision, resumed, shard_counts},
-        run_lock::{RunLock, with_run_lock},
+        run_lock::RunLock,
     },
     replicas::{preview_loss, resize},
     tokens::token_uses,

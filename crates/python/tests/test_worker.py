@@ -240,3 +240,25 @@ def test_options_are_applied_with_the_network(client: quorate.sync.Client) -> No
     stored = [it.text for it in client.entries("networks/optioned/options")]
     assert stored == ['{"processes":{"step":{"timeout_ms":500}},"dead_letter_overflow":"block"}']
     client.delete_network("optioned")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_constructor_that_raises_fails_the_partition_and_not_the_message(client, caplog, is_async):
+    class Plain:
+        def __init__(self):
+            if "process Model cannot start: OSError('no model file')" not in caplog.text:
+                raise OSError("no model file")
+
+        def handle(self, message):
+            message.answer("ready")
+
+    class Async(Plain):
+        async def handle(self, message):
+            message.answer("ready")
+
+    @quorate.process
+    class Model(Async if is_async else Plain):
+        pass
+
+    with running(client, quorate.Network("models").add(Model)):
+        assert client.send("models", "Model", "x", timeout=PATIENCE_S) == b"ready"

@@ -137,7 +137,7 @@ impl RunLock {
 
 /// Makes a worker record its sessions with the lock, and end those of dead runs before it registers.
 #[must_use]
-pub fn with_run_lock(mut ownership: Ownership, lock: Option<Arc<RunLock>>) -> Ownership {
+pub(super) fn with_run_lock(mut ownership: Ownership, lock: Option<Arc<RunLock>>) -> Ownership {
     ownership.registration.lock = lock;
     ownership
 }

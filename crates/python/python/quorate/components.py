@@ -5,6 +5,7 @@ import functools
 import inspect
 import itertools
 import json
+import traceback
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -13,6 +14,7 @@ from typing import Any, TypeVar, cast, overload
 
 from quorate import _event_loop
 from quorate._native import Message
+from quorate.failures import Refuse, Retry, _CannotStart
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _ATTRIBUTE = "__quorate_component__"
@@ -218,7 +220,14 @@ class _AsyncHandler:
 def _instantiate(component: Component, config: str) -> Callable[[Any], Any]:
     handle: Any = component.function
     if inspect.isclass(handle):
-        made: Any = handle(**_asked(handle, config=json.loads(config)))
+        try:
+            made: Any = handle(**_asked(handle, config=json.loads(config)))
+        except (Refuse, Retry):
+            raise
+        except BaseException as error:
+            # The registry shows one short line.
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            raise _CannotStart(f"{error!r} at {place.filename}:{place.lineno}") from error
         handle = made.handle
     asked = _asked(handle, config=json.loads(config))
     return functools.partial(handle, **asked) if asked else cast(Callable[[Any], Any], handle)

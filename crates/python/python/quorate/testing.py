@@ -196,7 +196,8 @@ class Cluster:
 def _free_ports(count: int) -> list[int]:
     """Ports below those that connections take by themselves."""
     free: list[int] = []
-    for port in range(14_000 + os.getpid() % 10_000, 32_000):
+    # Processes that start together have adjacent pids, and probe before either binds.
+    for port in range(14_000 + os.getpid() * 41 % 10_000, 32_000):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))

@@ -14,10 +14,7 @@ use quorate_worker::Failure;
 use serde_json::Value;
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{
-    HandlerFactory,
-    process::{classify, failure},
-};
+use super::{HandlerFactory, process::failure};
 use crate::gate::{Gate, gate};
 
 /// The stack size of a Python thread on Linux.
@@ -99,16 +96,6 @@ impl Instance {
     ) -> Result<T, Failure> {
         let done = self.gate.enter(|py| work(py).map_err(|error| failure(py, &error)));
         done.unwrap_or_else(|| Err(Failure::retry("the program ends")))
-    }
-
-    /// Creates the handler, unless it exists. No message is at fault if that fails.
-    pub(super) fn create(&self) -> Result<(), Failure> {
-        if self.handler.get().is_some() {
-            return Ok(());
-        }
-        self.enter(|py| {
-            Ok(self.handler(py).map(drop).map_err(|it| classify(py, &it, Failure::cannot_start)))
-        })?
     }
 
     /// Returns the handler from `make_handler` in `quorate/components.py`, creating it on first

@@ -28,7 +28,6 @@ impl<const KEEPS_STATE: bool> PythonProcess<KEEPS_STATE> {
         is_batch: bool,
         output: &mut Output,
     ) -> Result<(), Failure> {
-        self.instance.create()?;
         let running = self.instance.enter(|py| {
             let new = |it: &&Message| Py::new(py, super::Message::new(it, output));
             let all: Vec<_> = messages.iter().map(new).collect::<PyResult<_>>()?;
@@ -77,15 +76,6 @@ pub(super) fn batch_options(messages_max: usize, wait: Duration) -> PyResult<Bat
 
 /// Classifies a handler's exception as a message failure, using `quorate/failures.py`.
 pub(super) fn failure(py: Python<'_>, error: &PyErr) -> Failure {
-    classify(py, error, Failure::crash)
-}
-
-/// Like [`failure`]. `unexpected` makes the failure for an exception that neither refuses the message nor asks for a retry.
-pub(super) fn classify(
-    py: Python<'_>,
-    error: &PyErr,
-    unexpected: fn(String) -> Failure,
-) -> Failure {
     static MEANING: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
     let meaning = MEANING
         .get_or_try_init(py, || {
@@ -97,7 +87,8 @@ pub(super) fn classify(
     match meaning {
         Ok((kind, why)) if kind == "refuse" => Failure::refuse(why),
         Ok((kind, why)) if kind == "retry" => Failure::retry(why),
-        Ok((_, why)) => unexpected(why),
-        Err(_) => unexpected(error.to_string()),
+        Ok((kind, why)) if kind == "start" => Failure::cannot_start(why),
+        Ok((_, why)) => Failure::crash(why),
+        Err(_) => Failure::crash(error),
     }
 }

@@ -131,7 +131,7 @@ impl Owner {
             {
                 return;
             }
-            tracing::warn!(set = %self.definition.name, blocked = ?ttl, "the host is blocked");
+            tracing::warn!(set = %self.definition.name, blocked = ?ttl, "the program's event loop is blocked");
         }
     }
 

@@ -155,7 +155,7 @@ impl Router {
             (_, Some(problem)) => format!("the shard map is outdated: {problem}"),
             _ => {
                 format!(
-                    "no copy serves the set, or a policy such as the restart grace holds the shard; \
+                    "its handoff is slow, no copy serves the set, or a policy such as the restart grace holds the shard; \
                      see `quorate partition explain {set}/{shard}`"
                 )
             }

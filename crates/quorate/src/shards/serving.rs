@@ -105,7 +105,8 @@ impl<'a> Serving<'a> {
         let shard = self.shard.clone();
         self.owner.table.withdraw(&shard);
         let is_late = shard.is_guarded() && self.state.is_some();
-        if is_late && self.task.take().is_some_and(|it| !it.is_finished()) {
+        let cancels_task = is_late && self.task.take().is_some_and(|it| !it.is_finished());
+        if cancels_task {
             tracing::warn!(shard = %shard.partition().id(), "cancelling a task that did not return after `leaving`");
         }
         if is_late && is_forced {
@@ -119,7 +120,7 @@ impl<'a> Serving<'a> {
         }
         let limit = CANCEL_MAX.min(self.owner.handoff_timeout / 2);
         async move {
-            if is_late {
+            if cancels_task || is_late && is_forced {
                 drop(timeout(limit, shard.unguarded()).await);
             }
         }
@@ -136,7 +137,7 @@ impl<'a> Serving<'a> {
             return std::future::ready(Err(self.warn(cause))).boxed();
         } else if !is_idle {
             // A stuck request must not cost the changes of all others, so the state is saved regardless.
-            self.doubt.get_or_insert("it was saved while a request still held it, or its task");
+            self.doubt.get_or_insert("it was saved while a request still held it, or its task, so their last changes may be missing");
         }
 
         let owner = self.owner;

@@ -191,3 +191,24 @@ async fn a_resized_set_that_is_created_again_keeps_its_lineage() {
         copy.leave().await;
     }
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_stop_does_not_wait_for_a_postponed_move() {
+    let cluster = SimCluster::serving(1).await;
+    let (set_up, is_up) = watch::channel(false);
+    let save = move |_, _| std::future::ready(is_up.borrow().then_some(()).ok_or("down".into()));
+    let set = || {
+        connect(&cluster)
+            .shards("s", 1)
+            .with_state(async |_, _| Ok(()), save.clone())
+            .standbys(1, async |_| Ok(()))
+    };
+    let old = set().serve_at("old").await.unwrap();
+    drop(local(&old.router(), "k").await);
+    let _new = set().serve_at("new").await.unwrap();
+    connect(&cluster).drain_worker(&name("s.old")).await.unwrap();
+    until("the save fails", async || !error_of(&cluster, "s/0").await.is_empty()).await;
+
+    set_up.send_replace(true);
+    timeout(SECOND, old.stop()).await.unwrap().unwrap();
+}

@@ -105,6 +105,8 @@ impl Supervised {
         } else if self.seen.1.elapsed() >= max {
             let hint = if options.maker.is_command && options.maker.batch.is_none() {
                 "; does the program flush its output after each reply?"
+            } else if options.timeout.is_some() {
+                "; it blocks its thread, so timeout_ms cannot cancel it"
             } else {
                 "; if it needs that long, set the process's timeout_ms"
             };

@@ -52,8 +52,9 @@ use crate::secured::{DAY, Pki, SENDER};
 
 const LOOPBACK: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 /// The time to live of workers' sessions.
-/// It is short, since tests wait for the sessions of killed workers to expire.
-const TTL: Duration = Duration::from_secs(1);
+/// It is short, since tests wait for the sessions of killed workers to expire. With 1 s, a starved machine loses
+/// each session before its links are up.
+const TTL: Duration = Duration::from_secs(3);
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()

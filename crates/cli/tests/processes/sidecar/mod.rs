@@ -166,7 +166,7 @@ fn malformed_lines_get_errors_and_change_nothing() {
 
 #[test]
 #[ignore = "slow"]
-fn state_that_cannot_be_saved_is_reported_as_lost() {
+fn state_that_cannot_be_saved_is_kept_in_a_drain_and_reported_as_lost_in_a_stop() {
     let cluster = Cluster::start();
     let mut a = Scripted::start(&cluster, "s --shards 1 --name a --ttl 90s --handoff-timeout 3s");
     let mut failed = a.receives("gained");
@@ -175,13 +175,18 @@ fn state_that_cannot_be_saved_is_reported_as_lost() {
 
     operate(&cluster, "worker drain s.a");
     failed["error"] = "disk full".into();
-    while a.next()["type"] == "leaving" {
-        a.reply("failed", failed.clone());
-    }
+    let fail_saves = || loop {
+        match a.next()["type"].take() {
+            kind if kind == "leaving" => a.reply("failed", failed.clone()),
+            kind => return kind,
+        }
+    };
+    assert_eq!(fail_saves(), "gained");
+    a.sidecar.signal(Signal::TERM);
+    assert_eq!(fail_saves(), "lost");
     a.reply("released", failed);
     let error = "its unsaved state is lost: disk full";
     until_blocking("the error", || partition(&cluster).to_string().contains(error));
-    a.sidecar.signal(Signal::TERM);
     a.sidecar.exits(1, "the state of s/0 is lost: save failed: disk full");
 }
 

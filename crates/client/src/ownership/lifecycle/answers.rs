@@ -75,7 +75,9 @@ impl Lifecycle {
     pub fn task_failed(&mut self, id: &PartitionId, epoch: Epoch, error: &str, now: Instant) {
         let counts = !self.is_suspended;
         let Some(entry) = self.current(id, epoch).filter(|_| counts) else { return };
-        if entry.phase == Phase::Serving && entry.stays_until.is_none_or(|at| at <= now) {
+        if entry.phase == Phase::Serving
+            && entry.unsaved_at.is_none_or(|at| at + UNSAVED_STAY <= now)
+        {
             entry.departure = Some(Departure::TaskFailed(error_text(error)));
             self.hand_off(id, now);
         }
@@ -128,7 +130,7 @@ impl Lifecycle {
                 error = error_text(&format!("{error}, after its {cause}"));
                 entry.departure = None;
             }
-            entry.stays_until = Some(now + UNSAVED_STAY);
+            entry.unsaved_at = Some(now);
             self.notices.push(Notice::Report(id.clone(), Report::SaveFailed(entry.epoch, error)));
         }
         if self.stop.is_none() && entry.may_stay() {

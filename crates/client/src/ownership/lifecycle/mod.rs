@@ -117,8 +117,8 @@ struct Entry {
     /// Whether the last directive was `Step::GiveUp`.
     is_given_up: bool,
     departure: Option<Departure>,
-    /// A failing task starts no handoff before this, since the last one could not save.
-    stays_until: Option<Instant>,
+    /// When a handoff last failed to save it.
+    unsaved_at: Option<Instant>,
     /// The directive that waits for the end of a suspension.
     deferred: Option<Step>,
 }
@@ -271,6 +271,12 @@ impl Lifecycle {
             Some(wait) => {
                 self.stop = Some(Stop::WarmingUp(now + wait));
                 self.wake(now + wait);
+                // The cluster postpones the move of what could not be saved, and a stop has no time for that.
+                for id in self.ids() {
+                    if self.entries[&id].unsaved_at.is_some() {
+                        self.hand_off(&id, now);
+                    }
+                }
             }
             None => self.hand_off_all(now),
         }
@@ -295,13 +301,14 @@ impl Lifecycle {
                 self.cancel_warm_up(it.id());
                 self.notices.push(Notice::Release(it));
             }
-            OwnershipEvent::Lost(it) if holds(&it) => self.lose(it, now),
+            OwnershipEvent::Lost(it) if holds(&it) => self.lose(it, ENDED, now),
             // Even if it was never loaded: it lists processes that left another partition.
-            OwnershipEvent::Deleted(it) => self.lose(it, now),
+            OwnershipEvent::Deleted(it) => self.lose(it, "it was deleted from the registry", now),
             OwnershipEvent::SessionLost(_) => {
                 self.is_suspended = false;
                 let all: Vec<_> = self.entries.values().map(|it| it.partition.clone()).collect();
-                all.into_iter().for_each(|it| self.lose(it, now));
+                all.into_iter()
+                    .for_each(|it| self.lose(it, "its session ended without a handoff", now));
                 self.cancel_warm_ups();
             }
             OwnershipEvent::WarmUp(it) if self.stop.is_none() => self.prepare(it),
@@ -338,7 +345,7 @@ impl Lifecycle {
         }
     }
 
-    fn lose(&mut self, partition: OwnedPartition, now: Instant) {
+    fn lose(&mut self, partition: OwnedPartition, cause: &str, now: Instant) {
         let id = partition.id().clone();
         let is_known = self.entries.contains_key(&id);
         let entry = self.entries.entry(id.clone()).or_insert_with(|| Entry::new(partition.clone()));
@@ -350,7 +357,7 @@ impl Lifecycle {
         if !is_covered || entry.phase != Phase::Lost {
             // A handoff's clock has stood still during a suspension.
             let since = entry.since.filter(|_| !self.keeps_state).or(Some(now));
-            self.direct(&id, Phase::Lost, Step::Discard(ENDED.to_owned()), since);
+            self.direct(&id, Phase::Lost, Step::Discard(cause.to_owned()), since);
         }
     }
 
@@ -470,7 +477,7 @@ impl Entry {
             loading: None,
             is_given_up: false,
             departure: None,
-            stays_until: None,
+            unsaved_at: None,
             deferred: None,
         }
     }
