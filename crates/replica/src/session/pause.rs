@@ -12,6 +12,8 @@ use tokio::time::Instant;
 pub(super) const EVERY: Duration = Duration::from_millis(50);
 /// A check that runs more than this behind schedule indicates a pause.
 const LATE: Duration = Duration::from_millis(50);
+/// A pause of this length gets a whole grace period, even if it interrupts another.
+const LONG: Duration = Duration::from_secs(1);
 /// Bounds of the grace period after a pause, which otherwise lasts as long as the pause did. The maximum
 /// covers a response timeout and a backoff of a client whose connection the pause has broken.
 const WAIT_MIN: Duration = Duration::from_millis(100);
@@ -24,12 +26,17 @@ pub(super) const LEAD_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(super) struct PauseGuard {
     wait_until: Option<Instant>,
+    was_paused: bool,
 }
 
 impl PauseGuard {
     /// Records a check that was scheduled for `planned`. Returns whether it may expire sessions.
     pub(super) fn may_expire(&mut self, planned: Instant, now: Instant) -> bool {
         let late = now.saturating_duration_since(planned);
+        let was_paused = std::mem::replace(&mut self.was_paused, late >= LONG);
+        if self.was_paused && !was_paused {
+            self.wait_until = None;
+        }
         match self.wait_until {
             Some(until) if now < until => false,
             // The end of a grace period excuses only the check that was scheduled for it.
@@ -89,6 +96,15 @@ mod tests {
             decided += u32::from(guard.may_expire(planned, now));
         }
         assert_eq!(decided, 50);
+    }
+
+    #[test]
+    fn a_long_pause_during_a_grace_period_starts_another() {
+        let mut guard = PauseGuard::default();
+        let start = Instant::now();
+        for (planned, now) in [(0, 20_000), (20_050, 20_050), (20_100, 40_000), (43_000, 43_000)] {
+            assert!(!guard.may_expire(start + planned * MS, start + now * MS), "at {now} ms");
+        }
     }
 
     #[test]
