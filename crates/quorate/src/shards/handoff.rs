@@ -6,7 +6,7 @@
 //!
 //! Invariant: a shard is no longer owned when its loss is reported.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -31,6 +31,9 @@ use super::{
     serving::Serving, standby::Keys, state::AnyState,
 };
 
+/// The pause before a state that needs a reload, and could not be saved, is tried again.
+const RELOAD_AGAIN_AFTER: Duration = Duration::from_secs(30);
+
 /// How a piece of the host's work has ended.
 enum Outcome {
     Loaded(Result<Vec<Option<AnyState>>, String>),
@@ -40,6 +43,7 @@ enum Outcome {
         is_forced: bool,
     },
     Saved(Result<(), String>),
+    ReloadDue,
     /// The state is dropped.
     Ended,
     Prepared(Result<Vec<Option<AnyState>>, String>),
@@ -201,6 +205,7 @@ impl<'a> Hosting<'a> {
                 }
                 self.owned.remove(&id);
             }
+            (Outcome::ReloadDue, Some(owned)) => lifecycle.reload(&id, owned.epoch, now),
             (Outcome::Quiesced, Some(owned)) => lifecycle.quiesced(&id, owned.epoch, now),
             (Outcome::Saved(Err(error)), Some(owned)) => {
                 lifecycle.failed(&id, owned.epoch, &error, now)
@@ -255,7 +260,11 @@ impl<'a> Hosting<'a> {
             }
             (Step::Resume, Some(owned)) => {
                 owned.work = None;
-                return owned.serving.iter_mut().for_each(Serving::serve_again);
+                owned.serving.iter_mut().for_each(Serving::serve_again);
+                if !owned.shards.iter().any(Shard::has_reported_end) {
+                    return;
+                }
+                sleep(RELOAD_AGAIN_AFTER).map(|()| Outcome::ReloadDue).boxed()
             }
             // The next session waits for the requests in flight.
             (Step::Discard(cause), Some(owned)) if has_ended(&partition) => {

@@ -76,6 +76,12 @@ impl Copy {
         Place { run: self.run, shard }
     }
 
+    /// Returns whether a request for this shard would reach its state.
+    pub(crate) fn routes(&self, number: u32) -> bool {
+        self.program.is_alive()
+            && self.shards.get().is_some_and(|it| it.router().guard(number).is_some())
+    }
+
     /// Returns whether a request for this shard would be counted.
     pub(crate) fn serves(&self, number: u32) -> bool {
         let Some(shards) = self.shards.get() else { return false };

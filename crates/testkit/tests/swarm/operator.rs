@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate::Client;
-use quorate_core::{OwnerState, Partition, PartitionId, PartitionStatus, fixtures::name};
+use quorate_core::{
+    Alert, AlertId, OwnerState, Partition, PartitionId, PartitionStatus, fixtures::name,
+};
 use quorate_testkit::SimCluster;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -247,13 +249,11 @@ impl Operator {
         tracing::info!(at = ?self.world.oracle.lock().now(), "repaired");
         self.world.misbehaviours.lock().clear();
         self.start(None);
-        self.until("all keys to be served", Self::serves_all).await;
-        if !self.world.plan.faults.contains(&Fault::NeverReturns) {
-            for copy in self.running().iter().rev().skip(1) {
-                drop(self.client.drain_worker(&copy.worker()).await);
-            }
-            self.until("the drains", Self::has_drained).await;
+        self.until("all keys to be served", |it| it.serves_all() || it.needs_restart()).await;
+        for copy in self.running().iter().rev().skip(1) {
+            drop(self.client.drain_worker(&copy.worker()).await);
         }
+        self.until("the drains", |it| it.has_drained() || it.needs_restart()).await;
 
         self.running().iter().for_each(|it| self.stop(it));
         self.until("the stops", |it| it.copies.iter().all(|it| !it.program.is_alive())).await;
@@ -265,6 +265,16 @@ impl Operator {
                 self.until(what, |it| it.world.oracle.lock().counted(what) > before).await;
             }
         }
+    }
+
+    /// Only a restart ends code that never returns, and an alert must tell the operator of it.
+    fn needs_restart(&self) -> bool {
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        let is_alerted = |(id, _): (AlertId, &Alert)| {
+            ["partition_failed", "standby_missing"].contains(&id.check.as_str())
+        };
+        self.world.plan.faults.contains(&Fault::NeverReturns)
+            && view.state.all::<Alert>().any(is_alerted)
     }
 
     fn has_drained(&self) -> bool {
@@ -307,8 +317,7 @@ impl Operator {
         let view = self.cluster.nodes().next().unwrap().coordinator().view();
         let mut claims = Vec::new();
         for (id, status) in view.state.all_in::<PartitionStatus>(&name(SET)) {
-            let is_served =
-                self.copies.iter().any(|it| it.program.is_alive() && it.serves(id.index));
+            let is_served = self.copies.iter().any(|it| it.routes(id.index));
             if status.state == OwnerState::Serving && !is_served {
                 claims.push(format!("{id} is listed as serving on {:?}", status.worker));
             }

@@ -84,7 +84,7 @@ impl Lifecycle {
         self.readiness.task_failed(id, now);
     }
 
-    /// The partition's state is intact, but cannot serve any more. It is released once it is saved.
+    /// The partition's state is intact, but may have shut itself down. It is released if it can be saved.
     pub fn reload(&mut self, id: &PartitionId, epoch: Epoch, now: Instant) {
         let Some(entry) = self.current(id, epoch) else { return };
         if !matches!(entry.departure, Some(Departure::GiveBack(_))) {
@@ -128,8 +128,8 @@ impl Lifecycle {
         if entry.attempts.is_multiple_of(ATTEMPTS) && !entry.may_stay() {
             if let Some(Departure::TaskFailed(cause)) = &entry.departure {
                 error = error_text(&format!("{error}, after its {cause}"));
-                entry.departure = None;
             }
+            entry.departure.take_if(|it| !matches!(it, Departure::GiveBack(_)));
             entry.unsaved_at = Some(now);
             self.notices.push(Notice::Report(id.clone(), Report::SaveFailed(entry.epoch, error)));
         }

@@ -130,7 +130,7 @@ enum Departure {
     GiveBack(String),
     /// Its task fails with this error. It stays unless it can be saved.
     TaskFailed(String),
-    /// It must be saved and loaded again.
+    /// It should be loaded again. It stays unless it can be saved.
     Reload,
 }
 
