@@ -261,4 +261,4 @@ def test_a_constructor_that_raises_fails_the_partition_and_not_the_message(clien
         pass
 
     with running(client, quorate.Network("models").add(Model)):
-        assert client.send("models", "Model", "x", timeout=PATIENCE_S) == b"ready"
+        assert client.send("models", "Model", "x", within=PATIENCE_S) == b"ready"

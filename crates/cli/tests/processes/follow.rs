@@ -92,8 +92,8 @@ fn a_follower_whose_output_nobody_reads_can_be_interrupted() {
     for key in 0..4 {
         cluster.run(&["kv", "put", &format!("k{key}"), &value]).text(0);
     }
-    // What a pipe holds, of which a whole line does not fit.
-    until_blocking("the pipe is full", || ioctl_fionread(&output).unwrap() >= 60_000);
+    // A pipe holds one such line and not two. How much of the second fits depends on the sizes of the earlier writes.
+    until_blocking("the pipe is full", || ioctl_fionread(&output).unwrap() >= 50_000);
     signal(child.id(), Signal::INT);
     let status = until_blocking("the command ends", || child.try_wait().unwrap());
     assert!(status.success(), "{status}");
