@@ -126,13 +126,15 @@ pub enum InternalMutation {
     ResumeSkipsRevision,
     ActsAfterRelease,
     ProbeStampedLate,
+    /// A holder acts after its lease has run out. The swarm test plants this and the next.
     ActsWhileSuspended,
+    /// A suspended holder resumes without an acknowledged keep-alive.
     ResumesUnconfirmed,
 }
 
 impl InternalMutation {
-    /// Each mutation with its name on the command line, and what it breaks.
-    pub const ALL: [(Self, &'static str, &'static str); 7] = [
+    /// Each mutation that the command `mutants` knows, with its name there, and what it breaks.
+    pub const ALL: [(Self, &'static str, &'static str); 5] = [
         (
             Self::LeaseFromResponse,
             "lease-from-response",
@@ -157,16 +159,6 @@ impl InternalMutation {
             Self::ProbeStampedLate,
             "probe-stamped-late",
             "the response to a probe confirms the reads that arrived after the probe was sent",
-        ),
-        (
-            Self::ActsWhileSuspended,
-            "acts-while-suspended",
-            "a holder acts after its lease has run out",
-        ),
-        (
-            Self::ResumesUnconfirmed,
-            "resumes-unconfirmed",
-            "a suspended holder resumes without an acknowledged keep-alive",
         ),
     ];
 

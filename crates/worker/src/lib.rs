@@ -45,7 +45,7 @@ pub mod internal {
         failed::{DeadLetter, Overflow},
         files::read_lines,
         problems::{ReportedProblem, reported_lag, reported_problems},
-        process::Hosting,
+        process::{Hosting, start_failure},
         source::{Lag, Rewind},
         suspension::{Journal, outdated_workers},
     };

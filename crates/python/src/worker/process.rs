@@ -3,7 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use pyo3::{exceptions::PyValueError, intern, prelude::*, sync::PyOnceLock, types::PyList};
-use quorate_worker::{BatchOptions, BatchProcess, Failure, Message, Output, Process};
+use quorate_worker::{
+    BatchOptions, BatchProcess, Failure, Message, Output, Process, internal::start_failure,
+};
 use serde_json::Value;
 
 use super::{BATCH_WAIT_MAX, HandlerFactory, instance::Instance};
@@ -87,7 +89,7 @@ pub(super) fn failure(py: Python<'_>, error: &PyErr) -> Failure {
     match meaning {
         Ok((kind, why)) if kind == "refuse" => Failure::refuse(why),
         Ok((kind, why)) if kind == "retry" => Failure::retry(why),
-        Ok((kind, why)) if kind == "start" => Failure::cannot_start(why),
+        Ok((kind, why)) if kind == "start" => start_failure(&why),
         Ok((_, why)) => Failure::crash(why),
         Err(_) => Failure::crash(error),
     }

@@ -93,14 +93,9 @@ fn mutant(name: &str) -> Result<Mutant, String> {
 fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
     if arguments.only.is_empty() {
-        // Tests plant these: the first in `schedules.rs`, the others in `tests/swarm`.
-        let elsewhere = [
-            InternalMutation::ProbeStampedLate,
-            InternalMutation::ActsWhileSuspended,
-            InternalMutation::ResumesUnconfirmed,
-        ];
+        // Random faults rarely reach this one. A test in `schedules.rs` plants it.
         let is_random =
-            |it: &Mutant| !matches!(it.bug, Bug::Internal(bug) if elsewhere.contains(&bug));
+            |it: &Mutant| !matches!(it.bug, Bug::Internal(InternalMutation::ProbeStampedLate));
         arguments.only = mutants().filter(is_random).collect();
     }
     let mut valid = true;

@@ -166,12 +166,15 @@ impl Failure {
         Self::new(FailureKind::Crash, &why)
     }
 
-    /// For the Python package only. Not part of the released API.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn cannot_start(why: impl fmt::Display) -> Self {
+    pub(crate) fn cannot_start(why: impl fmt::Display) -> Self {
         Self::new(FailureKind::Start, &why)
     }
+}
+
+/// Reports that a component could not be created, which no message has caused.
+#[must_use]
+pub fn start_failure(why: &str) -> Failure {
+    Failure::cannot_start(why)
 }
 
 impl fmt::Display for Failure {
