@@ -84,6 +84,9 @@ pub(crate) fn read_field<'de, M: MapAccess<'de>, T: serde::Deserialize<'de>>(
 }
 
 /// Declares an extensible struct. Each field is `TAG => name: Type, since LEVEL;`.
+///
+/// The form `impl Name { TAG => name in part, since LEVEL; }` gives that format to a struct whose fields are grouped
+/// in parts.
 macro_rules! extensible {
     ($(#[$doc:meta])* $vis:vis struct $name:ident {
         $($(#[$field_doc:meta])* $tag:literal => $field:ident: $type:ty, since $level:expr;)+
@@ -95,6 +98,13 @@ macro_rules! extensible {
             $($(#[$field_doc])* $vis $field: $type,)+
         }
 
+        $crate::extensible::extensible! {
+            impl $name { $($tag => $field, since $level;)+ }
+        }
+    };
+    (impl $name:ident {
+        $($tag:literal => $field:ident $(in $part:ident)?, since $level:expr;)+
+    }) => {
         const _: () = {
             use serde::{de, ser::SerializeMap as _};
             use $crate::{extensible as ext, level::Level};
@@ -108,8 +118,8 @@ macro_rules! extensible {
             impl ext::Since for $name {
                 fn since(&self) -> Level {
                     let mut level = Level::RELEASED;
-                    $(if ext::is_set(&self.$field) {
-                        level = level.max($level).max(ext::Since::since(&self.$field));
+                    $(if ext::is_set(&self$(.$part)?.$field) {
+                        level = level.max($level).max(ext::Since::since(&self$(.$part)?.$field));
                     })+
                     level
                 }
@@ -118,11 +128,11 @@ macro_rules! extensible {
             impl serde::Serialize for $name {
                 fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
                     let by_name = to.is_human_readable();
-                    let count = [$(usize::from(ext::is_set(&self.$field))),+].iter().sum();
+                    let count = [$(usize::from(ext::is_set(&self$(.$part)?.$field))),+].iter().sum();
                     let mut map = to.serialize_map(Some(count))?;
-                    $(match (ext::is_set(&self.$field), by_name) {
-                        (true, true) => map.serialize_entry(stringify!($field), &self.$field)?,
-                        (true, false) => map.serialize_entry::<u16, _>(&$tag, &self.$field)?,
+                    $(match (ext::is_set(&self$(.$part)?.$field), by_name) {
+                        (true, true) => map.serialize_entry(stringify!($field), &self$(.$part)?.$field)?,
+                        (true, false) => map.serialize_entry::<u16, _>(&$tag, &self$(.$part)?.$field)?,
                         (false, _) => {}
                     })+
                     map.end()
@@ -149,7 +159,9 @@ macro_rules! extensible {
                             _ => return Err(de::Error::custom(format!("unknown field tag {tag}"))),
                         }
                     }
-                    Ok($name { $($field: $field.unwrap_or_default()),+ })
+                    let mut value = $name::default();
+                    $(value$(.$part)?.$field = $field.unwrap_or_default();)+
+                    Ok(value)
                 }
             }
 

@@ -137,9 +137,10 @@ pub mod policy {
         definition::ownership::{HOLD_MS_MAX, ownership_options},
         policy::{
             FAILED_SESSIONS_MAX, Lifetime, Loads, MEMORY_MS, MISSED_MS, MOTION_MS_MAX, Motion,
-            PROBATION_CRASHES, PolicyCommand, PolicyRecord, PolicyStep, Standing, WARM_UP_LABEL,
-            cordons, digest, due, expects_worker, failing_workers, is_cordoned, is_enabled,
-            is_stopping, is_warming_up, lifetime, of_partition, of_partitions, of_partitions_where,
+            PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Standing,
+            WARM_UP_LABEL, cordons, digest, due, expects_worker, failing_workers, is_cordoned,
+            is_enabled, is_stopping, is_warming_up, lifetime, of_partition, of_partitions,
+            of_partitions_where,
         },
         served::{
             NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,

@@ -39,7 +39,7 @@ pub(super) fn set_back(draft: &mut Draft<'_>, to_ms: u64) -> Reply {
         }
     }
     for (id, _) in policy::all(state) {
-        draft.remember(id, |record| record.set_back(to_ms));
+        draft.change_policy(id, |record| record.set_back(to_ms));
     }
     Reply::Changed { changed }
 }

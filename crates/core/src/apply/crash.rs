@@ -8,7 +8,7 @@ use crate::{
     id::SessionId,
     key::{Key, PartitionId},
     level::WITH_REPORTS,
-    policy::{PROBATION_CRASHES, PolicyId, PolicyRecord, Standing},
+    policy::{PROBATION_CRASHES, Standing, WorkerName},
     record::{PartitionState, Worker, WorkerState},
 };
 
@@ -19,13 +19,11 @@ pub(super) fn session_ended(draft: &mut Draft<'_>, session: SessionId, ending: E
     let unnoticed_ms = if ending == Ending::Expired { ttl_ms } else { 0 };
     let seen_ms = now_ms.saturating_sub(unnoticed_ms);
     for name in keys.iter().filter_map(Key::id::<Worker>) {
-        draft.remember_since(WITH_REPORTS, PolicyId::Worker(name), |it| {
-            it.lifetime.died_ms = Some(seen_ms.max(it.lifetime.registered_ms));
+        draft.remember_since(WITH_REPORTS, &WorkerName(&name), |it| {
+            it.died_ms = Some(seen_ms.max(it.registered_ms));
         });
     }
-    if state.policy(&PolicyId::Session(session)).is_some() {
-        draft.remember(PolicyId::Session(session), |it| *it = PolicyRecord::default());
-    }
+    draft.forget(&session);
     if !ending.is_crash() {
         return;
     }
@@ -37,10 +35,10 @@ pub(super) fn session_ended(draft: &mut Draft<'_>, session: SessionId, ending: E
     let owned: Vec<_> = keys.iter().filter_map(Key::as_partition).filter(counts).collect();
     let (is_alone, mut counted) = (owned.len() == 1, Vec::new());
     for id in owned {
-        draft.remember(PolicyId::Partition(id.clone()), |record| {
+        draft.remember(&id, |record| {
             let lifetime_ms = record.granted_ms.map(|at_ms| seen_ms.saturating_sub(at_ms));
             if record.crashed((ttl_ms, unnoticed_ms), now_ms) {
-                counted.push((id, record.crashes, lifetime_ms));
+                counted.push((id.clone(), record.crashes, lifetime_ms));
             }
         });
     }
@@ -57,7 +55,7 @@ fn rank(draft: &mut Draft<'_>, counted: Vec<(PartitionId, u32, Option<u64>)>, is
         _ => Standing::Unremarkable,
     };
     for (id, crashes, lifetime_ms) in counted {
-        draft.remember_since(WITH_REPORTS, PolicyId::Partition(id), |record| {
+        draft.remember_since(WITH_REPORTS, &id, |record| {
             let evidence = &mut record.evidence;
             if crashes == 1 {
                 *evidence = Default::default();

@@ -10,10 +10,10 @@ use crate::{
     event::Change,
     expiry::Deadline,
     id::{Epoch, Revision, SessionId},
-    key::{Key, KeyRange, PartitionId},
+    key::{Key, KeyRange},
     level::{Level, WITH_POLICIES},
     name::Name,
-    policy::{Motion, PolicyId, PolicyRecord},
+    policy::{Motion, PolicyId, PolicyRecord, Subject},
     record::{Record, Versioned},
     reply::KeyedRecord,
     setting::Settings,
@@ -145,43 +145,54 @@ impl<'a> Draft<'a> {
         });
     }
 
-    /// Changes a policy record, if the feature level has them. Returns whether it differs afterwards.
-    pub(super) fn remember(
+    /// Changes what is remembered of a subject, if the feature level has policies. Returns whether it differs afterwards.
+    pub(super) fn remember<S: Subject>(
         &mut self,
-        id: PolicyId,
-        change: impl FnOnce(&mut PolicyRecord),
+        subject: &S,
+        change: impl FnOnce(&mut S::Facts),
     ) -> bool {
-        self.remember_since(WITH_POLICIES, id, change)
+        self.remember_since(WITH_POLICIES, subject, change)
     }
 
     /// Like [`Draft::remember`], for facts of a later feature level.
-    pub(super) fn remember_since(
+    pub(super) fn remember_since<S: Subject>(
         &mut self,
         level: Level,
+        subject: &S,
+        change: impl FnOnce(&mut S::Facts),
+    ) -> bool {
+        self.state.level() >= level
+            && self.change_policy(subject.id(), |record| change(S::facts_mut(record)))
+    }
+
+    /// Changes a whole policy record. Returns whether it differs afterwards.
+    pub(super) fn change_policy(
+        &mut self,
         id: PolicyId,
         change: impl FnOnce(&mut PolicyRecord),
     ) -> bool {
-        if self.state.level() < level {
-            return false;
-        }
-        let before = self.recall(&id).cloned().unwrap_or_default();
-        let mut after = before.clone();
+        let before = self.policy_record(&id);
+        let mut after = before.cloned().unwrap_or_default();
         change(&mut after);
-        let differs = after != before;
+        let differs = after != *before.unwrap_or(&PolicyRecord::default());
         if differs {
             self.policies.insert(id, after);
         }
         differs
     }
 
-    /// Returns a partition's policy record, including uncommitted changes.
-    pub(super) fn policy(&self, id: &PartitionId) -> PolicyRecord {
-        self.recall(&PolicyId::Partition(id.clone())).cloned().unwrap_or_default()
+    /// Deletes the policy record of a subject.
+    pub(super) fn forget(&mut self, subject: &impl Subject) {
+        self.remember(subject, |facts| *facts = Default::default());
     }
 
-    /// Returns a policy record, including uncommitted changes.
-    pub(super) fn recall(&self, id: &PolicyId) -> Option<&PolicyRecord> {
-        self.policies.get(id).or_else(|| self.state.policy(id))
+    /// Returns what is remembered of a subject, including uncommitted changes.
+    pub(super) fn policy<S: Subject>(&self, subject: &S) -> S::Facts {
+        self.policy_record(&subject.id()).map(S::facts).cloned().unwrap_or_default()
+    }
+
+    fn policy_record(&self, id: &PolicyId) -> Option<&PolicyRecord> {
+        self.policies.get(id).or_else(|| self.state.policy_record(id))
     }
 
     /// Returns a network's ownership options as they were before the command.

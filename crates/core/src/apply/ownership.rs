@@ -43,7 +43,7 @@ use crate::{
     mutation::{Mutation, planted},
     name::Name,
     plan::{Basis, counts_on},
-    policy::{PROBATION_CRASHES, PolicyId, PolicyRecord, of_partition as policy_of},
+    policy::{PROBATION_CRASHES, of_partition as policy_of},
     record::{Owner, Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{of_partition as replicas_of, promotable, standbys_of},
@@ -96,7 +96,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             policy::note_motion(draft, id, &partition);
         }
         let now_ms = draft.state().time_ms();
-        draft.remember(PolicyId::Partition(id.clone()), |it| it.granted(&owner.worker, now_ms));
+        draft.remember(id, |it| it.granted(&owner.worker, now_ms));
         status::granted(draft, id, owner);
         if draft.state().worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining) {
             policy::begin_warm_up(draft, id, &granted_to, None);
@@ -456,7 +456,7 @@ pub(super) fn request_release(
         {
             let now_ms = draft.state().time_ms();
             policy::note_motion(draft, &id, &partition);
-            draft.remember(PolicyId::Partition(id), |record| record.moving_ms = Some(now_ms));
+            draft.remember(&id, |record| record.moving_ms = Some(now_ms));
         }
         if planted(Mutation::MoveWithoutRelease) {
             relinquish(draft, key, Ending::Released);
@@ -492,7 +492,7 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
         allocation::partition_gone(draft, &id);
         status::remove(draft, &id);
         draft.delete(&Key::throughput(&id));
-        draft.remember(PolicyId::Partition(id.clone()), |it| *it = PolicyRecord::default());
+        draft.forget(&id);
         draft.delete(&Key::load(&LoadId::Partition(id)));
     }
     if partition.owner.is_none() {

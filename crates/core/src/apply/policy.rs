@@ -20,7 +20,7 @@ use crate::{
     name::Name,
     plan::{Basis, counts_on},
     policy::{
-        Motion, PolicyCommand, PolicyId, PolicyStep, cordons, due, is_cordoned, is_stopping,
+        Cordon, Motion, PolicyCommand, PolicyStep, cordons, due, is_cordoned, is_stopping,
         is_warming_up, of_partition, of_partitions, warms_up,
     },
     record::{Partition, PartitionState, Record, Worker, WorkerState},
@@ -52,11 +52,11 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         PolicyCommand::Cordon(name) => cordon(draft, name),
         PolicyCommand::Uncordon(name) => uncordon(draft, name),
         PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
-        PolicyCommand::Unpin(ids) => for_each(draft, ids, |draft, id, _| {
-            draft.remember(PolicyId::Partition(id.clone()), |record| record.pinned = None)
-        }),
+        PolicyCommand::Unpin(ids) => {
+            for_each(draft, ids, |draft, id, _| draft.remember(id, |record| record.pinned = None))
+        }
         PolicyCommand::Resume(ids) => for_each(draft, ids, |draft, id, partition| {
-            let forgot = draft.remember(PolicyId::Partition(id.clone()), |it| it.overrule());
+            let forgot = draft.remember(id, |it| it.overrule());
             status::forget_error(draft, id);
             end_warm_up(draft, id, partition) || forgot
         }),
@@ -107,7 +107,7 @@ fn for_each(
 }
 
 fn cordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
-    if draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = true) {
+    if draft.remember(&Cordon(name), |is_cordoned| *is_cordoned = true) {
         let (count, max) =
             (cordons(draft.state()).count() as u64 + 1, draft.settings().workers_max);
         if count > max {
@@ -124,7 +124,7 @@ fn uncordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
     if !is_cordoned(draft.state(), name) {
         return Err(Rejection::new(Reason::NotFound, format!("worker {name} is not cordoned")));
     }
-    draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
+    draft.forget(&Cordon(name));
     let session = worker(draft, name).and_then(|it| it.session);
     // An evicted worker stays drained until its session has expired.
     match session.is_some_and(|id| !eviction::is_evicted(draft.state(), id)) {
@@ -150,7 +150,7 @@ fn pin(
     }
     ownership::move_partitions(draft, &moves, &Basis::default())?;
     let pins = moves.into_iter();
-    Ok(count(pins.map(|(id, to)| draft.remember(PolicyId::Partition(id), |it| it.pinned = to))))
+    Ok(count(pins.map(|(id, to)| draft.remember(&id, |it| it.pinned = to))))
 }
 
 /// Lets each pin follow its partition, if the network's new `partitions` have it unchanged under another number.
@@ -176,16 +176,16 @@ pub(super) fn renumber_pins(
     let moved: Vec<_> =
         partitions.iter().take_while(|_| !pinned.is_empty()).filter_map(renumbered).collect();
     for (from, ..) in &moved {
-        draft.remember(PolicyId::Partition((*from).clone()), |it| it.pinned = None);
+        draft.remember(*from, |it| it.pinned = None);
     }
     for (_, to, worker) in moved {
-        draft.remember(PolicyId::Partition(to), |it| it.pinned = Some(worker.clone()));
+        draft.remember(&to, |it| it.pinned = Some(worker.clone()));
     }
 }
 
 /// Records an operator's move. One to another worker ends a pin.
 pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&Name>) {
-    draft.remember(PolicyId::Partition(id.clone()), |record| {
+    draft.remember(id, |record| {
         record.overrule();
         record.pinned.take_if(|pinned| Some(&*pinned) != target);
     });
@@ -200,7 +200,7 @@ pub(super) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
         was_awaited = was_awaited
             || record.may_wait
                 && ownership_options(draft.state(), &id.network).restart_grace_ms.is_some();
-        draft.remember(PolicyId::Partition(id), |record| {
+        draft.remember(&id, |record| {
             record.former.remove(at);
             record.may_wait &= at < record.former.len();
         });
@@ -227,7 +227,7 @@ pub(super) fn ownership_ended(
         && draft.options(&id.network).restart_grace_ms.is_some();
     let (now_ms, ttl_ms) =
         (state.time_ms(), state.session(owner.session).map_or(0, |it| it.ttl_ms));
-    draft.remember(PolicyId::Partition(id), |record| {
+    draft.remember(&id, |record| {
         if record.has_survived(ttl_ms, now_ms) {
             record.forget_crashes();
         }
@@ -244,9 +244,7 @@ pub(super) fn ownership_ended(
 pub(super) fn note_motion(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) {
     if !partition.apart.is_empty() {
         let now_ms = draft.state().time_ms();
-        draft.remember_since(WITH_REPLICAS, PolicyId::Partition(id.clone()), |it| {
-            it.moved_ms = Some(now_ms)
-        });
+        draft.remember_since(WITH_REPLICAS, id, |it| it.moved_ms = Some(now_ms));
     }
 }
 
@@ -288,7 +286,7 @@ pub(super) fn begin_warm_up(
     let changes = partition.target.as_ref() != target;
     // One timeout covers all targets of a move.
     let (continues, now_ms) = (is_warming_up(draft.state(), partition), draft.state().time_ms());
-    draft.remember(PolicyId::Partition(id.clone()), |record| {
+    draft.remember(id, |record| {
         record.moving_ms = record.moving_ms.filter(|_| continues).or(Some(now_ms));
         record.is_warm &= continues && !changes;
     });
@@ -313,7 +311,7 @@ pub(super) fn warmed_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Par
         replicas::waits_for_standby(draft, id, partition) || is_postponed(draft, id, partition);
     match !waits && admit(draft, id, partition) {
         true => end_warm_up(draft, id, partition),
-        false => draft.remember(PolicyId::Partition(id.clone()), |it| it.is_warm = true),
+        false => draft.remember(id, |it| it.is_warm = true),
     }
 }
 
@@ -340,7 +338,7 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
             admit(draft, id, partition) && end_warm_up(draft, id, partition)
         }
         Some(PolicyStep::Forget) => {
-            let forgot = draft.remember(PolicyId::Partition(id.clone()), |record| {
+            let forgot = draft.remember(id, |record| {
                 *record = record.pruned(state, (id, partition), state.time_ms());
             });
             status::forget_error(draft, id);

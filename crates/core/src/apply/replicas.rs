@@ -14,7 +14,7 @@ use crate::{
     kind::RecordValue as _,
     level::WITH_REPLICAS,
     name::Name,
-    policy::{PolicyId, is_warming_up},
+    policy::is_warming_up,
     record::{Partition, PartitionState, Record, Worker},
     replicas::{ReplicaStep, Replicas, Standby, is_replicated, keeps_standbys, standby},
     status::{OwnerState, Report, of_partition as status_of},
@@ -112,7 +112,7 @@ pub(super) fn report(
     if !matches!(report, Report::Standby(..) | Report::PreloadFailed(_)) {
         return None;
     }
-    let (mut record, policy) = (get(draft, id), PolicyId::Partition(id.clone()));
+    let mut record = get(draft, id);
     let at = record.standbys.iter().position(|it| it.session == session)?;
     match *report {
         Report::Standby(since, _) if since != record.standbys[at].since => {}
@@ -121,7 +121,7 @@ pub(super) fn report(
             (record.standbys[at].is_ready, record.error) = (true, String::new());
             // That it can follow does not show that it can load a partition that it has given back.
             if draft.policy(id).failures.count == 0 {
-                draft.remember(policy, |it| it.failures.sessions.retain(|it| *it != session));
+                draft.remember(id, |it| it.failures.sessions.retain(|it| *it != session));
             }
         }
         _ => {
@@ -129,7 +129,7 @@ pub(super) fn report(
                 (Key::partition(id), draft.state().time_ms(), record.standbys.remove(at).worker);
             record.error = format!("worker {failed}: {}", report.error());
             status::blame(draft, id, session, report.error());
-            draft.remember(policy, |it| it.failures.add(session, now_ms));
+            draft.remember(id, |it| it.failures.add(session, now_ms));
             let found = partition(draft, &key)?;
             if found.state == PartitionState::Assigned && found.target == Some(failed) {
                 cancel_move(draft, &key, &found);
@@ -191,8 +191,7 @@ fn settled(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> Re
         if !is_same {
             (it.since, it.is_ready) = (draft.epoch(), false);
         }
-        Some(&it.worker) != owner
-            && !draft.recall(&PolicyId::Session(it.session)).is_some_and(|it| it.is_stopping)
+        Some(&it.worker) != owner && !draft.policy(&it.session).is_stopping
     });
     let former = std::mem::replace(&mut record.owner, owner.cloned()).filter(|_| owner.is_none());
     if let Some(target) = &partition.target {

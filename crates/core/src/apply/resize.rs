@@ -13,7 +13,7 @@ use crate::{
     key::{Key, PartitionId},
     level::WITH_KEPT_LINEAGE,
     name::Name,
-    policy::PolicyId,
+    policy::DeletedSet,
     record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{
@@ -79,8 +79,8 @@ fn grown(name: &Name, spec: &NetworkSpec, count: u32) -> ApplyNetwork {
 /// Remembers the resizes of a set that is being deleted. Its saved state outlives it, and is named after them.
 pub(super) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
     let first = replicas::get(draft, &PartitionId { network: name.clone(), index: 0 });
-    draft.remember_since(WITH_KEPT_LINEAGE, PolicyId::DeletedSet(name.clone()), |it| {
-        it.shard_counts = first.shard_counts.into_iter().chain(first.splits_into).collect();
+    draft.remember_since(WITH_KEPT_LINEAGE, &DeletedSet(name), |it| {
+        *it = first.shard_counts.into_iter().chain(first.splits_into).collect();
     });
 }
 
@@ -88,9 +88,8 @@ pub(super) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
 /// the state that their parents saved before the resize. A count that the resizes cannot explain starts a new lineage.
 pub(super) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<ApplyNetwork> {
     let ApplyNetwork { name, spec, basis, .. } = network;
-    let id = PolicyId::DeletedSet(name.clone());
-    let mut counts = draft.recall(&id)?.shard_counts.clone();
-    draft.remember(id, |it| it.shard_counts.clear());
+    let mut counts = draft.policy(&DeletedSet(name));
+    draft.forget(&DeletedSet(name));
 
     spec.processes.first()?.requires.get(&shard_set_label(name))?;
     let wanted = spec.policy.partitions;
@@ -118,9 +117,7 @@ pub(super) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replic
     for index in (id.index + before..count).step_by(before as usize) {
         let child = PartitionId { index, ..id.clone() };
         let pinned = draft.policy(id).pinned;
-        draft.remember(PolicyId::Partition(child.clone()), |it| {
-            it.pinned = it.pinned.take().or(pinned)
-        });
+        draft.remember(&child, |it| it.pinned = it.pinned.take().or(pinned));
         replicas::put(draft, &child, Replicas { parent: None, ..replicas::get(draft, &child) });
     }
 }

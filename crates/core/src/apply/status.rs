@@ -17,7 +17,7 @@ use crate::{
     kind::RecordValue as _,
     level::WITH_POSTPONED_MOVES,
     name::Name,
-    policy::{PolicyId, PolicyRecord, is_stopping},
+    policy::is_stopping,
     record::{Owner, Partition, PartitionState, Record, WorkerState},
     rejection::Rejection,
     reply::Reply,
@@ -31,7 +31,7 @@ pub(super) fn declare(
     abilities: &Abilities,
 ) -> Result<Reply, Rejection> {
     session::require(draft, session)?;
-    let is_new = draft.remember(PolicyId::Session(session), |it| {
+    let is_new = draft.remember(&session, |it| {
         it.loads.is_reported |= abilities.reports_loads;
         it.keeps_standbys |= abilities.keeps_standbys;
     });
@@ -92,13 +92,13 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     if known.as_ref().is_some_and(|it| it.state == OwnerState::Serving) {
         return false;
     }
-    draft.remember(PolicyId::Session(owner.session), |it| it.loads.succeeded(now_ms));
+    draft.remember(&owner.session, |it| it.loads.succeeded(now_ms));
     if draft
         .state()
         .partition(id)
         .is_some_and(|it| it.state == PartitionState::Assigned && !it.apart.is_empty())
     {
-        draft.remember(PolicyId::Partition(id.clone()), |it| it.moved_ms = None);
+        draft.remember(id, |it| it.moved_ms = None);
     }
     let (state, worker) = (OwnerState::Serving, Some(owner.worker.clone()));
     put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
@@ -112,7 +112,7 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
         blame(draft, id, owner.session, error);
     }
     let (now_ms, key) = (draft.state().time_ms(), Key::partition(id));
-    draft.remember(PolicyId::Partition(id.clone()), |it| {
+    draft.remember(id, |it| {
         it.failures.add(owner.session, now_ms);
         it.failures.count = it.failures.count.saturating_add(1);
     });
@@ -136,7 +136,7 @@ fn save_failed(
     }
     let is_optional = is_active(draft, &owner.worker) && !draft.policy(id).failures.is_unsaved;
     let now_ms = draft.state().time_ms();
-    draft.remember(PolicyId::Partition(id.clone()), |it| {
+    draft.remember(id, |it| {
         if !std::mem::replace(&mut it.failures.is_unsaved, true) {
             it.failures.last_ms = now_ms;
         }
@@ -164,7 +164,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     }
     let waiting = Partition { state: PartitionState::Assigned, ..partition.clone() };
     ownership::put(draft, &Key::partition(id), waiting);
-    draft.remember(PolicyId::Partition(id.clone()), |it| it.moving_ms = Some(state.time_ms()));
+    draft.remember(id, |it| it.moving_ms = Some(state.time_ms()));
     true
 }
 
@@ -178,7 +178,7 @@ fn preload_failed(
     let (key, now_ms) = (Key::partition(id), draft.state().time_ms());
     let has_failed = draft.policy(id).failures.sessions.contains(&session);
     blame(draft, id, session, error);
-    draft.remember(PolicyId::Partition(id.clone()), |it| it.failures.add(session, now_ms));
+    draft.remember(id, |it| it.failures.add(session, now_ms));
     match is_active(draft, &owner.worker) && !has_failed {
         true => cancel_move(draft, &key, partition),
         false => policy::warmed_up(draft, id, partition),
@@ -189,13 +189,13 @@ fn preload_failed(
 pub(super) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
     if draft.policy(id).failures.count == 0 {
         let now_ms = draft.state().time_ms();
-        draft.remember(PolicyId::Session(session), |it| it.loads.failed(error, now_ms));
+        draft.remember(&session, |it| it.loads.failed(error, now_ms));
     }
 }
 
 /// Writes the status of a partition that has just been granted.
 pub(super) fn granted(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
-    let record = draft.state().policy(&PolicyId::Session(owner.session));
+    let record = draft.state().policy(&owner.session);
     let (known, is_reported) = (status(draft, id), record.is_some_and(|it| it.loads.is_reported));
     if is_reported || known.is_some() {
         let state = if is_reported { OwnerState::Loading } else { OwnerState::Serving };
@@ -217,7 +217,7 @@ pub(super) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
     let Some(status) = status(draft, id).filter(|it| it.state == OwnerState::Serving) else {
         return;
     };
-    let PolicyRecord { failures, .. } = draft.policy(id);
+    let failures = draft.policy(id).failures;
     if failures.count == 0 && !failures.is_unsaved {
         put(draft, id, PartitionStatus { error: String::new(), failures: 0, ..status });
     }

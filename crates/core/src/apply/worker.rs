@@ -20,7 +20,7 @@ use crate::{
     label,
     level::{Level, WITH_COMPONENTS, WITH_REPORTS},
     name::Name,
-    policy::{PolicyId, PolicyRecord, is_cordoned},
+    policy::{Cordon, WorkerName, is_cordoned},
     record::{Load, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     reply::Reply,
@@ -57,8 +57,8 @@ pub(super) fn register(
         _ => WorkerState::Active,
     };
     if known.as_ref().is_none_or(|it| it.session.is_none()) {
-        let (id, now_ms) = (PolicyId::Worker(name.clone()), draft.state().time_ms());
-        draft.remember_since(WITH_REPORTS, id, |it| it.lifetime.registered(now_ms));
+        let now_ms = draft.state().time_ms();
+        draft.remember_since(WITH_REPORTS, &WorkerName(&name), |it| it.registered(now_ms));
     }
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
     if known.as_deref() != Some(&worker) {
@@ -88,7 +88,7 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::All) });
     }
-    draft.remember(PolicyId::Cordon(name.clone()), |record| record.is_marked = false);
+    draft.forget(&Cordon(name));
     set_state(draft, name, WorkerState::Active);
     Ok(Reply::Changed { changed: 0 })
 }
@@ -103,7 +103,7 @@ pub(super) fn stop(
     if found.ok_or_else(|| expired(session))?.state == WorkerState::Draining {
         return Ok(Reply::Changed { changed: 0 });
     }
-    draft.remember(PolicyId::Session(session), |record| record.is_stopping = true);
+    draft.remember(&session, |record| record.is_stopping = true);
     begin_drain(draft, name, if warms_up { Patience::All } else { Patience::Standbys });
     Ok(Reply::Changed { changed: 1 })
 }
@@ -159,7 +159,7 @@ pub(super) fn leave(
             }
         }
     }
-    draft.remember(PolicyId::Worker(name.clone()), |it| *it = PolicyRecord::default());
+    draft.forget(&WorkerName(name));
     draft.delete(&Key::worker(name));
     draft.delete(&Key::load(&LoadId::Worker(name.clone())));
     Ok(Reply::Done)

@@ -17,7 +17,7 @@ use crate::{
     key::{Key, PartitionId},
     level::WITH_REPLICAS,
     name::Name,
-    policy::{PolicyId, is_stopping},
+    policy::is_stopping,
     record::{Partition, PlacedProcess, Worker, WorkerState},
     served::serves,
     state::State,
@@ -122,7 +122,7 @@ pub fn promotable<'a>(state: &'a State, id: &PartitionId) -> Vec<&'a Name> {
 /// Returns whether a worker has declared that it can be a standby.
 #[must_use]
 pub fn keeps_standbys(state: &State, worker: &Worker) -> bool {
-    let record = worker.session.and_then(|id| state.policy(&PolicyId::Session(id)));
+    let record = worker.session.and_then(|id| state.policy(&id));
     record.is_some_and(|it| it.keeps_standbys)
 }
 

@@ -9,7 +9,7 @@ use quorate_core::{
         link::Trust,
         owned_by,
         policy::{
-            MEMORY_MS, MOTION_MS_MAX, Motion, PROBATION_CRASHES, PolicyRecord, is_warming_up,
+            MEMORY_MS, MOTION_MS_MAX, Motion, PROBATION_CRASHES, PartitionFacts, is_warming_up,
             of_partition, of_partitions, ownership_options,
         },
         replicas::is_replicated,
@@ -125,7 +125,7 @@ fn links(state: &State, avoided: &AvoidedLinks) -> BTreeMap<PartitionId, Describ
 
 type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;
 
-fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PolicyRecord) -> Effect<'a> {
+fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> Effect<'a> {
     let died = format!("{} owners in a row died with it", record.crashes);
     let Some(&Held { cause, until_ms }) = holds.held.get(id) else {
         let worker = holds.probation.get(id);
@@ -158,7 +158,7 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PolicyRecord) -> Eff
     Some((policy, worker, Some(until_ms), text))
 }
 
-fn unsaved<'a>(partition: &'a Partition, record: &PolicyRecord) -> Effect<'a> {
+fn unsaved<'a>(partition: &'a Partition, record: &PartitionFacts) -> Effect<'a> {
     let owner = &partition.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
     let effect = match record.moving_ms {
         Some(_) => "its move waits until a save succeeds",
@@ -189,7 +189,7 @@ fn awaiting<'a>(
 fn moving<'a>(
     state: &State,
     partition: &'a Partition,
-    record: &PolicyRecord,
+    record: &PartitionFacts,
     options: &OwnershipOptions,
 ) -> Effect<'a> {
     let (since_ms, owner) = (record.moving_ms?, &partition.owner.as_ref()?.worker);
@@ -205,7 +205,7 @@ fn moving<'a>(
     Some(("release_deadline", Some(owner), Some(since_ms.saturating_add(deadline_ms)), text))
 }
 
-fn claim(record: &PolicyRecord) -> Effect<'_> {
+fn claim(record: &PartitionFacts) -> Effect<'_> {
     if let Some(pinned) = &record.pinned {
         return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
     }

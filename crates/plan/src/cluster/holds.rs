@@ -9,8 +9,8 @@ use quorate_core::{
     Name, Partition, PartitionId, State,
     internal::{
         policy::{
-            PROBATION_CRASHES, PolicyRecord, failing_workers, is_cordoned, is_enabled, is_stopping,
-            of_partition, of_partitions_where, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, failing_workers, is_cordoned, is_enabled,
+            is_stopping, of_partition, of_partitions_where, ownership_options,
         },
         replicas::promotable,
         setting_table, unsettled,
@@ -93,7 +93,7 @@ pub struct Holds {
     pub next_ms: Option<u64>,
 }
 
-pub(super) type Remembered<'a> = (PartitionId, &'a Partition, &'a PolicyRecord);
+pub(super) type Remembered<'a> = (PartitionId, &'a Partition, &'a PartitionFacts);
 
 impl Holds {
     /// Decides at `now_ms`, or at the state's clock if that is later.
@@ -182,7 +182,7 @@ fn unowned(state: &State) -> Vec<Remembered<'_>> {
 
 pub(super) fn remembered<'a>(
     state: &'a State,
-    test: impl FnMut(&'a PolicyRecord) -> bool,
+    test: impl FnMut(&'a PartitionFacts) -> bool,
 ) -> Vec<Remembered<'a>> {
     let with_partition = |(id, record)| state.partition(&id).map(|it| (id, &**it, record));
     of_partitions_where(state, test).filter_map(with_partition).collect()

@@ -14,7 +14,7 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            MISSED_MS, PROBATION_CRASHES, PolicyRecord, Standing, is_enabled, lifetime,
+            MISSED_MS, PROBATION_CRASHES, PartitionFacts, Standing, is_enabled, lifetime,
             of_partitions_where, ownership_options,
         },
         setting_table, unsettled,
@@ -219,14 +219,14 @@ impl Bench<'_> {
     }
 }
 
-fn is_poison(record: &PolicyRecord) -> bool {
+fn is_poison(record: &PartitionFacts) -> bool {
     let evidence = &record.evidence;
     evidence.standing == Standing::Sole
         && (evidence.deaths_alone >= NAMED_DEATHS_ALONE || record.crashes >= NAMED_CRASHES)
 }
 
 /// Chance causes some quick deaths in a long streak, so each slow death cancels one.
-fn kills_quickly_alone(record: &PolicyRecord) -> bool {
+fn kills_quickly_alone(record: &PartitionFacts) -> bool {
     let quick = record.evidence.quick_deaths_alone;
     let slow = record.evidence.deaths_alone.saturating_sub(quick);
     quick >= NAMED_DEATHS_ALONE + slow.min(SLOW_DEATHS_MAX)

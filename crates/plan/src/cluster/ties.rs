@@ -8,8 +8,8 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PolicyRecord, Standing, lifetime, of_partition,
-            of_partitions, of_partitions_where, ownership_options,
+            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Standing, lifetime,
+            of_partition, of_partitions, of_partitions_where, ownership_options,
         },
         replicas, status,
     },
@@ -146,7 +146,7 @@ impl ClusterView {
         &mut self,
         state: &State,
         holds: &Holds,
-        records: impl IntoIterator<Item = (PartitionId, &'a PolicyRecord)>,
+        records: impl IntoIterator<Item = (PartitionId, &'a PartitionFacts)>,
     ) {
         let mut ties = Ties { avoided: Avoided::new(self, &holds.links), ..Ties::default() };
         let mut awaited = BTreeMap::new();
@@ -180,7 +180,13 @@ impl ClusterView {
         self.ties = ties;
     }
 
-    fn tie_of(&self, state: &State, holds: &Holds, id: &PartitionId, record: &PolicyRecord) -> Tie {
+    fn tie_of(
+        &self,
+        state: &State,
+        holds: &Holds,
+        id: &PartitionId,
+        record: &PartitionFacts,
+    ) -> Tie {
         let is_pinned = record.pinned.is_some();
         let has_affinity = !is_pinned && record.crashes < PROBATION_CRASHES;
         let former = record.former.iter().map(|it| &it.worker).filter(|_| has_affinity);

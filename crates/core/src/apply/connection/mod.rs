@@ -29,7 +29,6 @@ use crate::{
     level::WITH_LINKS,
     link::{ConnectionFaults, Link, LinkId, LinkState, Side, incoming, outgoing},
     name::Name,
-    policy::PolicyId,
     record::{Partition, Record, Versioned, Worker},
 };
 
@@ -202,11 +201,11 @@ fn broken(
 }
 
 fn faults(draft: &Draft<'_>, id: &ConnectionId) -> ConnectionFaults {
-    draft.recall(&PolicyId::Connection(id.clone())).map(|it| it.faults.clone()).unwrap_or_default()
+    draft.policy(id)
 }
 
 fn set_faults(draft: &mut Draft<'_>, id: &ConnectionId, faults: ConnectionFaults) {
-    draft.remember_since(WITH_LINKS, PolicyId::Connection(id.clone()), |it| it.faults = faults);
+    draft.remember_since(WITH_LINKS, id, |it| *it = faults);
 }
 
 /// Forgets which ends have reported a connection as broken.

@@ -37,8 +37,10 @@ pub(super) fn add(golden: &mut Golden) {
     it.standbys.push(standby(name("b"), session, "b:1".into(), since));
     (it.standbys[0].is_ready, it.shard_counts, it.splits_into, it.parent) =
         (true, vec![2, 4], Some(8), Some(1));
-    (policy.moved_ms, policy.is_warm, policy.keeps_standbys, options.standbys) =
-        (Some(5), true, true, 2);
+    policy.partition.moved_ms = Some(5);
+    policy.partition.is_warm = true;
+    policy.session.keeps_standbys = true;
+    options.standbys = 2;
     let records = [Record::Replicas(it.into()), Record::Policy(policy.into())];
     golden.add("replicas.records", &(Key::of::<Replicas>(&id), records, options));
 }

@@ -63,6 +63,6 @@ pub(super) fn add(golden: &mut Golden) {
     assert_eq!(Pieces::of(&state).stored().build_at(state.level()).unwrap().hash(), state.hash());
 
     let mut shared = PolicyRecord::default();
-    shared.evidence.standing = Standing::Shared;
+    shared.partition.evidence.standing = Standing::Shared;
     golden.add("reports.shared", &shared);
 }
