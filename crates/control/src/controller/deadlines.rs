@@ -11,6 +11,7 @@ use quorate_core::{
     internal::{
         link::{LINKS_MAX, LinkCommand, troubled},
         policy::{Motion, PolicyCommand, PolicyStep, due, of_partitions, ownership_options},
+        timing::TICK_MS,
     },
 };
 use quorate_plan::Strategies;
@@ -18,7 +19,6 @@ use quorate_plan::Strategies;
 use super::runner::{Action, ActionCount, Controller, Now, Pace, Plan};
 use crate::activity::{ControllerName, HoldReason};
 
-const INTERVAL_MS: u64 = 1_000;
 /// Maximum number of partitions in one command.
 const PARTITIONS_MAX: usize = 1_000;
 
@@ -31,7 +31,7 @@ pub(super) struct Deadlines {
 
 impl Controller for Deadlines {
     const NAME: ControllerName = ControllerName::Assigner;
-    const PACE: Pace = Pace::Every(|_| INTERVAL_MS);
+    const PACE: Pace = Pace::Every(|_| TICK_MS);
     const ASSISTS: bool = true;
 
     fn held(_: &Settings) -> Option<HoldReason> {

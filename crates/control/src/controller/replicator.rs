@@ -17,6 +17,7 @@ use quorate_core::{
         },
         replicas::ReplicaStep,
         status,
+        timing::PLAN_MS,
     },
 };
 use quorate_plan::{Strategies, cluster::ClusterView, internal::place_standbys};
@@ -29,7 +30,6 @@ use super::{
 };
 use crate::activity::{ControllerName, HoldReason};
 
-const REST_MS: u64 = 50;
 /// One in this many shards of a set, and at least one, splits at a time.
 const SPLITTING_SHARE: usize = 16;
 
@@ -48,7 +48,7 @@ pub(super) struct Replicator {
 
 impl Controller for Replicator {
     const NAME: ControllerName = ControllerName::Assigner;
-    const PACE: Pace = Pace::OnChange(|_| REST_MS);
+    const PACE: Pace = Pace::OnChange(|_| PLAN_MS);
     const ASSISTS: bool = true;
 
     fn held(_: &Settings) -> Option<HoldReason> {

@@ -8,7 +8,7 @@ use crate::{
     level::{WITH_POLICIES, WITH_REPLICAS},
     name::Name,
     network::options_key,
-    policy::MEMORY_MS,
+    policy::timing::MEMORY_MS,
     record::Entry,
     replicas::STANDBYS_MAX,
     state::State,

@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RECOVERY_MS, WAIT_MS_MAX};
 use crate::{
     extensible::{Since, extensible},
     id::SessionId,
@@ -12,18 +13,6 @@ use crate::{
 
 /// The most sessions that a partition remembers as having failed with it.
 pub const FAILED_SESSIONS_MAX: usize = 8;
-/// How long a partition avoids those sessions, and stays with an owner that could not save it.
-const AVOID_MS: u64 = 600_000;
-/// A partition that is served this long after its last failure has recovered.
-const RECOVERY_MS: u64 = 60_000;
-/// The bounds of the time for which a worker that cannot load is given no partitions to try.
-const RETRY_MS_MIN: u64 = 30_000;
-const RETRY_MS_MAX: u64 = 600_000;
-/// An owner that dies this soon after a grant died quickly. Chance rarely causes that twice, and a slower poison can be
-/// moved to a restarted worker before it strikes.
-const QUICK_MS: u64 = 3_000;
-/// How long a lost worker counts as missing from its fleet.
-pub const MISSED_MS: u64 = 300_000;
 
 /// How a partition stood out among those of its last crashed owner.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +79,7 @@ extensible! {
 extensible! {
     /// When a worker's name was alive.
     pub struct Lifetime {
-        /// Since when it belongs to its fleet. A restart within [`MISSED_MS`] does not change that.
+        /// Since when it belongs to its fleet. A restart within [`WAIT_MS_MAX`] does not change that.
         1 => joined_ms: u64, since WITH_REPORTS;
         /// When its latest session registered it.
         2 => registered_ms: u64, since WITH_REPORTS;
@@ -107,16 +96,11 @@ impl Evidence {
         self.quick_deaths_alone = self.quick_deaths_alone.saturating_add(is_quick.into());
     }
 
-    /// Returns whether the last two owners both died quickly.
+    /// Returns whether the last two owners both died quickly. Chance rarely causes that, and a slower poison can be moved
+    /// to a restarted worker before it strikes.
     #[must_use]
     pub fn kills_quickly(&self) -> bool {
-        self.kills_within(QUICK_MS)
-    }
-
-    /// Returns whether the last two owners both ended within this time of their grants.
-    #[must_use]
-    pub fn kills_within(&self, limit_ms: u64) -> bool {
-        matches!(self.lifetimes_ms[..], [one, other] if one.max(other) <= limit_ms)
+        matches!(self.lifetimes_ms[..], [one, other] if one.max(other) <= QUICK_MS)
     }
 }
 
@@ -146,7 +130,7 @@ impl Loads {
     pub(crate) fn succeeded(&mut self, now_ms: u64) {
         // A session that began below this feature level could not declare itself.
         (self.is_reported, self.successes) = (true, self.successes.saturating_add(1));
-        if now_ms.saturating_sub(self.last_failed_ms) >= RETRY_MS_MIN {
+        if now_ms.saturating_sub(self.last_failed_ms) >= PATIENCE_MS {
             let (is_reported, successes) = (self.is_reported, self.successes);
             *self = Self { is_reported, successes, ..Self::default() };
         }
@@ -170,14 +154,14 @@ impl Loads {
     #[must_use]
     pub fn retry_at_ms(&self) -> Option<u64> {
         let failing_ms = self.last_failed_ms.saturating_sub(self.first_failed_ms);
-        let pause_ms = failing_ms.clamp(RETRY_MS_MIN, RETRY_MS_MAX);
+        let pause_ms = failing_ms.clamp(PATIENCE_MS, AVOID_MS);
         self.is_failing().then(|| self.last_failed_ms.saturating_add(pause_ms))
     }
 }
 
 impl Lifetime {
     pub(crate) fn registered(&mut self, now_ms: u64) {
-        if self.died_ms.take().is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= MISSED_MS) {
+        if self.died_ms.take().is_none_or(|at_ms| now_ms.saturating_sub(at_ms) >= WAIT_MS_MAX) {
             self.joined_ms = now_ms;
         }
         self.registered_ms = now_ms;

@@ -4,19 +4,20 @@
 //! [`Kind::Policy`], so they take no revision and appear in no watch.
 //!
 //! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker, a
-//! session and a connection. A name that never returns is forgotten after [`MEMORY_MS`], unless an operator has pinned or cordoned it.
+//! session and a connection. A name that never returns is forgotten after an hour, unless an operator has pinned or cordoned it.
 
 mod facts;
 mod motion;
 mod partition;
 mod record;
+pub mod timing;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::record::{Cordon, DeletedSet, PolicyId, Subject, WorkerName};
 pub use self::{
-    facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, MISSED_MS, Standing},
-    motion::{MOTION_MS_MAX, Motion},
+    facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, Standing},
+    motion::Motion,
     partition::PartitionFacts,
     record::PolicyRecord,
 };
@@ -33,12 +34,6 @@ use crate::{
     status::{Abilities, Report},
 };
 
-/// How long a former owner is remembered.
-pub const MEMORY_MS: u64 = 3_600_000;
-/// An owner that dies within this time of a grant counts as killed by it.
-const SOON_MS: u64 = 60_000;
-/// How long an owner serves a partition that it could not save, before a mandatory move asks again.
-const POSTPONED_MS: u64 = 30_000;
 /// From this number of crashes, a partition is more than a suspect.
 pub const PROBATION_CRASHES: u32 = 3;
 /// The label of a worker that reports when it has warmed up. All others count as always ready.

@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{of_partition, of_partitions_where};
+use super::{
+    of_partition, of_partitions_where,
+    timing::{PATIENCE_MS, REPORT_MS, WAIT_MS_MAX},
+};
 use crate::{
     key::PartitionId,
     name::Name,
@@ -13,13 +16,6 @@ use crate::{
     state::State,
     status::{self, OwnerState},
 };
-
-/// How long a member counts while it is being released, and again while it is unowned.
-const UNOWNED_MS: u64 = 30_000;
-/// How long it counts after a grant to an owner that does not report when it serves.
-const UNREPORTED_MS: u64 = 5_000;
-/// How long it counts while it is loading. Also the longest wait of a drain.
-pub const MOTION_MS_MAX: u64 = 300_000;
 
 /// The members in motion, by network and group.
 #[derive(Debug, Clone, Default)]
@@ -44,8 +40,7 @@ impl Motion {
         let index =
             *groups.filter_map(|it| self.0.get(&it)).flatten().find(|it| **it != id.index)?;
         let since_ms = of_partition(state, id).and_then(|it| it.moving_ms).unwrap_or(now_ms);
-        (now_ms.saturating_sub(since_ms) < MOTION_MS_MAX)
-            .then(|| PartitionId { index, ..id.clone() })
+        (now_ms.saturating_sub(since_ms) < WAIT_MS_MAX).then(|| PartitionId { index, ..id.clone() })
     }
 
     /// Counts a partition as in motion, unless it must wait. Returns whether it may go.
@@ -65,8 +60,8 @@ impl Motion {
 /// Returns for how long a partition's present stage counts as motion.
 pub(super) fn stage_ms(state: &State, id: &PartitionId, partition: &Partition) -> u64 {
     match status::of_partition(state, id).map(|it| it.state) {
-        _ if partition.state != PartitionState::Assigned => UNOWNED_MS,
-        Some(OwnerState::Loading) => MOTION_MS_MAX,
-        _ => UNREPORTED_MS,
+        _ if partition.state != PartitionState::Assigned => PATIENCE_MS,
+        Some(OwnerState::Loading) => WAIT_MS_MAX,
+        _ => REPORT_MS,
     }
 }

@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    MEMORY_MS, POSTPONED_MS, SOON_MS,
     facts::{Evidence, Failures},
     is_warming_up, motion,
+    timing::{MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
 use crate::{
     extensible::Since,
@@ -91,7 +91,7 @@ impl PartitionFacts {
 
     /// Returns whether the owner has lived long enough after the grant to clear the partition of suspicion.
     pub(crate) fn has_survived(&self, ttl_ms: u64, now_ms: u64) -> bool {
-        self.granted_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) > SOON_MS + ttl_ms)
+        self.granted_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) > RECOVERY_MS + ttl_ms)
     }
 
     pub(crate) fn forget_crashes(&mut self) {
@@ -103,7 +103,7 @@ impl PartitionFacts {
     pub(crate) fn is_postponed(&self, state: &State, now_ms: u64) -> bool {
         state.level() >= WITH_POSTPONED_MOVES
             && self.failures.is_unsaved
-            && self.moving_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < POSTPONED_MS)
+            && self.moving_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < PATIENCE_MS)
     }
 
     /// Drops the facts that an operator's decision overrides.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Name, State, WorkerState,
-    internal::policy::{MISSED_MS, lifetime},
+    internal::{policy::lifetime, timing::WAIT_MS_MAX},
 };
 
 use super::{
@@ -42,7 +42,7 @@ impl<'a> Lost<'a> {
         let mut since_ms = BTreeMap::<&Name, u64>::new();
         let samples = remembered(state, |record| {
             let known = since_ms.len();
-            for former in record.former.iter().filter(|it| now_ms < it.left_ms + MISSED_MS) {
+            for former in record.former.iter().filter(|it| now_ms < it.left_ms + WAIT_MS_MAX) {
                 let latest_ms = since_ms.entry(&former.worker).or_default();
                 *latest_ms = former.left_ms.max(*latest_ms);
             }

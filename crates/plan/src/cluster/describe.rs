@@ -9,10 +9,11 @@ use quorate_core::{
         link::Trust,
         owned_by,
         policy::{
-            MEMORY_MS, MOTION_MS_MAX, Motion, PROBATION_CRASHES, PartitionFacts, is_warming_up,
-            of_partition, of_partitions, ownership_options,
+            Motion, PROBATION_CRASHES, PartitionFacts, is_warming_up, of_partition, of_partitions,
+            ownership_options,
         },
         replicas::is_replicated,
+        timing::{MEMORY_MS, WAIT_MS_MAX},
     },
 };
 
@@ -179,7 +180,7 @@ fn awaiting<'a>(
         of_partition(state, id)?.moving_ms.filter(|_| is_warming_up(state, partition))?;
     if let Some(other) = other {
         let text = format!("it moves once {other} of its group is served again");
-        return Some(("group", None, Some(since_ms.saturating_add(MOTION_MS_MAX)), text));
+        return Some(("group", None, Some(since_ms.saturating_add(WAIT_MS_MAX)), text));
     }
     let target = partition.target.as_ref();
     let text = "it moves once a standby is ready to take over".to_owned();

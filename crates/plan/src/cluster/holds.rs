@@ -13,7 +13,9 @@ use quorate_core::{
             is_stopping, of_partition, of_partitions_where, ownership_options,
         },
         replicas::promotable,
-        setting_table, unsettled,
+        setting_table,
+        timing::{RETRY_MS, TICK_MS, backoff_ms},
+        unsettled,
     },
 };
 
@@ -21,9 +23,6 @@ use super::links::AvoidedLinks;
 
 /// From this number of crashes, a partition is kept apart from other suspects.
 pub(super) const SUSPECT_CRASHES: u32 = 2;
-/// The pause before a partition goes back to a worker that has failed with it. Each further failure doubles it.
-const RETRY_MS_MIN: u64 = 1_000;
-const RETRY_MS_MAX: u64 = 8_000;
 
 /// Why a partition stays unowned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,8 +152,7 @@ impl Holds {
     /// Spaces out the grants of partitions that their owners give back.
     fn find_failures(&mut self, state: &State, now_ms: u64) {
         for (id, partition, record) in remembered(state, |it| it.failures.count > 0) {
-            let factor = 2_u64.saturating_pow(record.failures.count - 1);
-            let pause_ms = RETRY_MS_MIN.saturating_mul(factor).min(RETRY_MS_MAX);
+            let pause_ms = backoff_ms(TICK_MS, record.failures.count - 1, RETRY_MS);
             if partition.owner.is_none() {
                 self.hold(&id, Cause::Failed, record.failures.last_ms + pause_ms, now_ms);
             }

@@ -8,7 +8,8 @@ use quorate_core::{
     Name, PartitionId, State, Worker, WorkerState,
     internal::{
         owned_by,
-        policy::{MISSED_MS, expects_worker, lifetime},
+        policy::{expects_worker, lifetime},
+        timing::{QUICK_MS, TICK_MS, WAIT_MS_MAX},
     },
 };
 
@@ -24,10 +25,6 @@ use super::{
 const LARGE_FLEET: usize = 10;
 /// During a mass loss, a survivor owns at most this many times its former share.
 const SHARES_MAX: u64 = 2;
-/// How long a worker that is back from an outage leaves the partitions of the others to them.
-const RETURN_MS: u64 = 3_000;
-/// How long a worker may take from closing its lost session to registering again.
-const REJOIN_MS: u64 = 1_000;
 
 impl Holds {
     pub(super) fn find_mass_losses(&mut self, state: &State, now_ms: u64) {
@@ -50,7 +47,7 @@ impl Holds {
         {
             members.entry(fleet).or_default().1.push(&it.id);
         }
-        let (mut affected, until_ms) = (BTreeSet::new(), |it: &Name| lost[it] + MISSED_MS);
+        let (mut affected, until_ms) = (BTreeSet::new(), |it: &Name| lost[it] + WAIT_MS_MAX);
         for (workers, partitions) in members.into_values() {
             let census = Census::of(state, workers, &lost);
             let is_mass_loss = census.size >= LARGE_FLEET && census.has_lost_most();
@@ -76,12 +73,12 @@ impl Holds {
         let mut is_expected = None;
         for (id, _, record) in unowned {
             if let Some(last) =
-                record.former.last().filter(|it| record.may_wait && now_ms < it.left_ms + REJOIN_MS)
+                record.former.last().filter(|it| record.may_wait && now_ms < it.left_ms + TICK_MS)
                 && state.worker(&last.worker).is_some_and(|it| it.session.is_none())
                 && record.crashed_ms != last.left_ms
                 && *is_expected.get_or_insert_with(|| expects_worker(state))
             {
-                self.hold(id, Cause::Outage, last.left_ms + REJOIN_MS, now_ms);
+                self.hold(id, Cause::Outage, last.left_ms + TICK_MS, now_ms);
             }
         }
     }
@@ -89,7 +86,7 @@ impl Holds {
     /// Keeps workers that have just registered from the partitions of others that are likely to follow.
     pub(super) fn find_outages(&mut self, state: &State, unowned: &[Remembered<'_>], now_ms: u64) {
         self.find_rejoins(state, unowned, now_ms);
-        let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + RETURN_MS;
+        let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + QUICK_MS;
         if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
             return;
         }
@@ -119,7 +116,7 @@ impl Holds {
                 for (id, _) in orphans {
                     // With an older worker the fleet is live, so the partition does not wait.
                     match old.is_empty() {
-                        true => self.hold(id, Cause::Outage, first_ms + RETURN_MS, now_ms),
+                        true => self.hold(id, Cause::Outage, first_ms + QUICK_MS, now_ms),
                         false => drop(self.orphans.insert(id.clone())),
                     }
                 }

@@ -14,10 +14,12 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            MISSED_MS, PROBATION_CRASHES, PartitionFacts, Standing, is_enabled, lifetime,
-            of_partitions_where, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, Standing, is_enabled, lifetime, of_partitions_where,
+            ownership_options,
         },
-        setting_table, unsettled,
+        setting_table,
+        timing::{PATIENCE_MS, WAIT_MS_MAX},
+        unsettled,
     },
     plan::counts_on,
 };
@@ -30,12 +32,6 @@ use super::{
 /// A partition is named once this many owners died alone with it, or this many in any company.
 const NAMED_DEATHS_ALONE: u32 = 2;
 const NAMED_CRASHES: u32 = 8;
-/// The most owners that count in a partition's favor by having lived long with it. It may have become worse since.
-const SLOW_DEATHS_MAX: u32 = 3;
-/// A partition that kills this soon can wipe out a fleet before any worker has restarted.
-const INSTANT_MS: u64 = 2_000;
-/// How long such a partition waits before it is named, while most of its fleet is down.
-const CASCADE_WAIT_MS: u64 = 30_000;
 /// One worker in this many may be on probation, and at least one.
 const FLEET_SHARE: usize = 10;
 
@@ -108,8 +104,8 @@ impl Holds {
         for (id, partition, record) in
             suspects.iter().filter(|_| census.live.len() == 1 && census.has_lost_most())
         {
-            if partition.owner.is_none() && record.evidence.kills_within(INSTANT_MS) {
-                self.hold(id, Cause::CrashLoop, record.crashed_ms + CASCADE_WAIT_MS, now_ms);
+            if partition.owner.is_none() && record.evidence.kills_quickly() {
+                self.hold(id, Cause::CrashLoop, record.crashed_ms + PATIENCE_MS, now_ms);
             }
         }
     }
@@ -146,10 +142,10 @@ impl Holds {
         if self.crash_loops.contains_key(id) && is_proved && record.evidence.kills_quickly() {
             let is_short = bench.census.missing() + bench.named >= bench.places();
             let must_wait = bench.census.missing() > 0 || bench.named >= bench.places_if_named();
-            return (is_short && must_wait).then_some(MISSED_MS);
+            return (is_short && must_wait).then_some(WAIT_MS_MAX);
         }
-        let is_cascade = record.evidence.kills_within(INSTANT_MS) && bench.census.has_lost_most();
-        is_cascade.then_some(CASCADE_WAIT_MS)
+        let is_cascade = record.evidence.kills_quickly() && bench.census.has_lost_most();
+        is_cascade.then_some(PATIENCE_MS)
     }
 
     /// Gives a singled-out suspect an empty worker, if its fleet has one and keeps another for the rest.
@@ -225,11 +221,11 @@ fn is_poison(record: &PartitionFacts) -> bool {
         && (evidence.deaths_alone >= NAMED_DEATHS_ALONE || record.crashes >= NAMED_CRASHES)
 }
 
-/// Chance causes some quick deaths in a long streak, so each slow death cancels one.
+/// Chance causes some quick deaths in a long streak, so they must be the majority.
 fn kills_quickly_alone(record: &PartitionFacts) -> bool {
     let quick = record.evidence.quick_deaths_alone;
     let slow = record.evidence.deaths_alone.saturating_sub(quick);
-    quick >= NAMED_DEATHS_ALONE + slow.min(SLOW_DEATHS_MAX)
+    quick >= NAMED_DEATHS_ALONE && quick > slow
 }
 
 /// Returns the worker that a partition is on or moves to, if that owns nothing else.

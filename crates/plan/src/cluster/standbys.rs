@@ -12,13 +12,11 @@ use quorate_core::{
         policy::{self, is_warming_up},
         replicas::{ReplicaStep, keeps_standbys, standbys_of},
         status,
+        timing::RETRY_MS,
     },
 };
 
 use super::{holds::Holds, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterView};
-
-/// The pause before a worker that has failed with a partition becomes its standby again.
-const RETRY_MS: u64 = 8_000;
 
 /// The next changes of standbys.
 #[derive(Debug, Default)]

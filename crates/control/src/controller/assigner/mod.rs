@@ -9,7 +9,7 @@ mod tests;
 
 use std::time::Duration;
 
-use quorate_core::{Command, Settings, State};
+use quorate_core::{Command, Settings, State, internal::timing::PASS_MS};
 use quorate_plan::Strategies;
 
 use self::ledger::Ledger;
@@ -18,9 +18,6 @@ use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of grants in one command.
 const GRANTS_MAX: usize = 1_000;
-/// Pause between reconcile passes, in milliseconds, so that a burst of partitions is granted
-/// together and spread evenly.
-const REST_MS: u64 = 10;
 
 /// The controller that grants unassigned partitions.
 #[derive(Debug, Default)]
@@ -32,7 +29,7 @@ pub(super) struct Assigner {
 
 impl Controller for Assigner {
     const NAME: ControllerName = ControllerName::Assigner;
-    const PACE: Pace = Pace::OnChange(|_| REST_MS);
+    const PACE: Pace = Pace::OnChange(|_| PASS_MS);
 
     fn held(_: &Settings) -> Option<HoldReason> {
         None

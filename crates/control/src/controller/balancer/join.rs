@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use quorate_core::{
     Command, Key, Settings, State,
-    internal::policy::{Motion, digest},
+    internal::{
+        policy::{Motion, digest},
+        timing::PLAN_MS,
+    },
     plan::{Basis, Move},
     rejection::Reason,
 };
@@ -32,8 +35,6 @@ use crate::{
 const MOVES_MAX: usize = 10_000;
 /// Maximum number of commands in one pass. It bounds the retries while a limit refuses them.
 const COMMANDS_MAX: usize = 8;
-/// The pause between two passes, in milliseconds.
-const REST_MS: u64 = 50;
 /// Maximum number of moves that the reason of a command describes.
 const DESCRIBED_MAX: usize = 4;
 
@@ -52,7 +53,7 @@ pub(in crate::controller) struct JoinBalancer {
 
 impl Controller for JoinBalancer {
     const NAME: ControllerName = ControllerName::Balancer;
-    const PACE: Pace = Pace::OnChange(|_| REST_MS);
+    const PACE: Pace = Pace::OnChange(|_| PLAN_MS);
     const ASSISTS: bool = true;
 
     fn held(settings: &Settings) -> Option<HoldReason> {

@@ -1,7 +1,7 @@
 //! Which workers joined recently, and when each is due for its share. Pure; derived from the history.
 //!
 //! ```text
-//! registers --- expected: one interval ---------> due: OPEN_MS, or until loads are reported ---> ordinary
+//! registers --- expected: one interval ---------> due: PATIENCE_MS, or until loads are reported ---> ordinary
 //!           \-- unstable: a backoff, if it keeps restarting --/
 //! ```
 //!
@@ -11,29 +11,21 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Change, Event, Kind, Name, Partition, PartitionId, PartitionState, Record, RecordValue,
-    Revision, Settings, State, Versioned, Worker, WorkerState, internal::policy::service_labels,
+    Revision, Settings, State, Versioned, Worker, WorkerState,
+    internal::{
+        policy::service_labels,
+        timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RETRY_MS, TICK_MS, WAIT_MS_MAX, backoff_ms},
+    },
 };
 use quorate_plan::internal::Joiners;
 
 use crate::activity::ControllerName;
 
-/// Joins get special treatment only when `balance_interval_ms` is at most this, as it is in new clusters.
-const INTERVAL_MS_MAX: u64 = 1_000;
-/// How long a worker stays due. Covers an election, and the next steps of a rolling restart.
-const OPEN_MS: u64 = 30_000;
-/// Once a worker has been due for this long, a load report ends its due period: balancing by load
-/// needs the cooldown.
-const SETTLE_MS: u64 = 3_000;
-/// How long joins and departures are remembered.
-const MEMORY_MS: u64 = 600_000;
 /// Penalty points for a graceful departure, and for a session that ended.
 const LEAVE_POINTS: u32 = 1;
 const CRASH_POINTS: u32 = 2;
 /// A worker with this many points is unstable. One restart and one crash stay below it.
 const UNSTABLE_POINTS: u32 = 4;
-/// The backoff at that number of points. Each further point doubles it.
-const BACKOFF_MS_MIN: u64 = 8_000;
-const BACKOFF_MS_MAX: u64 = 300_000;
 
 /// Tracks recent worker joins and departures, to decide when each joined worker is due for its
 /// share.
@@ -41,11 +33,11 @@ const BACKOFF_MS_MAX: u64 = 300_000;
 pub(super) struct Joins {
     /// The last revision that was read.
     seen: Revision,
-    /// Active workers that joined within [`MEMORY_MS`].
+    /// Active workers that joined within [`AVOID_MS`].
     joins: BTreeMap<Name, Join>,
-    /// By worker: the time and the points of each departure within [`MEMORY_MS`].
+    /// By worker: the time and the points of each departure within [`AVOID_MS`].
     departures: BTreeMap<Name, Vec<(u64, u32)>>,
-    /// When an operator moved each partition, within [`OPEN_MS`].
+    /// When an operator moved each partition, within [`PATIENCE_MS`].
     pinned: BTreeMap<PartitionId, u64>,
     /// When a load was last reported.
     reported_ms: u64,
@@ -69,13 +61,13 @@ impl Joins {
         let from = self.seen.next().max(state.history().oldest());
         let mut changed = from > self.seen.next();
         // Absolute, because the clock may have been set back.
-        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < MEMORY_MS;
+        let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < AVOID_MS;
         for event in state.history().from(from).filter(|event| is_recent(event.time_ms)) {
             let is_drain = event.changes.iter().any(|change| change.key.kind == Kind::Worker);
             event.changes.iter().for_each(|change| changed |= self.read(event, is_drain, change));
         }
         self.seen = state.revision();
-        self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < OPEN_MS);
+        self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < PATIENCE_MS);
         if changed {
             let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
             self.joins.retain(|name, join| is_recent(join.at_ms) && is_active(name));
@@ -93,11 +85,13 @@ impl Joins {
         joiners.pinned.extend(self.pinned.keys().cloned());
         for (name, join, delay_ms) in self.delays(state) {
             let due_ms = join.at_ms.saturating_add(delay_ms).max(join.switched_ms);
-            let is_open = now_ms.abs_diff(due_ms) < OPEN_MS
-                && !(due_ms.saturating_add(SETTLE_MS)..=now_ms).contains(&self.reported_ms)
+            // The period covers an election and the next steps of a rolling restart. A load report ends it, since
+            // balancing by load needs the cooldown.
+            let is_open = now_ms.abs_diff(due_ms) < PATIENCE_MS
+                && !(due_ms.saturating_add(QUICK_MS)..=now_ms).contains(&self.reported_ms)
                 && join.overruled_ms < due_ms;
             let set = match now_ms.abs_diff(join.at_ms) < delay_ms {
-                true if delay_ms < BACKOFF_MS_MIN => &mut joiners.expected,
+                true if delay_ms < RETRY_MS => &mut joiners.expected,
                 true => &mut joiners.unstable,
                 false if is_open => &mut joiners.due,
                 false => continue,
@@ -126,7 +120,7 @@ impl Joins {
         let delay_ms = |name: &Name, join: &Join| {
             let baseline = baselines.as_ref()?.get(&service_labels(state.worker(name)?))?;
             let doublings = join.points.checked_sub(baseline + UNSTABLE_POINTS)?;
-            Some(BACKOFF_MS_MIN.saturating_mul(2_u64.saturating_pow(doublings)).min(BACKOFF_MS_MAX))
+            Some(backoff_ms(RETRY_MS, doublings, WAIT_MS_MAX))
         };
         let delay_ms = |name, join| delay_ms(name, join).unwrap_or(settings.balance_interval_ms);
         self.joins.iter().map(|(name, join)| (name, join, delay_ms(name, join))).collect()
@@ -190,7 +184,7 @@ impl Joins {
         match (before.is_some_and(is_active), after.is_some_and(is_active)) {
             (false, true) => {
                 let departures = self.departures.get(&name).into_iter().flatten();
-                let recent = departures.filter(|(left_ms, _)| at_ms.abs_diff(*left_ms) < MEMORY_MS);
+                let recent = departures.filter(|(left_ms, _)| at_ms.abs_diff(*left_ms) < AVOID_MS);
                 let points = recent.map(|(_, points)| points).sum();
                 self.joins.insert(name, Join { at_ms, points, switched_ms: 0, overruled_ms: 0 });
             }
@@ -223,9 +217,9 @@ impl Joins {
     }
 }
 
-/// Returns whether joining workers get their share promptly.
+/// Returns whether joining workers get their share promptly, as they do with the interval of new clusters.
 pub(super) fn serves_joins(settings: &Settings) -> bool {
-    settings.balance_interval_ms <= INTERVAL_MS_MAX
+    settings.balance_interval_ms <= TICK_MS
 }
 
 fn value<T: RecordValue>(record: Option<&Versioned<Record>>) -> Option<&T> {

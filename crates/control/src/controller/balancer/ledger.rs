@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Kind, Name, Partition, PartitionId, PartitionState, Revision, State, internal::policy,
+    Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
+    internal::{policy, timing::PATIENCE_MS},
     plan::counts_on,
 };
 use quorate_plan::{
@@ -16,13 +17,9 @@ use quorate_plan::{
 
 use crate::controller::{changes, timeline::Timeline};
 
-/// A release that takes longer no longer counts against the budget.
-const OVERDUE_MS: u64 = 30_000;
 /// A worker is hot from above this share of the fair load, until it is back at the second.
 const HOT_PPM: u64 = 2_000_000;
 const RELIEVED_PPM: u64 = 1_250_000;
-/// The cooldown on a hot worker: long enough for loads to be reported.
-const HOT_COOLDOWN_MS: u64 = 30_000;
 
 /// The balancer's cluster view, plus the partitions that are being released or may be in cooldown.
 #[derive(Debug)]
@@ -106,7 +103,7 @@ impl Ledger {
             let partition = state.partition(id)?;
             let asked_ms = policy::of_partition(state, id).and_then(|it| it.moving_ms);
             let is_overdue = partition.state == PartitionState::Releasing
-                && asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= OVERDUE_MS);
+                && asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= PATIENCE_MS);
             counts_on(partition).filter(|_| !is_overdue).cloned()
         });
         counted.collect()
@@ -120,7 +117,7 @@ impl Ledger {
             **ppm > if self.hot.contains(*name) { RELIEVED_PPM } else { HOT_PPM }
         };
         self.hot = loads.iter().filter(is_hot).map(|(name, _)| name.clone()).collect();
-        let is_old = |at: Revision| now_ms.abs_diff(timeline.time_ms(state, at)) >= HOT_COOLDOWN_MS;
+        let is_old = |at: Revision| now_ms.abs_diff(timeline.time_ms(state, at)) >= PATIENCE_MS;
         let cohorts = self
             .grants
             .iter()

@@ -21,7 +21,9 @@ mod tests;
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{
-    Change, Command, Key, Kind, Revision, Settings, State, internal::policy, plan::Basis,
+    Change, Command, Key, Kind, Revision, Settings, State,
+    internal::{policy, timing::REPORT_MS},
+    plan::Basis,
     rejection::Reason,
 };
 use quorate_plan::{Strategies, internal::Joiners};
@@ -41,9 +43,6 @@ use crate::{
 
 /// Maximum number of moves retried one by one after a limit rejects the whole batch.
 const SINGLE_RETRIES_MAX: usize = 8;
-
-/// How long a new leader waits for the reports on links that an outage has delayed.
-const REPORTS_MS: u64 = 5_000;
 
 /// The controller that periodically rebalances partitions across workers.
 #[derive(Debug, Default)]
@@ -93,7 +92,7 @@ impl Controller for Balancer {
         self.joins.follow(state, now.unix_ms);
         let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
         unstable.append(&mut expected);
-        let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORTS_MS);
+        let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORT_MS);
         let MovePlan { moves, why, basis, held, is_provisional, .. } =
             moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable, is_new)?;
         self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());

@@ -20,7 +20,8 @@ use quorate_core::{
     fixtures::name,
     internal::{
         is_evicted,
-        policy::{MEMORY_MS, NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+        policy::{NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
+        timing::MEMORY_MS,
     },
     plan::Basis,
 };
