@@ -172,6 +172,12 @@ pub(crate) async fn finish(
     if !restarts {
         metrics::compare(release, metrics::WORKER_LIST, worker.metrics()?).await?;
     }
+    // The switch follows the last delivery, and needs a worker that confirms the drain.
+    let deployed = until_ok(|| {
+        ensure!(!is_pending(member)?, "the deployment is still pending");
+        Ok(())
+    });
+    deployed.with_context(|| worker.log())?;
     worker.stop()?;
     Expected::before_repair(1..=LINES).check(member).context("after resuming")?;
     let repeated = &output(member)? - &remaining;
