@@ -48,6 +48,8 @@ pub struct HolderOptions {
     pub reports_loads: bool,
     /// Whether it can be a standby.
     pub keeps_standbys: bool,
+    /// Whether a stop waits for standbys even if none has been placed yet.
+    pub expects_standbys: bool,
     /// Whether it keeps its state through a suspension and an overdue save: it handles `Directive::Suspend` and `Step::GiveUp`.
     pub keeps_state: bool,
     /// How long a load may take.
@@ -69,6 +71,7 @@ impl Default for HolderOptions {
         Self {
             reports_loads: false,
             keeps_standbys: false,
+            expects_standbys: false,
             keeps_state: false,
             load_timeout: None,
             handoff_timeout: Duration::from_secs(10),
@@ -151,7 +154,8 @@ impl Holder {
             facts = when_some(refused) => facts.into_iter().for_each(|it| self.do_without(it)),
             is_drained = when_some(self.announcing.as_mut()) => {
                 self.announcing = None;
-                let has_standbys = matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
+                let has_standbys = self.options.expects_standbys
+                    || matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
                 let wait = self.options.stop_warm_up.map(|it| it + ANNOUNCE_MAX);
                 let wait = wait.or(has_standbys.then_some(STANDBY_WAIT_MAX));
                 self.lifecycle.announced(is_drained, wait, Instant::now());

@@ -173,6 +173,7 @@ impl<'a> Term<'a> {
         let options = HolderOptions {
             reports_loads: owner.state.is_some(),
             keeps_standbys: owner.state.as_ref().is_some_and(|it| it.can_follow()),
+            expects_standbys: owner.options.standbys > 0,
             keeps_state: owner.state.is_some(),
             load_timeout: owner.load_timeout,
             handoff_timeout: owner.handoff_timeout,

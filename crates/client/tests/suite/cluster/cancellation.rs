@@ -127,6 +127,7 @@ async fn an_ownership_loop_registers_gains_and_releases() {
 async fn a_holder_directs_its_host() {
     let cluster = SimCluster::serving(3).await;
     let options = HolderOptions {
+        expects_standbys: false,
         keeps_state: true,
         load_timeout: None,
         reports_loads: true,

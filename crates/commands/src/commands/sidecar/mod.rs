@@ -302,6 +302,7 @@ impl Sidecar<'_> {
                 let options = HolderOptions {
                     reports_loads: reports.unwrap_or(false),
                     keeps_standbys: true,
+                    expects_standbys: args.standbys > Some(0),
                     keeps_state: keeps_state.unwrap_or(false),
                     load_timeout: args.load_timeout,
                     handoff_timeout: args.handoff_timeout,
