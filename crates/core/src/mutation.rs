@@ -126,10 +126,12 @@ pub enum InternalMutation {
     ResumeSkipsRevision,
     ActsAfterRelease,
     ProbeStampedLate,
-    /// A holder acts after its lease has run out. The swarm test plants this and the next.
+    /// A holder acts after its lease has run out. The swarm test plants this and the following ones.
     ActsWhileSuspended,
     /// A suspended holder resumes without an acknowledged keep-alive.
     ResumesUnconfirmed,
+    /// The scheduler admits every operation.
+    BypassesGate,
 }
 
 impl InternalMutation {

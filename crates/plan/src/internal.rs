@@ -3,12 +3,14 @@
 pub use crate::cluster::{
     describe::{DescribedHold, describe_holds},
     fleet_views::FleetViews,
-    holds::{Cause, Held, Holds, MassLoss},
+    gate::{Blocked, Gate},
+    holds::{Cause, Held, Holds, MassLoss, SUSPECT_CRASHES},
     join::{Joiners, share_with},
     links::is_outage,
+    operations::{Operation, Step, may_have_operations, operations},
     place::grant_within,
     restraints::{Restrained, Restraints, rebalance_within, relative_loads},
     risks::{plan_without, risks},
-    standbys::{StandbyPlan, place_standbys},
+    standbys::{Lag, StandbyPlan, place_standbys},
 };
 pub use crate::pools::{PoolDecision, PoolQueue, Wait, describe_waits};

@@ -308,7 +308,7 @@ pub(crate) enum PartitionCommand {
         #[arg(long, value_name = "NAME", value_parser = values::name)]
         network: Option<Name>,
     },
-    /// End the waits of partitions now, and forget their crashes and failures
+    /// End the waits of partitions now, forget their failures, and free their places in the gate
     #[command(after_help = RESUME_PARTITION_EXAMPLES)]
     Resume {
         /// Partitions, such as net/0

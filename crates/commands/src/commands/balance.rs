@@ -12,6 +12,9 @@ use crate::{
     },
 };
 
+const GATE_NOTE: &str = "\nMoves are in progress, and count at their targets here. New ones are cancelled while \
+    the gate is closed: see `quorate partition holds`.\n";
+
 pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
     let client = context.client()?;
     if args.dry_run {
@@ -32,5 +35,11 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
         0 => "No move was started.\n\n".to_owned(),
         changed => format!("Started to move {}.\n\n", text::count(changed.into(), "partition")),
     };
-    context.output.text(&format!("{started}{}", plan_text(&done.plan)))
+    // The balancing has succeeded even if this fails, as it does on an older cluster.
+    let holds = client.list_holds(None).await.map(|it| it.value).unwrap_or_default();
+    let note = match holds.iter().any(|it| ["gate", "handoff"].contains(&it.policy.as_str())) {
+        true => GATE_NOTE,
+        false => "",
+    };
+    context.output.text(&format!("{started}{}{note}", plan_text(&done.plan)))
 }

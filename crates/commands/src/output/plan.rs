@@ -174,10 +174,11 @@ fn workers_text(before: &Standing, after: &Standing) -> Table {
 /// Formats the explanation of a partition's placement as text.
 pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> String {
     let Explanation { partition, worker, leaving, traffic, load_ppm, fair_ppm, others } = explained;
+    let place = if leaving.is_some() && leaving != worker { "is planned for" } else { "is on" };
     let mut out = match worker {
         None => format!("Partition {partition} has no owner.\n"),
         Some(worker) => format!(
-            "Partition {partition} is on worker {worker}. Cross-worker traffic: {}. Load of the \
+            "Partition {partition} {place} worker {worker}. Cross-worker traffic: {}. Load of the \
              worker: {}; fair share: {}.\n",
             byte_rate(*traffic),
             percent(*load_ppm),
@@ -185,7 +186,7 @@ pub(crate) fn explanation_text(explained: &Explanation, holds: &[HoldRow]) -> St
         ),
     };
     if let Some(leaving) = leaving {
-        writeln!(out, "It is moving: worker {leaving} still owns it and was asked to release it.")
+        writeln!(out, "It is moving: worker {leaving} still owns it.")
             .expect("a String takes everything");
     }
     if !others.is_empty() {

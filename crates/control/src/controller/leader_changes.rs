@@ -10,12 +10,8 @@ use quorate_core::{
 use quorate_plan::Strategies;
 
 use super::{
-    assigner::Assigner,
-    balancer::{Balancer, JoinBalancer},
-    partitioner::Partitioner,
-    runner::Controller,
-    runner::Now,
-    scaler::Scaler,
+    balancer::Balancer, partitioner::Partitioner, runner::Controller, runner::Now, scaler::Scaler,
+    scheduler::Scheduler,
 };
 
 const LEADERS: u64 = 100;
@@ -62,6 +58,9 @@ fn decides_nothing<C: Controller + Debug>(state: &State) {
         for look in 0..LOOKS {
             let elapsed_ms = look * LOOK_MS;
             let now = Now { elapsed_ms, unix_ms: leader * LOOKS * LOOK_MS + elapsed_ms };
+            if look % 2 == 0 {
+                controller.tick();
+            }
             let acts = match controller.follow(state, now) {
                 true => controller.plan(state, &Strategies::builtin(), now).unwrap_or_default(),
                 false => Vec::new(),
@@ -76,9 +75,8 @@ fn decides_nothing<C: Controller + Debug>(state: &State) {
 fn a_hundred_leaders_move_nothing() {
     let state = even();
     assert_eq!(state.check(), Ok(()));
-    decides_nothing::<Assigner>(&state);
+    decides_nothing::<Scheduler>(&state);
     decides_nothing::<Balancer>(&state);
-    decides_nothing::<JoinBalancer>(&state);
     decides_nothing::<Scaler>(&state);
     decides_nothing::<Partitioner>(&state);
 }

@@ -11,13 +11,11 @@
 //!
 //! To add one: implement the trait, name it in `ControllerName`, and start it in `start`.
 
-mod assigner;
 pub mod balancer;
 mod changes;
 mod connection_manager;
 #[cfg(test)]
 mod day;
-mod deadlines;
 mod deployer;
 mod distributor;
 #[cfg(test)]
@@ -27,9 +25,9 @@ mod janitor;
 #[cfg(test)]
 mod leader_changes;
 mod partitioner;
-mod replicator;
 mod runner;
 pub mod scaler;
+mod scheduler;
 mod timeline;
 
 use std::sync::Arc;
@@ -48,11 +46,8 @@ pub(crate) fn start(
     stop: &CancellationToken,
 ) {
     let with = (here, clock, stop);
-    keep::<assigner::Assigner>(tasks, with);
-    keep::<deadlines::Deadlines>(tasks, with);
-    keep::<replicator::Replicator>(tasks, with);
+    keep::<scheduler::Scheduler>(tasks, with);
     keep::<balancer::Balancer>(tasks, with);
-    keep::<balancer::JoinBalancer>(tasks, with);
     keep::<connection_manager::ConnectionManager>(tasks, with);
     keep::<distributor::Distributor>(tasks, with);
     keep::<scaler::Scaler>(tasks, with);

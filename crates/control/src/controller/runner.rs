@@ -17,7 +17,8 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use quorate_core::{
-    Command, Event, Origin, Reply, Request, Revision, Settings, State, Term, rejection::Reason,
+    Command, Event, Origin, Reply, Request, Revision, Settings, State, Term,
+    internal::policy::PolicyCommand, rejection::Reason,
 };
 use quorate_plan::Strategies;
 use quorate_replica::{clock::Clock, log, periodic::Periodic};
@@ -44,6 +45,8 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     const PLANS_MAX: usize = 1;
     /// Whether it assists another controller of the same name. Only that one reports passes and holds.
     const ASSISTS: bool = false;
+    /// If set, a periodic controller also has passes on changes, with this pause before each.
+    const FOLLOWS_AFTER: Option<Duration> = None;
 
     /// Returns the controller's name for the history and logs.
     fn label() -> &'static str {
@@ -63,6 +66,14 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     fn rest(_state: &State, rest: Duration, _planned: Duration) -> Duration {
         rest
     }
+
+    /// Returns whether the next pass waits if this command fails or changes nothing.
+    fn backs_off(_command: &Command) -> bool {
+        true
+    }
+
+    /// Says that the next pass is a periodic one.
+    fn tick(&mut self) {}
 
     /// Catches up with changes to the state, even while paused. Must be cheap. Returns false if
     /// there is nothing to plan.
@@ -169,6 +180,7 @@ pub(super) async fn run<C: Controller>(
         term: None,
         controller: None,
         planned: Duration::ZERO,
+        is_periodic: false,
     };
     match C::PACE {
         Pace::Every(interval_ms) => {
@@ -190,17 +202,40 @@ struct Runner<C> {
     controller: Option<C>,
     /// How long the last pass took to plan.
     planned: Duration,
+    /// Whether the timer has started the present pass.
+    is_periodic: bool,
 }
 
 impl<C: Controller> Runner<C> {
     async fn reconcile_every(mut self, interval_ms: fn(&Settings) -> u64) {
         let mut periodic = Periodic::new(interval_ms);
+        let mut applied = self.coordinator.applied();
+        let mut next = Next::Wait(None);
         loop {
-            periodic.next(self.coordinator.store()).await;
+            let rest = C::FOLLOWS_AFTER.filter(|_| self.term.is_some());
+            let changed = async {
+                let rest = if next == Next::Retry { rest?.max(BACKOFF) } else { rest? };
+                sleep(rest).await;
+                let Next::Wait(due) = next else { return Some(()) };
+                let left = due.unwrap_or(Duration::MAX).saturating_sub(rest);
+                timeout(left, applied.changed()).await.map_or(Some(()), Result::ok)
+            };
+            self.is_periodic = tokio::select! {
+                biased;
+                () = periodic.next(self.coordinator.store()) => true,
+                Some(()) = changed => false,
+            };
+            applied.mark_unchanged();
             for _ in 0..C::PLANS_MAX {
-                if self.reconcile().await != Next::Replan {
+                next = self.reconcile().await;
+                if next != Next::Replan {
                     break;
                 }
+            }
+            // A short interval or a slow plan must not starve the other passes.
+            if C::FOLLOWS_AFTER.is_some() && self.term.is_some() && self.is_periodic {
+                self.is_periodic = false;
+                next = self.reconcile().await;
             }
         }
     }
@@ -248,10 +283,13 @@ impl<C: Controller> Runner<C> {
             self.controller = Some(controller);
             return Next::Wait(None);
         }
+        let begins = is_new && self.is_periodic;
+        if self.is_periodic {
+            controller.tick();
+        }
         let began = Instant::now();
         let has_work = controller.follow(&view.state, now);
         let followed = began.elapsed();
-        let begins = is_new && matches!(C::PACE, Pace::Every(_));
         let held = begins.then_some(HoldReason::NotLeading);
         let held = held.or_else(|| C::held(view.state.settings()));
         if held.is_some() || !has_work {
@@ -295,6 +333,7 @@ impl<C: Controller> Runner<C> {
                 Outcome::Refused(Reason::StalePlan) => next = Next::Replan,
                 // No backoff: a smaller batch may be accepted, and is planned next.
                 Outcome::Refused(_) if items(&request.command) > 1 => {}
+                _ if !C::backs_off(&request.command) => {}
                 Outcome::Done(0) | Outcome::Refused(_) | Outcome::Unknown => next = Next::Retry,
                 Outcome::Done(_) => {}
             }
@@ -358,11 +397,11 @@ impl<C: Controller> Runner<C> {
     }
 
     fn record_pass(&self, held: Option<HoldReason>, waiting: usize) {
-        if C::ASSISTS {
+        if C::ASSISTS || C::FOLLOWS_AFTER.is_some() && !self.is_periodic {
             return;
         }
         // Change-driven controllers count no passes while another member leads.
-        let is_look = self.term.is_some() || matches!(C::PACE, Pace::Every(_));
+        let is_look = self.term.is_some() || self.is_periodic;
         self.coordinator.activity().note(C::NAME, |counts| {
             counts.looks += u64::from(is_look);
             (counts.held, counts.waiting) = (held, waiting);
@@ -417,6 +456,10 @@ pub(super) fn items(command: &Command) -> usize {
         Command::EndAllocations { ends } => ends.len(),
         Command::RequireAllocations { partitions } => partitions.len(),
         Command::ManageConnections { steps } => steps.len(),
+        Command::Policy(PolicyCommand::Replicate(steps)) => steps.len(),
+        Command::Policy(
+            PolicyCommand::Advance(ids) | PolicyCommand::Admit(ids) | PolicyCommand::Cancel(ids),
+        ) => ids.len(),
         _ => 1,
     }
 }

@@ -215,9 +215,11 @@ impl PolicyCommand {
             Self::Stop { worker, session, warms_up: _ } => {
                 (vec![Need::of(Right::Write, Key::worker(worker))], vec![*session])
             }
-            Self::Advance(_) | Self::Enforce(_) | Self::Replicate(_) => {
-                (vec![Need::of_area(Right::Admin, Area::Members)], vec![])
-            }
+            Self::Advance(_)
+            | Self::Enforce(_)
+            | Self::Replicate(_)
+            | Self::Admit(_)
+            | Self::Cancel(_) => (vec![Need::of_area(Right::Admin, Area::Members)], vec![]),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the end of a session says about the partitions that it owned.
+//! What the end of a session says about the partitions that it owned or followed.
 //!
 //! A dying worker takes all its partitions with it, so each counts a crash. The one that kills its owners is in every
 //! such crash, and so comes to have the most.
@@ -7,9 +7,10 @@ use super::{draft::Draft, policy::Ending};
 use crate::{
     id::SessionId,
     key::{Key, PartitionId},
-    level::WITH_REPORTS,
+    level::{WITH_GATE, WITH_REPORTS},
     policy::{PROBATION_CRASHES, Standing, WorkerName},
     record::{PartitionState, Worker, WorkerState},
+    replicas::{Replicas, standbys_of},
 };
 
 /// Records the end of a session's workers, and counts a crash for its partitions. Call it before they are released.
@@ -27,6 +28,16 @@ pub(super) fn session_ended(draft: &mut Draft<'_>, session: SessionId, ending: E
     if !ending.is_crash() {
         return;
     }
+    for name in keys.iter().filter_map(Key::id::<Worker>) {
+        for id in state.expected_at(&name).filter_map(Key::id::<Replicas>) {
+            if let Some(standby) = standbys_of(state, &id).iter().find(|it| it.worker == name) {
+                draft.remember_since(WITH_GATE, &id, |it| {
+                    it.standby_crashes.add(standby.is_ready, unnoticed_ms, now_ms);
+                });
+            }
+        }
+    }
+
     let counts = |id: &PartitionId| {
         let partition = state.partition(id).filter(|it| it.state != PartitionState::Deleted);
         let worker = partition.and_then(|it| state.worker(&it.owner.as_ref()?.worker));

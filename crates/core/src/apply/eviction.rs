@@ -45,6 +45,7 @@ pub(super) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply,
         draft.put(&Key::session(id), Record::Session(session.clone()));
         for name in draft.bound_to(id).iter().filter_map(Key::id::<Worker>) {
             worker::begin_drain(draft, &name, Patience::None);
+            worker::skip_gate(draft, &name);
         }
     }
     Ok(Reply::Evict { id, ttl_ms: session.ttl_ms })

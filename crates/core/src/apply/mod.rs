@@ -23,6 +23,7 @@ pub(crate) mod etcd;
 pub(crate) mod eviction;
 mod exactly_once;
 mod expiry;
+mod handoff;
 mod lease;
 mod link;
 mod member;

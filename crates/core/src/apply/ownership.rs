@@ -9,7 +9,7 @@
 //! assigned, releasing -- removed from its network --> deleted -- released, session ends --> record removed
 //! ```
 //!
-//! During a warm-up, a partition stays assigned and already has its target.
+//! While a move waits for a warm-up or the gate, its partition stays assigned and already has its target.
 //!
 //! Invariants: only an unowned partition is granted, and only to a worker that is active or has its last ready copy, has the
 //! required labels, owns no other partition of the same anti-affinity groups, has capacity for all
@@ -28,6 +28,7 @@ use super::{
     anti_affinity::GroupMembers,
     draft::Draft,
     eviction::is_evicted,
+    handoff,
     policy::{self, Ending},
     replicas, status,
     worker::{unknown, worker},
@@ -43,7 +44,7 @@ use crate::{
     mutation::{Mutation, planted},
     name::Name,
     plan::{Basis, counts_on},
-    policy::{PROBATION_CRASHES, of_partition as policy_of},
+    policy::{PROBATION_CRASHES, has_gate, is_served, needs_gate, of_partition as policy_of},
     record::{Owner, Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{of_partition as replicas_of, promotable, standbys_of},
@@ -98,6 +99,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         let now_ms = draft.state().time_ms();
         draft.remember(id, |it| it.granted(&owner.worker, now_ms));
         status::granted(draft, id, owner);
+        handoff::end_if_served(draft, id);
         if draft.state().worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining) {
             policy::begin_warm_up(draft, id, &granted_to, None);
         }
@@ -180,7 +182,7 @@ pub(super) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result
 }
 
 /// Moves partitions: asks their owners to release them, or first their targets to warm up. Moves without a basis are
-/// an operator's, and override what the policies remember.
+/// an operator's, and override what the policies remember. The others wait for the gate.
 pub(super) fn move_partitions(
     draft: &mut Draft<'_>,
     moves: &[(PartitionId, Option<Name>)],
@@ -209,6 +211,7 @@ pub(super) fn move_partitions(
         let before = changed;
         let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
         let stays = target.is_some() && *target == owner;
+        let is_gated = *basis != Basis::default() && !stays && is_gated(draft, id, target.as_ref());
         changed += match (partition.state, owner) {
             (PartitionState::Deleted, _) => {
                 let message = format!("partition {id} was deleted");
@@ -216,10 +219,12 @@ pub(super) fn move_partitions(
             }
             (_, Some(_)) if stays => u32::from(cancel_move(draft, &key, &partition)),
             (_, Some(_))
-                if target
-                    .as_ref()
-                    .is_some_and(|to| policy::needs_warm_up(draft, id, &partition, to)) =>
+                if is_gated && is_served(draft.state(), id)
+                    || target
+                        .as_ref()
+                        .is_some_and(|to| policy::needs_warm_up(draft, id, &partition, to)) =>
             {
+                draft.remember(id, |it| it.is_gated = is_gated);
                 u32::from(policy::begin_warm_up(draft, id, &partition, target.as_ref()))
             }
             (_, Some(_)) if *basis != Basis::default() && !policy::admit(draft, id, &partition) => {
@@ -244,6 +249,16 @@ pub(super) fn move_partitions(
     Ok(Reply::Changed { changed })
 }
 
+/// Returns whether a planned move must pass the gate. For a worker that drains or stops, that was decided when it began to.
+fn is_gated(draft: &Draft<'_>, id: &PartitionId, target: Option<&Name>) -> bool {
+    let state = draft.state();
+    let owner = state.partition(id).and_then(|it| state.worker(&it.owner.as_ref()?.worker));
+    match owner.is_some_and(|it| it.state == WorkerState::Active) {
+        true => target.is_some() && needs_gate(state, id, target),
+        false => draft.policy(id).is_gated,
+    }
+}
+
 /// Returns where a partition goes that is moved without a target: to a standby, if its network has them.
 fn standby_target(
     draft: &mut Draft<'_>,
@@ -253,7 +268,9 @@ fn standby_target(
     if !replicas::waits_for_standby(draft, id, partition) {
         return Ok(None);
     }
-    let best = standbys_of(draft.state(), id).iter().min_by_key(|it| (it.is_leaving, !it.is_ready));
+    let best = standbys_of(draft.state(), id)
+        .iter()
+        .min_by_key(|it| (has_gate(draft.state()) && !it.is_ready, it.is_leaving, !it.is_ready));
     let message = || format!("partition {id} has no standby to move to: name a worker");
     best.map(|it| Some(it.worker.clone()))
         .ok_or_else(|| Rejection::new(Reason::PreconditionFailed, message()))
@@ -348,9 +365,10 @@ pub(super) fn takes_partition(
             let component = || lacked_component(draft, id, &worker, partition);
             let lack = label.map(|(label, value)| format!("is not {label}={value}"));
             let lack = lack.or_else(|| Some(format!("has no component {}", component()?)));
-            let is_served = serves(draft.state(), &worker, &id.network);
-            let lack = lack
-                .or_else(|| (!is_served).then(|| format!("does not serve network {}", id.network)));
+            let is_its_network = serves(draft.state(), &worker, &id.network);
+            let lack = lack.or_else(|| {
+                (!is_its_network).then(|| format!("does not serve network {}", id.network))
+            });
             let denied = || why_not_run(draft, worker.session?, id);
             let lack = lack.or_else(|| Some(format!("may not run it: {}", denied()?)));
             let Some(lack) = lack else { return Ok(()) };
@@ -428,6 +446,10 @@ pub(super) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partitio
     let changes = kept != *partition;
     if changes {
         put(draft, key, kept);
+        if let Some(id) = key.as_partition().filter(|_| partition.state != PartitionState::Assigned)
+        {
+            handoff::fail(draft, &id);
+        }
     }
     changes
 }

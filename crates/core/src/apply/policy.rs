@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::{
     draft::Draft,
     eviction::{self, Eviction},
+    handoff,
     ownership::{self, cancel_move, lacks, partition, request_release},
     replicas, resize, session, status,
     worker::{self, worker},
@@ -20,8 +21,8 @@ use crate::{
     name::Name,
     plan::{Basis, counts_on},
     policy::{
-        Cordon, Motion, PolicyCommand, PolicyStep, cordons, due, is_cordoned, is_stopping,
-        is_warming_up, of_partition, of_partitions, warms_up,
+        Cordon, Motion, PolicyCommand, PolicyStep, Purpose, cordons, due, is_cordoned, is_served,
+        is_stopping, is_warming_up, needs_gate, of_partition, of_partitions, warms_up,
     },
     record::{Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
@@ -56,12 +57,17 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
             for_each(draft, ids, |draft, id, _| draft.remember(id, |record| record.pinned = None))
         }
         PolicyCommand::Resume(ids) => for_each(draft, ids, |draft, id, partition| {
-            let forgot = draft.remember(id, |it| it.overrule());
+            let forgot = draft.remember(id, |it| {
+                it.overrule();
+                it.handoff = None;
+            });
             status::forget_error(draft, id);
             end_warm_up(draft, id, partition) || forgot
         }),
         PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
         PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
+        PolicyCommand::Admit(ids) => Ok(count(ids.iter().map(|id| pass_gate(draft, id)))),
+        PolicyCommand::Cancel(ids) => Ok(count(ids.iter().map(|id| cancel(draft, id)))),
         PolicyCommand::Declare(session, abilities) => status::declare(draft, *session, abilities),
         PolicyCommand::Replicate(steps) => {
             Ok(count(steps.iter().map(|(id, it)| replicas::step(draft, id, it))))
@@ -232,6 +238,9 @@ pub(super) fn ownership_ended(
             record.forget_crashes();
         }
         record.moving_ms = None;
+        if let Some(handoff) = record.handoff.as_mut().filter(|it| it.ended_ms.is_none()) {
+            handoff.has_failed |= ending.is_crash();
+        }
         if drains || ending != Ending::Released {
             record.add_former(&owner.worker, now_ms);
             record.may_wait = stays || !drains && !is_moving;
@@ -305,10 +314,11 @@ fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -
     owner.is_some_and(|owner| request_release(draft, &key, &owner.worker, target))
 }
 
-/// Ends the wait for a target. The release may still wait for a standby, or for the partition's group.
+/// Ends the wait for a target. The release may still wait for a standby, the partition's group or the gate.
 pub(super) fn warmed_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
-    let waits =
-        replicas::waits_for_standby(draft, id, partition) || is_postponed(draft, id, partition);
+    let waits = replicas::waits_for_standby(draft, id, partition)
+        || is_postponed(draft, id, partition)
+        || draft.policy(id).is_gated;
     match !waits && admit(draft, id, partition) {
         true => end_warm_up(draft, id, partition),
         false => draft.remember(id, |it| it.is_warm = true),
@@ -329,13 +339,41 @@ fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
     due(state, found, || draft.options(&id.network), state.time_ms())
 }
 
+/// Requests a release that is due.
+fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
+    let Some(partition) = draft.state().partition(id) else { return false };
+    let is_requested = step(draft, id) == Some(PolicyStep::Release)
+        && admit(draft, id, partition)
+        && end_warm_up(draft, id, partition);
+    if is_requested && draft.policy(id).is_gated {
+        let purpose = if is_drained(draft, partition) { Purpose::Drain } else { Purpose::Move };
+        handoff::begin(draft, id, purpose);
+    }
+    is_requested
+}
+
+fn cancel(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
+    let Some(partition) = draft.state().partition(id) else { return false };
+    partition.state == PartitionState::Assigned
+        && draft.policy(id).is_gated
+        && !is_drained(draft, partition)
+        && cancel_move(draft, &Key::partition(id), partition)
+}
+
+fn is_drained(draft: &Draft<'_>, partition: &Partition) -> bool {
+    let owner = partition.owner.as_ref().and_then(|it| draft.state().worker(&it.worker));
+    owner.is_some_and(|it| it.state == WorkerState::Draining)
+}
+
 fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     let state = draft.state();
     let Some(partition) = state.partition(id) else { return false };
     match step(draft, id) {
         Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
         Some(PolicyStep::Release) => {
-            admit(draft, id, partition) && end_warm_up(draft, id, partition)
+            !draft.policy(id).is_gated
+                && admit(draft, id, partition)
+                && end_warm_up(draft, id, partition)
         }
         Some(PolicyStep::Forget) => {
             let forgot = draft.remember(id, |record| {
@@ -354,7 +392,8 @@ pub(super) enum Patience {
     None,
     Standbys,
     /// Also warm-ups, and the other members of their groups.
-    All,
+    WarmUps,
+    Gate,
 }
 
 /// For one drain: whether another worker could take the partitions of each network, and whether one could warm up.
@@ -386,12 +425,15 @@ impl Successors {
                     && serves(state, worker, &id.network)
             };
             let known = self.0.entry((id.network.clone(), must_warm_up));
-            patience == Patience::All && *known.or_insert_with(|| state.all().any(could_follow))
+            patience >= Patience::WarmUps && *known.or_insert_with(|| state.all().any(could_follow))
         };
-        let is_deferred = replicas::waits_for_standby(draft, &id, &partition)
+        let is_gated = patience == Patience::Gate && needs_gate(state, &id, None) && exists(false);
+        let is_deferred = is_gated && is_served(state, &id)
+            || replicas::waits_for_standby(draft, &id, &partition)
             || draft.options(&id.network).warm_up_ms.is_some() && exists(true)
             || !admit(draft, &id, &partition) && exists(false);
         if is_deferred {
+            draft.remember(&id, |it| it.is_gated = is_gated);
             begin_warm_up(draft, &id, &partition, partition.target.as_ref());
         }
         is_deferred

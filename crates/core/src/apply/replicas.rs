@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     draft::Draft,
+    handoff,
     ownership::{self, cancel_move, partition, request_release},
     resize, status,
     worker::worker,
@@ -14,10 +15,10 @@ use crate::{
     kind::RecordValue as _,
     level::WITH_REPLICAS,
     name::Name,
-    policy::is_warming_up,
+    policy::{Purpose, has_gate, is_served, is_warming_up},
     record::{Partition, PartitionState, Record, Worker},
     replicas::{ReplicaStep, Replicas, Standby, is_replicated, keeps_standbys, standby},
-    status::{OwnerState, Report, of_partition as status_of},
+    status::Report,
 };
 
 pub(super) fn get(draft: &Draft<'_>, id: &PartitionId) -> Replicas {
@@ -65,19 +66,21 @@ pub(super) fn step(draft: &mut Draft<'_>, id: &PartitionId, step: &ReplicaStep) 
             record.standbys.iter_mut().for_each(|it| it.is_leaving |= it.worker == *name)
         }
         ReplicaStep::Drop(name) if found.target.as_ref() != Some(name) => {
-            let is_served = found.state == PartitionState::Assigned
-                && !is_warming_up(state, &found)
-                && status_of(state, id).is_none_or(|it| it.state == OwnerState::Serving);
-            record.standbys.retain(|it| it.worker != *name || (it.is_ready && !is_served));
+            let is_at_rest = is_served(state, id) && !is_warming_up(state, &found);
+            record.standbys.retain(|it| it.worker != *name || (it.is_ready && !is_at_rest));
         }
         ReplicaStep::Clear if !is_wanted => (record.standbys, record.error) = Default::default(),
         ReplicaStep::Split
             if record.splits_into.is_some() && !draft.policy(id).failures.is_unsaved =>
         {
-            return found
-                .owner
-                .as_ref()
-                .is_some_and(|it| request_release(draft, &key, &it.worker, None));
+            match &found.owner {
+                None if has_gate(state) => resize::split(draft, id, &mut record),
+                Some(owner) if !has_gate(state) || is_served(state, id) => {
+                    handoff::begin(draft, id, Purpose::Split);
+                    return request_release(draft, &key, &owner.worker, None);
+                }
+                _ => return false,
+            }
         }
         _ => {}
     }
@@ -86,7 +89,7 @@ pub(super) fn step(draft: &mut Draft<'_>, id: &PartitionId, step: &ReplicaStep) 
 
 /// Makes a worker a standby, if it could also own the partition.
 fn add(
-    draft: &Draft<'_>,
+    draft: &mut Draft<'_>,
     (id, partition): (&PartitionId, &Partition),
     record: &mut Replicas,
     name: &Name,
@@ -99,6 +102,10 @@ fn add(
         && ownership::takes_partition(draft, name, id, partition).is_ok()
     {
         record.standbys.push(standby(name.clone(), session, found.address.clone(), draft.epoch()));
+        let now_ms = draft.state().time_ms();
+        draft.remember(id, |it| {
+            it.standby_crashes.added_ms = (it.standby_crashes.count > 0).then_some(now_ms);
+        });
     }
 }
 
@@ -128,7 +135,10 @@ pub(super) fn report(
             let (key, now_ms, failed) =
                 (Key::partition(id), draft.state().time_ms(), record.standbys.remove(at).worker);
             record.error = format!("worker {failed}: {}", report.error());
-            status::blame(draft, id, session, report.error());
+            // Standbys are retried every few seconds, and would soon outweigh all loads of a healthy owner.
+            if !has_gate(draft.state()) || record.target.as_ref() == Some(&failed) {
+                status::blame(draft, id, session, report.error());
+            }
             draft.remember(id, |it| it.failures.add(session, now_ms));
             let found = partition(draft, &key)?;
             if found.state == PartitionState::Assigned && found.target == Some(failed) {
@@ -204,7 +214,9 @@ fn settled(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> Re
             add(draft, (id, partition), &mut record, target);
         }
     }
-    if owner.is_none() {
+    let is_splitting =
+        || draft.policy(id).handoff_in_progress().is_some_and(|it| it.purpose == Purpose::Split);
+    if owner.is_none() && (!has_gate(draft.state()) || is_splitting()) {
         resize::split(draft, id, &mut record);
     }
     let address =

@@ -1,11 +1,12 @@
 //! Multiplies the count of a shard set.
 //!
 //! ```text
-//! resize: the children exist, and wait --> their parent's ownership ends --> parent and children can be granted
+//! resize: the children exist, and wait --> their parent is released for its split --> parent and children can be granted
 //! ```
 //!
 //! Invariant: a shard's keys change only while it has no owner, in the revision that frees its children. So every key is
-//! in exactly one shard that can be owned. Any end of an ownership splits, so a crash leaves nothing to undo.
+//! in exactly one shard that can be owned. Once its split has begun, any end of the ownership completes it, so a crash leaves
+//! nothing to undo. Below feature level 11, any end of an ownership splits.
 
 use super::{draft::Draft, network, replicas};
 use crate::{
@@ -13,7 +14,7 @@ use crate::{
     key::{Key, PartitionId},
     level::WITH_KEPT_LINEAGE,
     name::Name,
-    policy::DeletedSet,
+    policy::{DeletedSet, Purpose},
     record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{
@@ -57,6 +58,12 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         let mut record = Replicas { shard_counts: counts.clone(), ..replicas::get(draft, &id) };
         if index < before {
             record.splits_into = Some(count);
+            // A split of the last resize says nothing about this one.
+            draft.remember(&id, |it| {
+                if let Some(split) = it.handoff.as_mut().filter(|it| it.purpose == Purpose::Split) {
+                    split.purpose = Purpose::Move;
+                }
+            });
         } else {
             record.shard_counts.push(count);
             record.parent = Some(index % before);
@@ -116,8 +123,11 @@ pub(super) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replic
     record.standbys.clear();
     for index in (id.index + before..count).step_by(before as usize) {
         let child = PartitionId { index, ..id.clone() };
-        let pinned = draft.policy(id).pinned;
-        draft.remember(&child, |it| it.pinned = it.pinned.take().or(pinned));
+        let parent = draft.policy(id);
+        draft.remember(&child, |it| {
+            it.handoff = parent.handoff_in_progress().cloned();
+            it.pinned = it.pinned.take().or(parent.pinned);
+        });
         replicas::put(draft, &child, Replicas { parent: None, ..replicas::get(draft, &child) });
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::{
     draft::Draft,
     eviction::is_evicted,
+    handoff,
     ownership::{self, cancel_move, partition},
     policy::{self, Ending},
     replicas, session,
@@ -103,6 +104,7 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     let (state, worker) = (OwnerState::Serving, Some(owner.worker.clone()));
     put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
     forget_error(draft, id);
+    handoff::end_if_served(draft, id);
     true
 }
 
@@ -118,6 +120,7 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
     });
     let failures = draft.policy(id).failures.count;
     ownership::relinquish(draft, &key, Ending::Released);
+    handoff::fail(draft, id);
     let (state, worker) = (OwnerState::Failed, Some(owner.worker.clone()));
     put(draft, id, PartitionStatus { state, worker, error: error.to_owned(), failures });
     true
@@ -164,6 +167,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     }
     let waiting = Partition { state: PartitionState::Assigned, ..partition.clone() };
     ownership::put(draft, &Key::partition(id), waiting);
+    handoff::fail(draft, id);
     draft.remember(id, |it| it.moving_ms = Some(state.time_ms()));
     true
 }
@@ -227,7 +231,7 @@ fn is_active(draft: &Draft<'_>, worker: &Name) -> bool {
     draft.state().worker(worker).is_some_and(|it| it.state == WorkerState::Active)
 }
 
-fn status(draft: &Draft<'_>, id: &PartitionId) -> Option<PartitionStatus> {
+pub(super) fn status(draft: &Draft<'_>, id: &PartitionId) -> Option<PartitionStatus> {
     PartitionStatus::of(&draft.get(&Key::of::<PartitionStatus>(id))?.value).cloned()
 }
 

@@ -25,6 +25,7 @@ use crate::{
     rejection::{Reason, Rejection},
     reply::Reply,
     throughput::Throughput,
+    unsettled::owned_by,
 };
 
 /// Registers a worker, or updates its address, capacity and labels. Idempotent.
@@ -86,10 +87,12 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
         return Err(Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")));
     }
     if drain {
-        return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::All) });
+        return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
     }
     draft.forget(&Cordon(name));
-    set_state(draft, name, WorkerState::Active);
+    if set_state(draft, name, WorkerState::Active) {
+        cancel_drain(draft, name);
+    }
     Ok(Reply::Changed { changed: 0 })
 }
 
@@ -101,11 +104,31 @@ pub(super) fn stop(
 ) -> Result<Reply, Rejection> {
     let found = worker(draft, name).filter(|it| it.session == Some(session));
     if found.ok_or_else(|| expired(session))?.state == WorkerState::Draining {
+        skip_gate(draft, name);
         return Ok(Reply::Changed { changed: 0 });
     }
     draft.remember(&session, |record| record.is_stopping = true);
-    begin_drain(draft, name, if warms_up { Patience::All } else { Patience::Standbys });
+    begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
     Ok(Reply::Changed { changed: 1 })
+}
+
+/// Keeps the partitions that still wait for the gate, or for a save that keeps failing.
+fn cancel_drain(draft: &mut Draft<'_>, name: &Name) {
+    for (key, _, partition) in owned_by(draft.state(), name) {
+        let facts = key.as_partition().map(|id| draft.policy(&id)).unwrap_or_default();
+        if facts.is_gated
+            && (partition.state == PartitionState::Assigned || facts.failures.is_unsaved)
+        {
+            ownership::cancel_move(draft, key, partition);
+        }
+    }
+}
+
+/// Lets the partitions of a worker that cannot stay leave without waiting for the gate.
+pub(super) fn skip_gate(draft: &mut Draft<'_>, name: &Name) {
+    for id in owned_by(draft.state(), name).filter_map(|(key, ..)| key.as_partition()) {
+        draft.remember(&id, |it| it.is_gated = false);
+    }
 }
 
 /// Drains a live worker, unless it drains already. Counts the partitions that are to move.

@@ -86,9 +86,12 @@ impl State {
         session::check(self, &mut report);
         allocation::check(self, &mut report);
         replicas::check(self, &mut report);
-        for (id, _) in crate::policy::of_partitions(self) {
+        for (id, facts) in crate::policy::of_partitions(self) {
             let is_live = self.partition(&id).is_some_and(|it| it.state != PartitionState::Deleted);
             report.require(is_live, &id, format_args!("a policy record has its partition"));
+            let holds =
+                facts.handoff_in_progress().is_none() || !crate::policy::is_served(self, &id);
+            report.require(holds, &id, format_args!("its handoff ends when it is served"));
         }
         for (id, status) in self.all::<PartitionStatus>() {
             let partition = self.partition(&id).filter(|it| it.state != PartitionState::Deleted);

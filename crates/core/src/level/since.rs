@@ -4,7 +4,7 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
-    WITH_EVICTIONS, WITH_EXPIRY, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS,
+    WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS,
     WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
@@ -107,6 +107,7 @@ impl PolicyCommand {
             | Self::Advance(_)
             | Self::Enforce(_) => WITH_POLICIES,
             Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
+            Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
             Self::Declare(..) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
                 WITH_REPORTS
             }

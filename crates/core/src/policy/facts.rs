@@ -4,11 +4,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RECOVERY_MS, WAIT_MS_MAX};
+use super::timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RECOVERY_MS, WAIT_MS_MAX, backoff_ms};
 use crate::{
     extensible::{Since, extensible},
     id::SessionId,
-    level::WITH_REPORTS,
+    level::{WITH_GATE, WITH_REPORTS},
 };
 
 /// The most sessions that a partition remembers as having failed with it.
@@ -85,6 +85,39 @@ extensible! {
         2 => registered_ms: u64, since WITH_REPORTS;
         /// When it was last known to be alive, if it is down.
         3 => died_ms: Option<u64>, since WITH_REPORTS;
+    }
+}
+
+extensible! {
+    /// The evidence that a partition kills the workers that follow it.
+    pub struct StandbyCrashes {
+        /// How many standbys in a row died, all but the first while they caught up or right after.
+        1 => count: u32, since WITH_GATE;
+        /// When the last of them ended.
+        2 => crashed_ms: u64, since WITH_GATE;
+        /// When a standby was last added, if that was after a crash.
+        3 => added_ms: Option<u64>, since WITH_GATE;
+    }
+}
+
+impl StandbyCrashes {
+    /// Records that a standby has died, up to `unnoticed_ms` ago.
+    pub(crate) fn add(&mut self, was_ready: bool, unnoticed_ms: u64, now_ms: u64) {
+        self.count = match self.added_ms.take().map(|at_ms| now_ms.saturating_sub(at_ms)) {
+            // It was dead already.
+            Some(ms) if ms < unnoticed_ms / 2 => self.count,
+            Some(ms) if was_ready && ms > unnoticed_ms + QUICK_MS => 1,
+            Some(_) => self.count.saturating_add(1),
+            None => self.count.max(1),
+        };
+        self.crashed_ms = now_ms;
+    }
+
+    /// Returns when the partition may get another standby.
+    #[must_use]
+    pub fn retry_at_ms(&self) -> u64 {
+        let retries = self.count.checked_sub(2);
+        retries.map_or(0, |it| self.crashed_ms + backoff_ms(PATIENCE_MS, it, AVOID_MS))
     }
 }
 

@@ -7,6 +7,7 @@
 //! session and a connection. A name that never returns is forgotten after an hour, unless an operator has pinned or cordoned it.
 
 mod facts;
+mod handoff;
 mod motion;
 mod partition;
 mod record;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::record::{Cordon, DeletedSet, PolicyId, Subject, WorkerName};
 pub use self::{
     facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, Standing},
+    handoff::{Handoff, Purpose, has_gate, is_served, needs_gate},
     motion::Motion,
     partition::PartitionFacts,
     record::PolicyRecord,
@@ -50,11 +52,11 @@ pub enum PolicyCommand {
     Pin(Vec<PartitionId>, Option<Name>),
     /// Removes the pins of partitions.
     Unpin(Vec<PartitionId>),
-    /// Ends the holds of partitions, and forgets their crashes and former owners.
+    /// Ends the holds of partitions, and forgets their crashes, former owners and places in the gate.
     Resume(Vec<PartitionId>),
     /// The worker of this session has warmed up for a partition.
     Ready(PartitionId, SessionId),
-    /// Applies what is [`due`] for these partitions, except evictions.
+    /// Applies what is [`due`] for these partitions, except evictions and releases that must pass the gate.
     Advance(Vec<PartitionId>),
     /// Evicts a partition's owner, if that is [`due`].
     Enforce(PartitionId),
@@ -77,6 +79,10 @@ pub enum PolicyCommand {
     Replicate(Vec<(PartitionId, ReplicaStep)>),
     /// Grows a shard set to this count.
     Resize(Name, u32),
+    /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate.
+    Admit(Vec<PartitionId>),
+    /// Cancels the optional moves of these partitions, if they still wait for the gate.
+    Cancel(Vec<PartitionId>),
 }
 
 /// A step that a partition's policies have made due.

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    facts::{Evidence, Failures},
+    facts::{Evidence, Failures, StandbyCrashes},
+    handoff::Handoff,
     is_warming_up, motion,
     timing::{MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
@@ -56,11 +57,38 @@ pub struct PartitionFacts {
     pub failures: Failures,
     /// Of a member of an anti-affinity group that is in motion: when its present stage began.
     pub moved_ms: Option<u64>,
-    /// Whether its warm-up is over, and it only waits for its group.
+    /// Whether its warm-up is over, and it only waits for its group or the gate.
     pub is_warm: bool,
+    /// Whether its pending move or drain must pass the gate.
+    pub is_gated: bool,
+    /// Its last operation that has passed the gate.
+    pub handoff: Option<Handoff>,
+    /// The deaths of its standbys.
+    pub standby_crashes: StandbyCrashes,
 }
 
 impl PartitionFacts {
+    /// Returns the handoff that keeps it unserved.
+    #[must_use]
+    pub fn handoff_in_progress(&self) -> Option<&Handoff> {
+        self.handoff.as_ref().filter(|it| it.ended_ms.is_none())
+    }
+
+    /// Returns false if no step can be [`due`](super::due). It reads no other record.
+    #[must_use]
+    pub fn may_be_due(&self, now_ms: u64) -> bool {
+        let is_older = |at_ms: u64, age_ms| now_ms.saturating_sub(at_ms) >= age_ms;
+        let ended_ms = self.handoff.as_ref().and_then(|it| it.ended_ms);
+        self.moving_ms.or(self.moved_ms).is_some()
+            || self.is_warm
+            || self.failures != Failures::default()
+            || self.crashes > 0 && is_older(self.crashed_ms, RECOVERY_MS)
+            || ended_ms.is_some_and(|at_ms| is_older(at_ms, RECOVERY_MS))
+            || self.former.iter().any(|it| is_older(it.left_ms, MEMORY_MS))
+            || self.standby_crashes.count > 0
+                && is_older(self.standby_crashes.crashed_ms, MEMORY_MS)
+    }
+
     /// Records that an owner has gone. A full list keeps its oldest claims.
     pub(crate) fn add_former(&mut self, worker: &Name, left_ms: u64) {
         self.former.retain(|it| it.worker != *worker);
@@ -73,6 +101,7 @@ impl PartitionFacts {
         let claim = self.former.iter().position(|it| it.worker == *worker);
         self.former.truncate(claim.unwrap_or(FORMER_MAX));
         (self.may_wait, self.moving_ms, self.failures.is_unsaved) = (false, None, false);
+        self.is_gated = false;
         self.granted_ms = (self.crashes > 0).then_some(now_ms);
     }
 
@@ -109,6 +138,8 @@ impl PartitionFacts {
     /// Drops the facts that an operator's decision overrides.
     pub(crate) fn overrule(&mut self) {
         (self.former, self.may_wait, self.failures) = (Vec::new(), false, Failures::default());
+        self.is_gated = false;
+        self.standby_crashes = StandbyCrashes::default();
         self.forget_crashes();
     }
 
@@ -129,7 +160,12 @@ impl PartitionFacts {
         }
         if partition.state != PartitionState::Releasing && !is_warming_up(state, partition) {
             (pruned.moving_ms, pruned.is_warm) = (None, false);
+            pruned.is_gated = false;
         }
+        if !is_recent(self.standby_crashes.crashed_ms) {
+            pruned.standby_crashes = StandbyCrashes::default();
+        }
+        pruned.handoff.take_if(|it| it.ended_ms.is_some_and(|at_ms| now_ms >= at_ms + RECOVERY_MS));
         pruned.moved_ms.take_if(|at_ms| {
             now_ms.saturating_sub(*at_ms) >= motion::stage_ms(state, id, partition)
         });
@@ -143,7 +179,11 @@ impl PartitionFacts {
     pub(super) fn times(&mut self) -> impl Iterator<Item = &mut u64> {
         let former = self.former.iter_mut().map(|it| &mut it.left_ms);
         let optional = [&mut self.moving_ms, &mut self.granted_ms, &mut self.moved_ms];
+        let handoff = self.handoff.iter_mut();
         former
+            .chain(handoff.flat_map(|it| it.ended_ms.iter_mut().chain([&mut it.began_ms])))
+            .chain(&mut self.standby_crashes.added_ms)
+            .chain([&mut self.standby_crashes.crashed_ms])
             .chain(optional.into_iter().flatten())
             .chain([&mut self.failures.last_ms, &mut self.crashed_ms])
     }

@@ -16,7 +16,7 @@ use crate::{
     id::SessionId,
     key::{ConnectionId, Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::{WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
+    level::{WITH_GATE, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
     link::ConnectionFaults,
     name::Name,
     record::{Record, Versioned},
@@ -92,6 +92,9 @@ extensible! {
         16 => is_warm in partition, since WITH_REPLICAS;
         17 => keeps_standbys in session, since WITH_REPLICAS;
         18 => shard_counts, since WITH_KEPT_LINEAGE;
+        19 => is_gated in partition, since WITH_GATE;
+        20 => handoff in partition, since WITH_GATE;
+        21 => standby_crashes in partition, since WITH_GATE;
     }
 }
 

@@ -47,7 +47,7 @@ extensible! {
         6 => error: String, since WITH_REPLICAS;
         /// The counts that its shard set has had. It holds the keys whose hash modulo the last one is its number.
         7 => shard_counts: Vec<u32>, since WITH_REPLICAS;
-        /// The count that it takes on when its ownership ends.
+        /// The count that it takes on when it splits.
         8 => splits_into: Option<u32>, since WITH_REPLICAS;
         /// The shard that still holds its keys. Until that has split, it is not granted.
         9 => parent: Option<u32>, since WITH_REPLICAS;
@@ -89,7 +89,7 @@ pub enum ReplicaStep {
     Drop(Name),
     /// Removes all standbys, if the network asks for none.
     Clear,
-    /// Asks the owner of a shard that is to split to release it.
+    /// Asks the owner of a shard that is to split to release it. One without an owner splits immediately.
     Split,
 }
 

@@ -12,6 +12,7 @@ mod definition;
 mod etcd;
 mod eviction;
 mod expiry;
+mod gate;
 mod last_write;
 mod leases;
 mod level_9;
@@ -460,6 +461,7 @@ fn stored_bytes_stay_the_same() {
     links::add(&mut golden);
     replicas::add(&mut golden);
     last_write::add(&mut golden);
+    gate::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());
     for SettingDefinition { name, default, min, max, since, .. } in SETTINGS {

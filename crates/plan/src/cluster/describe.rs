@@ -8,18 +8,18 @@ use quorate_core::{
     internal::{
         link::Trust,
         owned_by,
-        policy::{
-            Motion, PROBATION_CRASHES, PartitionFacts, is_warming_up, of_partition, of_partitions,
-            ownership_options,
-        },
-        replicas::is_replicated,
+        policy::{PROBATION_CRASHES, PartitionFacts, Purpose, of_partitions, ownership_options},
+        replicas::{is_replicated, promotable},
         timing::{MEMORY_MS, WAIT_MS_MAX},
     },
 };
 
 use super::{
+    gate::Blocked,
     holds::{Cause, Held, Holds},
     links::AvoidedLinks,
+    operations::{Operation, Step, may_have_operations, operations},
+    view::ClusterView,
 };
 
 /// One policy's effect on one partition.
@@ -46,26 +46,40 @@ pub fn describe_holds(
     wanted: impl Fn(&PartitionId) -> bool,
 ) -> Vec<DescribedHold> {
     let (holds, mut options, mut all) = (Holds::of(state, now_ms), BTreeMap::new(), Vec::new());
-    let motion = Motion::of(state);
-    for (id, record) in of_partitions(state).filter(|(id, _)| wanted(id)) {
-        let Some(partition) = state.partition(&id) else { continue };
-        let options = options.entry(id.network.clone());
-        let options = options.or_insert_with(|| ownership_options(state, &id.network));
-        let found = [
-            held(&holds, &id, record),
-            awaiting(state, (&id, partition), options, motion.awaited(state, &id, now_ms))
-                .or_else(|| moving(state, partition, record, options)),
-            unsaved(partition, record),
-            claim(record),
-        ];
-        all.extend(found.into_iter().flatten().map(|(policy, worker, until_ms, text)| {
-            DescribedHold { partition: id.clone(), policy, worker: worker.cloned(), until_ms, text }
+    let view = may_have_operations(state).then(|| ClusterView::of(state).ok()).flatten();
+    let operations = view.map(|it| operations(&it, state, now_ms)).unwrap_or_default();
+    let mut options_of = |id: &PartitionId| {
+        let known = options.entry(id.network.clone());
+        known.or_insert_with(|| ownership_options(state, &id.network)).clone()
+    };
+    let mut add = |id: &PartitionId, effect: Effect<'_>| {
+        all.extend(effect.map(|(policy, worker, until_ms, text)| DescribedHold {
+            partition: id.clone(),
+            policy,
+            worker: worker.cloned(),
+            until_ms,
+            text,
         }));
+    };
+
+    // Of each partition, the hold that decides comes first.
+    let records: Vec<_> = of_partitions(state).filter(|(id, _)| wanted(id)).collect();
+    for (id, record) in &records {
+        add(id, held(&holds, id, record));
+        add(id, state.partition(id).and_then(|it| deadline(it, record, &options_of(id))));
     }
-    for (partition, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
+    for it in operations.iter().filter(|it| wanted(&it.partition)) {
+        add(&it.partition, operation(state, it, &options_of(&it.partition)));
+    }
+    for (id, record) in &records {
+        add(id, state.partition(id).and_then(|it| unsaved(it, record)));
+        add(id, without_standbys(&holds, id, record));
+        add(id, claim(record));
+    }
+    for (id, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
         let Some(parent) = record.parent else { continue };
-        let text = format!("its keys are in {}/{parent} until that has split", partition.network);
-        all.push(DescribedHold { partition, policy: "resize", worker: None, until_ms: None, text });
+        let text = format!("its keys are in {}/{parent} until that has split", id.network);
+        add(&id, Some(("resize", None, None, text)));
     }
     all.extend(links(state, &holds.links).into_values().filter(|it| wanted(&it.partition)));
     all.sort_by(|a, b| a.partition.cmp(&b.partition));
@@ -169,37 +183,88 @@ fn unsaved<'a>(partition: &'a Partition, record: &PartitionFacts) -> Effect<'a> 
     Some(("unsaved", Some(owner), None, text))
 }
 
-/// Describes a move that waits for `other`, a member of its group, or else for a standby.
-fn awaiting<'a>(
-    state: &State,
-    (id, partition): (&PartitionId, &'a Partition),
-    options: &OwnershipOptions,
-    other: Option<PartitionId>,
-) -> Effect<'a> {
-    let since_ms =
-        of_partition(state, id)?.moving_ms.filter(|_| is_warming_up(state, partition))?;
-    if let Some(other) = other {
-        let text = format!("it moves once {other} of its group is served again");
-        return Some(("group", None, Some(since_ms.saturating_add(WAIT_MS_MAX)), text));
-    }
-    let target = partition.target.as_ref();
-    let text = "it moves once a standby is ready to take over".to_owned();
-    is_replicated(state, partition, options).then_some(("standby", target, None, text))
+fn without_standbys(holds: &Holds, id: &PartitionId, record: &PartitionFacts) -> Effect<'static> {
+    let until_ms = *holds.without_standbys.get(id)?;
+    let count = record.standby_crashes.count;
+    let text = format!("{count} standbys in a row died with it, so it gets no new one for now");
+    Some(("standby", None, Some(until_ms), text))
 }
 
-fn moving<'a>(
+fn operation<'a>(
+    state: &'a State,
+    operation: &Operation,
+    options: &OwnershipOptions,
+) -> Effect<'a> {
+    let partition = state.partition(&operation.partition)?;
+    let owner = partition.owner.as_ref().map(|it| &it.worker);
+    let target = partition.target.as_ref();
+    let what = match (operation.purpose, target) {
+        (Purpose::Split, _) => "its split".to_owned(),
+        (Purpose::Drain, _) => "its drain".to_owned(),
+        (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
+        (Purpose::Move, None) => "its move".to_owned(),
+    };
+    let in_gate = |worker, step: String| {
+        let text = format!("{what} {step}, and has a place in the gate until it is served");
+        Some(("handoff", worker, None, text))
+    };
+    match &operation.step {
+        Step::Prepare => preparation(state, operation, partition, options),
+        Step::Group(other) => {
+            let text = format!("it moves once {other} of its group is served again");
+            Some(("group", None, Some(operation.since_ms.saturating_add(WAIT_MS_MAX)), text))
+        }
+        Step::Gate(Blocked { is_closed: true, by, .. }) => {
+            let text = format!(
+                "{what} waits at the gate, which is closed until {by} is served or resumed"
+            );
+            Some(("gate", target, None, text))
+        }
+        Step::Gate(Blocked { used, width, by, .. }) => {
+            let text = format!(
+                "{what} waits at the gate behind {by}; unserved by moves and drains: {used}, present limit: {width}"
+            );
+            Some(("gate", target, None, text))
+        }
+        Step::Cancel | Step::Release => None,
+        Step::Save => in_gate(owner, format!("waits for worker {} to save it", owner?)),
+        Step::Grant => in_gate(target, "waits for the next owner".to_owned()),
+        Step::Load => in_gate(owner, format!("waits for worker {} to load it", owner?)),
+    }
+}
+
+fn preparation<'a>(
     state: &State,
+    operation: &Operation,
+    partition: &'a Partition,
+    options: &OwnershipOptions,
+) -> Effect<'a> {
+    let target = partition.target.as_ref();
+    let ready = promotable(state, &operation.partition);
+    if !is_replicated(state, partition, options) {
+        let who = target.map_or("a successor".to_owned(), |name| format!("worker {name}"));
+        let until_ms = operation.since_ms.saturating_add(options.warm_up_ms?);
+        let text = format!("it moves once {who} is ready");
+        return (state.time_ms() < until_ms).then_some(("warm_up", target, Some(until_ms), text));
+    }
+    let text = match target.filter(|_| operation.purpose == Purpose::Move) {
+        Some(it) if !ready.contains(&it) => {
+            format!("it moves once worker {it} has caught up as its standby")
+        }
+        None if ready.is_empty() => "it moves once a standby is ready to take over".to_owned(),
+        // It waits after a failed save, which has a description of its own.
+        _ => return None,
+    };
+    Some(("standby", target, None, text))
+}
+
+fn deadline<'a>(
     partition: &'a Partition,
     record: &PartitionFacts,
     options: &OwnershipOptions,
 ) -> Effect<'a> {
-    let (since_ms, owner) = (record.moving_ms?, &partition.owner.as_ref()?.worker);
-    if is_warming_up(state, partition) {
-        let target = partition.target.as_ref();
-        let who = target.map_or("a successor".to_owned(), |name| format!("worker {name}"));
-        let until_ms = since_ms.saturating_add(options.warm_up_ms?);
-        return Some(("warm_up", target, Some(until_ms), format!("it moves once {who} is ready")));
-    }
+    let since_ms = record.moving_ms?;
+    let owner = &partition.owner.as_ref()?.worker;
     let deadline_ms =
         options.release_deadline_ms.filter(|_| partition.state == PartitionState::Releasing)?;
     let text = format!("worker {owner} is evicted unless it releases it");

@@ -146,7 +146,7 @@ fn stranded(draft: &Draft<'_>) -> Vec<Stranded> {
 fn may_move(draft: &Draft<'_>, partition: u32) -> bool {
     let view = draft.usage.view;
     let is_bound =
-        view.is_tied(partition, |it| it.is_pinned || it.is_unsaved || it.probation.is_some());
+        view.is_tied(partition, |it| it.is_pinned || it.must_stay || it.probation.is_some());
     let is_on_its_way =
         draft.moved[partition as usize] || view.partitions[partition as usize].leaving.is_some();
     !is_bound && !is_on_its_way && draft.usage.of(partition).is_some()
@@ -173,7 +173,9 @@ fn better_worker(draft: &Draft<'_>, Stranded { partition, home, .. }: Stranded) 
         }
     };
     let possible = targets(draft, partition).filter(|to| usage.fits(partition, *to));
-    possible.filter(is_better).min_by_key(|to| usage.crowding(partition, *to))
+    possible
+        .filter(is_better)
+        .min_by_key(|to| (usage.rank(partition, *to), usage.crowding(partition, *to)))
 }
 
 /// A partition with its worker before and after.
@@ -219,7 +221,9 @@ impl Search<'_, '_> {
         if !is_free || self.chain.len() >= length || self.tries >= TRIES_MAX {
             return false;
         }
-        let targets: Vec<u32> = targets(self.draft, partition).collect();
+        let mut targets: Vec<u32> = targets(self.draft, partition).collect();
+        // The rest of the chain changes the links, so only this part of the rank counts.
+        targets.sort_by_key(|to| self.draft.usage.rank(partition, *to).is_cold);
         self.tries += targets.len();
         targets.into_iter().any(|to| match self.draft.usage.rule(partition, to) {
             Some(Rule::AntiAffinity { partition: other, .. }) => {

@@ -65,6 +65,12 @@ impl FleetViews {
         })
     }
 
+    /// Returns the view of the whole cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &ClusterView {
+        &self.cluster
+    }
+
     /// Like [`ClusterView::follow`].
     #[must_use]
     pub fn follow(&mut self, state: &State, changed: &[&Key]) -> bool {
@@ -92,7 +98,7 @@ impl FleetViews {
     /// Plans the moves that can start now. `state` must be the one that was last followed.
     #[must_use]
     pub fn share_with(&mut self, state: &State, joiners: &Joiners) -> Vec<Move> {
-        let (cluster, holds) = (&self.cluster, Holds::of(state, state.time_ms()));
+        let (cluster, holds) = (&self.cluster, Holds::of(state, joiners.now_ms));
         let mut moves = Vec::new();
         for (membership, workers) in due_fleets(cluster, joiners, &holds) {
             self.fleets.retain(|it, _| {

@@ -22,7 +22,7 @@ use quorate_core::{
 use super::links::AvoidedLinks;
 
 /// From this number of crashes, a partition is kept apart from other suspects.
-pub(super) const SUSPECT_CRASHES: u32 = 2;
+pub const SUSPECT_CRASHES: u32 = 2;
 
 /// Why a partition stays unowned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,11 +83,13 @@ pub struct Holds {
     /// The partitions on probation, with the worker that each has to itself or is to move to.
     pub probation: BTreeMap<PartitionId, Name>,
     /// The workers that get other partitions only if no other worker can: those kept for probation, and those that cannot load.
-    pub(super) closed: BTreeSet<Name>,
+    pub closed: BTreeSet<Name>,
     /// Those of them that cannot load.
     pub(super) failing: BTreeSet<Name>,
     /// The links that connections are kept off.
     pub(super) links: AvoidedLinks,
+    /// The partitions whose standbys keep dying, and when each may get another.
+    pub(super) without_standbys: BTreeMap<PartitionId, u64>,
     /// When the decisions may next change although the state does not.
     pub next_ms: Option<u64>,
 }
@@ -156,6 +158,12 @@ impl Holds {
             if partition.owner.is_none() {
                 self.hold(&id, Cause::Failed, record.failures.last_ms + pause_ms, now_ms);
             }
+        }
+        for (id, facts) in
+            of_partitions_where(state, |it| now_ms < it.standby_crashes.retry_at_ms())
+        {
+            self.without_standbys.insert(id, facts.standby_crashes.retry_at_ms());
+            self.expect(facts.standby_crashes.retry_at_ms());
         }
         for (name, loads) in failing_workers(state) {
             if let Some(at_ms) = loads.retry_at_ms().filter(|at_ms| now_ms < *at_ms) {

@@ -1,10 +1,10 @@
 //! The moves that give workers that joined their share, all in one plan.
 //!
 //! ```text
-//! State -> one view per fleet with a joiner -> joiners take their own, then up to their share -> joiners give back any excess
+//! State -> one view per fleet with a joiner -> joiners take their own, then up to their share -> any excess goes to others
 //! ```
 //!
-//! Invariants: every move has a joiner at one end and settles a claim, spreads a group or lowers the larger of two loads, so planning
+//! Invariants: every move settles a claim, spreads a group or lowers the larger of two loads, so planning
 //! again converges. Partitions that are being moved count at their target, and those without an owner count where
 //! they would be granted. Cooldowns and move budgets do not apply.
 
@@ -46,6 +46,8 @@ pub struct Joiners {
     pub unstable: BTreeSet<Name>,
     /// Partitions that an operator has just moved. No joiner takes or returns them.
     pub pinned: BTreeSet<PartitionId>,
+    /// The time of this classification, in Unix milliseconds.
+    pub now_ms: u64,
 }
 
 /// Plans the moves that can start now, from scratch. [`FleetViews`] plans the same incrementally.
@@ -95,6 +97,7 @@ fn even_count(view: &ClusterView) -> Option<RangeInclusive<usize>> {
 pub(super) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
+    let is_calm = draft.moves.is_empty() && joiners.pinned.is_empty() && view.observed.is_none();
     let thresholds = Thresholds::of(&draft);
     let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
         names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
@@ -121,6 +124,14 @@ pub(super) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
         {
             give_back(&mut draft, &mut cache, joiner, &unstable);
         }
+    }
+    // Returns to former owners and failovers to standbys disregard shares, and can leave an older worker short.
+    if is_calm && expected.is_empty() {
+        let floor = mul_ppm(draft.fair, PPM.saturating_sub(policy.tolerance.below_ppm.into()));
+        let short =
+            draft.by_load().filter(|it| draft.usage.load(*it) < floor && !unstable.contains(it));
+        let short = short.collect();
+        take(&mut draft, &mut cache, short, thresholds.stop);
     }
     let mut steps = draft.moves;
     steps.retain(|step| step.reason == MoveReason::Balance && !expected.contains(&step.to));

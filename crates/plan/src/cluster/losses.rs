@@ -8,7 +8,7 @@ use quorate_core::{
     Name, PartitionId, State, Worker, WorkerState,
     internal::{
         owned_by,
-        policy::{expects_worker, lifetime},
+        policy::{Standing, expects_worker, lifetime},
         timing::{QUICK_MS, TICK_MS, WAIT_MS_MAX},
     },
 };
@@ -91,7 +91,8 @@ impl Holds {
             return;
         }
         let (roster, mut alike) = (Roster::of(state, unowned), BTreeMap::<_, Vec<_>>::new());
-        for it in unowned {
+        // The prime suspects of a crash loop need the new workers, or they would never be tried apart.
+        for it in unowned.iter().filter(|it| it.2.evidence.standing == Standing::Unremarkable) {
             alike.entry(roster.requires(it)).or_default().push(it);
         }
         for (requires, partitions) in alike {

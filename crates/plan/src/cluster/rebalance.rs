@@ -32,6 +32,7 @@ use super::{
     no_fit::NoFitCache,
     order,
     policy::{BalancePolicy, MoveScope},
+    rank::Rank,
     rejected,
     spread::Crowding,
     ties::{LIKELY_TO_FAIL, Tie},
@@ -105,9 +106,10 @@ pub(super) struct Step {
     pub(super) cost: i64,
 }
 
-/// How well a worker suits a partition. Lower is better.
+/// The rank of a worker as an owner, with its tie-breaks. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct Score {
+    rank: Rank,
     crowding: Crowding,
     /// How far its load would be above the ceiling.
     over: u64,
@@ -250,18 +252,23 @@ impl<'a> Draft<'a> {
         let Wish { target, avoid } = &view.partitions[partition as usize].wish;
         let number = |name: &Option<Name>| name.as_ref().and_then(|name| view.worker(name));
         let tie = view.ties.of.get(&partition);
-        let (probation, avoid) = (tie.and_then(|it| it.probation), number(avoid));
+        let probation = tie.and_then(|it| it.probation);
+        let avoid = number(avoid).filter(|_| tie.is_none_or(|it| it.split_on.is_none()));
         let is_pinned = tie.is_some_and(|it| it.is_pinned);
         let is_reachable =
             |it: &u32| is_pinned || self.usage.cuts(partition, *it) == Cuts::default();
         let claims = tie.into_iter().flat_map(|it| &it.claims).copied().filter(is_reachable);
         let (target, mut standbys) =
             (number(target), tie.map(|it| it.standbys.clone()).unwrap_or_default());
-        standbys.sort_by_key(|(worker, _)| self.usage.load(*worker));
+        standbys.sort_by_key(|(worker, _)| {
+            (self.usage.rank(partition, *worker), self.usage.load(*worker))
+        });
         let which = |is_ready| standbys.iter().filter(move |it| it.1 == is_ready).map(|it| it.0);
         let settled = target.filter(|it| !standbys.contains(&(*it, false)));
         let preferred = probation.into_iter().chain(settled).chain(which(true)).chain(target);
-        let preferred = preferred.chain(claims.chain(which(false)).filter(|it| Some(*it) != avoid));
+        let preferred = preferred.chain(self.parents_worker(partition));
+        let behind = which(false).filter(|it| self.usage.rank(partition, *it).is_sound());
+        let preferred = preferred.chain(claims.chain(behind).filter(|it| Some(*it) != avoid));
         let mut preferred = preferred.filter(|it| view.aversion(partition, *it) == 0);
         let fits = |worker: &u32| {
             self.usage.of(partition) != Some(*worker) && self.usage.fits(partition, *worker)
@@ -286,7 +293,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Returns the worker with the best [`Rank`] for a partition, excluding `avoid`.
+    /// Returns the worker with the best [`Score`] for a partition, excluding `avoid`.
     fn best(&self, partition: u32, avoid: Option<u32>) -> Option<u32> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
@@ -295,10 +302,10 @@ impl<'a> Draft<'a> {
         let mut near = self.usage.near(partition);
         near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
         let near = near.into_iter().filter(may);
-        let mut best = near.filter_map(|worker| self.rank(partition, worker)).min();
-        let is_crowded = |rank: &Rank| self.usage.is_crowded(partition, rank.crowding);
-        if let Some(rank) = best.filter(|it| it.over == 0 && !is_crowded(it)) {
-            return Some(rank.worker);
+        let mut best = near.filter_map(|worker| self.score(partition, worker)).min();
+        let is_crowded = |score: &Score| self.usage.is_crowded(partition, score.crowding);
+        if let Some(score) = best.filter(|it| it.over == 0 && !is_crowded(it)) {
+            return Some(score.worker);
         }
         let mut tried = 0;
         for (load, _, worker) in by_load.iter().filter(|it| may(&it.2)) {
@@ -309,15 +316,15 @@ impl<'a> Draft<'a> {
             if !is_crowded && (is_worse || (*load > self.ceiling && tried >= TRIED)) {
                 break;
             }
-            let rank = self.rank(partition, *worker);
-            tried += usize::from(rank.is_some());
-            best = best.into_iter().chain(rank).min();
+            let score = self.score(partition, *worker);
+            tried += usize::from(score.is_some());
+            best = best.into_iter().chain(score).min();
         }
-        best.map(|rank| rank.worker)
+        best.map(|score| score.worker)
     }
 
-    /// Returns a worker's rank for a partition, or `None` if the partition does not fit.
-    fn rank(&self, partition: u32, worker: u32) -> Option<Rank> {
+    /// Returns a worker's score for a partition, or `None` if the partition does not fit.
+    fn score(&self, partition: u32, worker: u32) -> Option<Score> {
         let usage = &self.usage;
         if !usage.fits(partition, worker) {
             return None;
@@ -331,7 +338,8 @@ impl<'a> Draft<'a> {
                 .max(1)
                 .saturating_mul(usage.kin(partition, worker).into()),
         };
-        Some(Rank {
+        Some(Score {
+            rank: usage.rank(partition, worker),
             crowding: usage.crowding(partition, worker),
             over: load.saturating_sub(self.ceiling),
             kin,
@@ -401,9 +409,8 @@ impl<'a> Draft<'a> {
         !self.moved[at]
             && !self.is_unplaced[at]
             && !view.partitions[at].rests
-            && !view.is_tied(partition, |tie| {
-                tie.is_pinned || tie.is_unsaved || tie.probation.is_some()
-            })
+            && !view
+                .is_tied(partition, |tie| tie.is_pinned || tie.must_stay || tie.probation.is_some())
     }
 
     /// Returns whether a partition needs a worker but has fit nowhere so far.

@@ -45,8 +45,8 @@ pub struct Restrained {
     pub is_waiting: bool,
     /// Whether some worker gets no partitions for now: it is kept for probation, or cannot load.
     pub has_closed_workers: bool,
-    /// Whether some link is avoided. That changes with time.
-    pub avoids_links: bool,
+    /// Whether a later plan may differ although the state has not changed: a link is avoided, or a hold ends.
+    pub changes_with_time: bool,
 }
 
 /// Like [`rebalance`](super::rebalance), for a view that was kept up to date with `state`.
@@ -57,7 +57,8 @@ pub fn rebalance_within(
     policy: &BalancePolicy,
     restraints: Restraints<'_>,
 ) -> Restrained {
-    view.tie(state, &Holds::of(state, restraints.now_ms));
+    let holds = Holds::of(state, restraints.now_ms);
+    view.tie(state, &holds);
     view.ties.avoided.repairs &= !restraints.doubts_links;
     let known = restraints.excluded.iter().filter_map(|name| view.worker(name));
     let active: Vec<u32> =
@@ -69,8 +70,8 @@ pub fn rebalance_within(
     active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
     let (is_waiting, has_closed_workers) =
         (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
-    let avoids_links = !view.ties.avoided.blame.is_empty();
-    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, avoids_links }
+    let changes_with_time = !view.ties.avoided.blame.is_empty() || holds.next_ms.is_some();
+    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, changes_with_time }
 }
 
 /// Returns the load of each active worker, in parts per million of its fleet's fair share. Idle fleets are omitted.

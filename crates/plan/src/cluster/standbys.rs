@@ -1,18 +1,21 @@
 //! Places standbys: where the partition could be granted, apart from its other copies, and evenly.
 //!
 //! Invariants: a ready standby is dropped only after its replacement is ready, or if there can be none. A standby is
-//! replaced for spread or balance only while all copies of its partition are ready and none is moving.
+//! replaced for spread or balance only while all copies of its partition are ready and none is moving. A partition that is not
+//! served, or is suspected of killing workers, gets no new standby.
+//!
+//! A standby that is late may be stuck, or merely slow. So it stays, and gets a rival on a worker that has caught up with
+//! everything else. The first to be ready wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, Standby, State,
+    Name, Partition, PartitionId, PartitionState, Replicas, SessionId, Standby, State,
     definition::{OwnershipOptions, Spread},
     internal::{
-        policy::{self, is_warming_up},
-        replicas::{ReplicaStep, keeps_standbys, standbys_of},
-        status,
-        timing::RETRY_MS,
+        policy::{self, is_served, is_warming_up},
+        replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},
+        timing::{AVOID_MS, PATIENCE_MS, RETRY_MS, TICK_MS},
     },
 };
 
@@ -24,8 +27,19 @@ use super::{holds::Holds, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterVi
 pub struct StandbyPlan {
     /// The steps, in order.
     pub steps: Vec<(PartitionId, ReplicaStep)>,
+    /// The moves off dead links whose targets are late, each with a ready standby to move to instead.
+    pub diversions: Vec<(PartitionId, Name)>,
     /// When there may be more although the state has not changed.
     pub next_ms: Option<u64>,
+}
+
+/// What a leader has seen of slow standbys. A new leader starts these clocks again.
+#[derive(Debug, Default)]
+pub struct Lag {
+    /// Since when each standby is not ready.
+    behind_ms: BTreeMap<(PartitionId, SessionId), u64>,
+    /// When each session last lost to a rival.
+    beaten_ms: BTreeMap<SessionId, u64>,
 }
 
 /// Plans for the networks that ask for standbys. The view must count partitions at their owners.
@@ -34,19 +48,23 @@ pub fn place_standbys(
     view: &mut ClusterView,
     state: &State,
     networks: &BTreeMap<Name, OwnershipOptions>,
+    lag: &mut Lag,
     now_ms: u64,
 ) -> StandbyPlan {
     let holds = Holds::of(state, now_ms);
     view.tie(state, &holds);
-    let mut placer = Placer::new(view, state, now_ms);
-    placer.plan.next_ms = holds.next_ms;
+    let mut placer = Placer::new(view, state, lag, now_ms);
+    holds.next_ms.into_iter().for_each(|at_ms| placer.expect(at_ms));
     for (network, options) in networks {
         for (id, partition) in state.all_in::<Partition>(network) {
             if let Some(number) = view.partition(&id)
                 && let Some(owner) =
                     placer.usage.of(number).filter(|_| partition.state == PartitionState::Assigned)
             {
-                placer.place(&Subject { id: &id, partition, number, owner, options });
+                let may_grow = is_served(state, &id)
+                    && view.suspicion(number).is_none()
+                    && !holds.without_standbys.contains_key(&id);
+                placer.place(&Subject { id: &id, partition, number, owner, options, may_grow });
             }
         }
     }
@@ -60,6 +78,8 @@ struct Subject<'a> {
     number: u32,
     owner: u32,
     options: &'a OwnershipOptions,
+    /// Whether it may get a new standby.
+    may_grow: bool,
 }
 
 /// A standby with its worker's number.
@@ -75,11 +95,14 @@ struct Placer<'a> {
     loads: Vec<(usize, Vec<u128>)>,
     /// How many standbys each owner has on each other worker. Even numbers spread its failover.
     pairs: BTreeMap<(u32, u32), usize>,
+    /// The workers with a standby that is not ready.
+    busy: BTreeSet<u32>,
+    lag: &'a mut Lag,
     plan: StandbyPlan,
 }
 
 impl<'a> Placer<'a> {
-    fn new(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
+    fn new(view: &'a ClusterView, state: &'a State, lag: &'a mut Lag, now_ms: u64) -> Self {
         let takes = |it: &u32| {
             let worker = state.worker(&view.workers[*it as usize].name);
             view.is_active(*it) && worker.is_some_and(|it| keeps_standbys(state, it))
@@ -91,9 +114,20 @@ impl<'a> Placer<'a> {
             takers: view.worker_numbers().filter(takes).map(|it| (0, it)).collect(),
             loads: vec![(0, vec![0; view.resources.len()]); view.workers.len()],
             pairs: BTreeMap::new(),
+            busy: BTreeSet::new(),
+            lag,
             plan: StandbyPlan::default(),
         };
+        placer.lag.beaten_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AVOID_MS);
+        let known = std::mem::take(&mut placer.lag.behind_ms);
         for (id, record) in state.all::<Replicas>() {
+            for standby in record.standbys.iter().filter(|it| !it.is_ready) {
+                let key = (id.clone(), standby.session);
+                let since_ms = known.get(&key).map_or(now_ms, |it| now_ms.min(*it));
+                placer.lag.behind_ms.insert(key, since_ms);
+                placer.busy.extend(view.worker(&standby.worker));
+                placer.expect(since_ms + PATIENCE_MS);
+            }
             let stays =
                 |it: &&Standby| !it.is_leaving && Some(&it.worker) != record.target.as_ref();
             let places = record
@@ -124,16 +158,18 @@ impl<'a> Placer<'a> {
         if let Some(target) = target.filter(is_missing) {
             return self.step(it, ReplicaStep::Add, target);
         }
-        while places.len() < wanted
+        let needed = wanted.max(self.needed_with_rival(it, &kept));
+        while places.len() < needed
             && let Some(worker) = self.filler(it, &places, &spare)
         {
             self.step(it, ReplicaStep::Add, worker);
             self.count(it.number, worker, 1);
             places.push(worker);
         }
-        let is_served =
-            status::of_partition(state, it.id).is_none_or(|it| it.state == OwnerState::Serving);
-        if places.len() > kept.len() || !is_served || is_warming_up(state, it.partition) {
+        if places.len() > kept.len()
+            || !is_served(state, it.id)
+            || is_warming_up(state, it.partition)
+        {
             return;
         }
         let are_ready = kept.iter().all(|(_, one)| one.is_ready);
@@ -148,12 +184,17 @@ impl<'a> Placer<'a> {
                 self.loads[*worker as usize].0,
             )
         });
-        let Some(&(worst, _)) = kept.last() else { return };
+        let Some(&(worst, last)) = kept.last() else { return };
         places.retain(|worker| *worker != worst);
-        if kept.len() > wanted {
+        let is_racing = kept.len() == wanted + 1 && !kept[wanted - 1].1.is_ready;
+        if kept.len() > wanted && !is_racing {
+            if self.is_late(it, last) {
+                self.lag.beaten_ms.insert(last.session, self.now_ms);
+            }
             self.step(it, ReplicaStep::Drop, worst);
             self.count(it.number, worst, -1);
         } else if are_ready
+            && it.may_grow
             && spare.is_empty()
             && let Some(better) = self.better(it, &places, worst)
         {
@@ -164,29 +205,75 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Returns the best worker for a missing standby. One that was leaving has its copy already.
-    fn filler(&mut self, it: &Subject<'_>, places: &[u32], spare: &[Placed<'_>]) -> Option<u32> {
-        let rank = |&(count, worker): &(usize, u32)| {
-            let is_cold = !spare.iter().any(|(other, one)| *other == worker && one.is_ready);
-            let aversion = self.usage.view.aversion(it.number, worker);
-            (
-                aversion,
-                is_cold,
-                self.crowding(it, places, worker),
-                self.pair(it, worker),
-                count,
-                worker,
-            )
+    /// Returns how many standbys a partition needs because one is late, or else 0. If it must leave a dead link and a ready
+    /// standby would do, diverts its move there instead.
+    fn needed_with_rival(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> usize {
+        let view = self.usage.view;
+        let wanted = it.options.standbys as usize;
+        let late: Vec<_> = kept.iter().filter(|(_, one)| self.is_late(it, one)).collect();
+        if late.is_empty() {
+            return 0;
+        }
+        let ready = promotable(self.state, it.id);
+        let is_stuck =
+            late.iter().any(|(_, one)| Some(&one.worker) == it.partition.target.as_ref());
+        if is_stuck && !view.ties.avoided.blame.is_empty() {
+            // Trust in links changes with time.
+            self.expect(self.now_ms + TICK_MS);
+        }
+        let broken = |worker| self.usage.cuts(it.number, worker).broken;
+        if !is_stuck || broken(it.owner) == 0 || view.is_tied(it.number, |tie| tie.is_pinned) {
+            return if ready.len() < wanted { wanted + 1 + usize::from(is_stuck) } else { 0 };
+        }
+
+        let repairs =
+            |to: &u32| broken(*to) < broken(it.owner) && self.usage.rule(it.number, *to).is_none();
+        let ready = ready.into_iter().filter_map(|name| view.worker(name)).filter(repairs);
+        let Some(best) = ready.min_by_key(|to| self.usage.rank(it.number, *to)) else {
+            return wanted + 2;
         };
-        let (aversion, .., worker) =
-            self.takers.iter().filter(|one| self.fits(it, places, one.1)).map(rank).min()?;
+        self.plan.diversions.push((it.id.clone(), view.workers[best as usize].name.clone()));
+        0
+    }
+
+    /// Returns the best worker for another standby. One that was leaving has its copy already.
+    fn filler(&mut self, it: &Subject<'_>, places: &[u32], spare: &[Placed<'_>]) -> Option<u32> {
+        let is_rival = places.len() >= it.options.standbys as usize;
+        let is_open = |worker: u32| {
+            (it.may_grow || spare.iter().any(|one| one.0 == worker))
+                && !(is_rival && self.busy.contains(&worker))
+                && self.fits(it, places, worker)
+        };
+        let rank = |&(count, worker): &(usize, u32)| {
+            let spread = (self.crowding(it, places, worker), self.pair(it, worker), count);
+            (self.usage.rank(it.number, worker), self.is_beaten(worker), spread, worker)
+        };
+        let (rank, .., worker) = self.takers.iter().filter(|one| is_open(one.1)).map(rank).min()?;
         let retry_ms =
             policy::of_partition(self.state, it.id).map_or(0, |it| it.failures.last_ms + RETRY_MS);
-        if aversion > 0 && self.now_ms < retry_ms {
-            self.plan.next_ms = self.plan.next_ms.into_iter().chain([retry_ms]).min();
+        if rank.aversion > 0 && self.now_ms < retry_ms {
+            self.expect(retry_ms);
             return None;
         }
         Some(worker)
+    }
+
+    fn is_late(&self, it: &Subject<'_>, standby: &Standby) -> bool {
+        !standby.is_ready
+            && self.now_ms >= self.lag.behind_ms[&(it.id.clone(), standby.session)] + PATIENCE_MS
+    }
+
+    fn is_beaten(&self, worker: u32) -> bool {
+        let session = || self.state.worker(&self.usage.view.workers[worker as usize].name)?.session;
+        !self.lag.beaten_ms.is_empty()
+            && session().is_some_and(|it| self.lag.beaten_ms.contains_key(&it))
+    }
+
+    /// Asks for another plan at this time, unless it has passed.
+    fn expect(&mut self, at_ms: u64) {
+        if self.now_ms < at_ms {
+            self.plan.next_ms = self.plan.next_ms.into_iter().chain([at_ms]).min();
+        }
     }
 
     /// Returns a worker on which a standby is less crowded than on `from`, or evens out its owner's failover, or else the numbers.
@@ -200,7 +287,9 @@ impl<'a> Placer<'a> {
             ((self.crowding(it, others, worker), self.pair(it, worker) + 1, count + 1), worker)
         });
         let is_open = |worker| {
-            self.usage.view.aversion(it.number, worker) == 0 && self.fits(it, others, worker)
+            self.usage.rank(it.number, worker).is_sound()
+                && !self.is_beaten(worker)
+                && self.fits(it, others, worker)
         };
         let better = ranked.filter(|&(there, worker)| there < here && is_open(worker));
         better.min().map(|(_, worker)| worker)
@@ -256,6 +345,7 @@ impl<'a> Placer<'a> {
     }
 
     fn step(&mut self, it: &Subject<'_>, step: fn(Name) -> ReplicaStep, worker: u32) {
+        self.busy.insert(worker);
         self.plan
             .steps
             .push((it.id.clone(), step(self.usage.view.workers[worker as usize].name.clone())));

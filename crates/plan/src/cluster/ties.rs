@@ -8,7 +8,7 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Standing, lifetime,
+            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, Standing, lifetime,
             of_partition, of_partitions, of_partitions_where, ownership_options,
         },
         replicas, status,
@@ -72,8 +72,8 @@ pub(super) struct Tie {
     /// Whether it is away from a former owner, which need not exist now.
     pub(super) is_guest: bool,
     pub(super) is_pinned: bool,
-    /// Whether its owner could not save it.
-    pub(super) is_unsaved: bool,
+    /// Whether a move would fail: its owner could not save it, or its standbys keep dying.
+    pub(super) must_stay: bool,
     /// How much it weighs among the suspects of a worker. 0 if it has not been in enough crashes.
     pub(super) suspicion: usize,
     /// The worker that it is to have to itself.
@@ -94,6 +94,8 @@ pub(super) struct Tie {
     pub(super) standbys: Vec<(u32, bool)>,
     /// Whether it is a new shard whose parent has yet to split.
     pub(super) has_parent: bool,
+    /// The worker on which it or its parent has just split.
+    pub(super) split_on: Option<u32>,
 }
 
 impl ClusterView {
@@ -201,11 +203,14 @@ impl ClusterView {
             sessions.iter().filter(|it| Some(**it) != owner() || !is(OwnerState::Serving));
         let failed_on = failed_on.filter_map(|it| state.bound_to(*it));
         let failed_on = failed_on.flatten().filter_map(Key::id::<Worker>);
+        let split = record.handoff_in_progress().filter(|it| it.purpose == Purpose::Split);
         Tie {
             claims: claims.filter_map(|name| self.worker(name)).collect(),
             is_guest: !record.former.is_empty(),
             is_pinned,
-            is_unsaved: record.failures.is_unsaved,
+            must_stay: record.failures.is_unsaved
+                || holds.without_standbys.contains_key(id) && probation.is_none(),
+            split_on: split.filter(|_| !is_pinned).and_then(|it| self.worker(it.from.as_ref()?)),
             suspicion: match record.evidence.standing {
                 Standing::Unremarkable => usize::from(record.crashes >= SUSPECT_CRASHES),
                 Standing::Shared | Standing::Sole => PRIME_SUSPICION,
@@ -288,7 +293,7 @@ impl Draft<'_> {
     pub(super) fn return_home(&mut self, takers: impl Fn(u32) -> bool) {
         let (view, mut fair) = (self.usage.view, None);
         for (&partition, tie) in &view.ties.of {
-            let may_move = !self.moved[partition as usize] && !tie.is_unsaved;
+            let may_move = !self.moved[partition as usize] && !tie.must_stay;
             let Some(from) = self.usage.of(partition).filter(|_| may_move) else { continue };
             let stronger = tie.claims.iter().copied().take_while(|claim| *claim != from);
             let mut is_wanted = |to: u32| {

@@ -103,7 +103,8 @@ impl Copy {
         };
         let requests = async {
             loop {
-                self.world.rest(20..400).await;
+                let is_quiet = self.world.is_quiet.load(SeqCst);
+                self.world.rest(if is_quiet { 1_000..5_000 } else { 20..400 }).await;
                 task::spawn(self.clone().request());
             }
         };

@@ -10,6 +10,7 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod copy;
+mod moves;
 mod neighbours;
 mod operator;
 mod oracle;

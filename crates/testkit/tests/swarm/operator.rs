@@ -1,6 +1,10 @@
 //! Runs one seed: starts copies, acts on them, breaks their code, repairs everything, and waits for the recovery.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use quorate::Client;
 use quorate_core::{
@@ -11,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     copy::Copy,
+    moves::Moves,
     neighbours,
     oracle::{Run, TTL, Verdict},
     plan::{Action, Fault, Feature},
@@ -21,12 +26,17 @@ use crate::{
 const WRONG_MAX: Duration = Duration::from_secs(45);
 /// How long a user waits for a stop, or for a recovery.
 const WAIT_MAX: Duration = Duration::from_secs(180);
+/// How long the fleet may take to become even: a failure is remembered for ten minutes, and a cooldown lasts five.
+const UNEVEN_MAX: Duration = Duration::from_secs(960);
+/// How long nothing must move then.
+const REST_MIN: Duration = Duration::from_secs(35);
 
 struct Operator {
     world: Arc<World>,
     cluster: SimCluster,
     client: Client,
     copies: Vec<Arc<Copy>>,
+    moves: Moves,
     /// The false claims, and since when each is made.
     wrong: BTreeMap<String, Instant>,
 }
@@ -46,6 +56,7 @@ pub(crate) async fn run(seed: u64) -> Verdict {
         cluster,
         client,
         copies: Vec::new(),
+        moves: Moves::default(),
         wrong: BTreeMap::new(),
     };
 
@@ -129,6 +140,10 @@ impl Operator {
         let now = world.oracle.lock().now();
         tracing::info!(at = ?now, ?action, copy.run, %shard);
         world.oracle.lock().count(format!("{action:?}"));
+        if [Action::Pin, Action::Move].contains(&action) {
+            self.check_moves();
+            self.moves.order(&shard);
+        }
         match action {
             Action::Join if self.running().len() > 3 => self.stop(&copy),
             Action::Join => self.start(None),
@@ -250,6 +265,7 @@ impl Operator {
         self.world.misbehaviours.lock().clear();
         self.start(None);
         self.until("all keys to be served", |it| it.serves_all() || it.needs_restart()).await;
+        self.check_rest().await;
         for copy in self.running().iter().rev().skip(1) {
             drop(self.client.drain_worker(&copy.worker()).await);
         }
@@ -264,6 +280,50 @@ impl Operator {
             if self.world.has(feature) {
                 self.until(what, |it| it.world.oracle.lock().counted(what) > before).await;
             }
+        }
+    }
+
+    /// With working code, the fleet becomes even, and then nothing moves.
+    async fn check_rest(&mut self) {
+        self.client.unpin_partitions(&self.shards()).await.unwrap();
+        self.world.is_quiet.store(true, SeqCst);
+        let saves = |it: &Self| it.world.oracle.lock().counted("saves");
+        let began = Instant::now();
+        let mut rests_since = began;
+        while rests_since.elapsed() < REST_MIN && !self.needs_restart() {
+            let before = saves(self);
+            self.pass(SECOND).await;
+
+            let shares = self.shares();
+            let is_even = shares.iter().max().copied() <= shares.iter().min().map(|it| it + 1);
+            let is_complete = shares.iter().sum::<usize>() == self.shards().len();
+            if !is_even || !is_complete || saves(self) != before {
+                rests_since = Instant::now();
+            }
+            if began.elapsed() > UNEVEN_MAX {
+                let holds = self.client.list_holds(None).await.map(|it| it.value);
+                tracing::info!(?holds);
+                self.world.oracle.lock().find("no rest", format!("the copies have {shares:?}"));
+                break;
+            }
+        }
+        self.world.is_quiet.store(false, SeqCst);
+    }
+
+    /// Returns the number of shards of each copy that accepts them.
+    fn shares(&self) -> Vec<usize> {
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        let accepts = |it: &Arc<Copy>| {
+            view.state.worker(&it.worker()).is_some_and(|it| it.state.as_str() == "active")
+        };
+        let copies = self.running().into_iter().filter(accepts);
+        copies.map(|it| it.shards.get().map_or(0, |it| it.owned().len())).collect()
+    }
+
+    fn check_moves(&mut self) {
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        if let Some(violation) = self.moves.follow(&view.state) {
+            self.world.oracle.lock().find("outage by moves", violation);
         }
     }
 
@@ -302,6 +362,7 @@ impl Operator {
         let end = Instant::now() + time;
         while Instant::now() < end {
             sleep((end - Instant::now()).min(SECOND / 2)).await;
+            self.check_moves();
             let before = std::mem::take(&mut self.wrong);
             for claim in self.false_claims() {
                 let since = before.get(&claim).copied().unwrap_or_else(Instant::now);

@@ -1,13 +1,17 @@
-//! The oracle finds planted bugs of suspension. They affect the whole process, so run this test alone.
+//! The oracle finds planted bugs of suspension and of the gate. They affect the whole process, so run this test alone.
 
 use quorate_core::mutation::{InternalMutation, plant};
 
 #[test]
 #[ignore = "slow"]
-fn a_holder_that_ignores_its_suspension_is_found() {
-    for mutation in [InternalMutation::ActsWhileSuspended, InternalMutation::ResumesUnconfirmed] {
+fn an_ignored_suspension_and_a_bypassed_gate_are_found() {
+    for (mutation, rule) in [
+        (InternalMutation::ActsWhileSuspended, "two owners"),
+        (InternalMutation::ResumesUnconfirmed, "two owners"),
+        (InternalMutation::BypassesGate, "outage by moves"),
+    ] {
         mutation.plant();
-        let find = |seed| Some((seed, crate::run(seed).findings.remove("two owners")?));
+        let find = |seed| Some((seed, crate::run(seed).findings.remove(rule)?));
         let found = (0..60).find_map(find);
         plant(None);
         println!("{mutation:?}: {found:?}");

@@ -1,7 +1,8 @@
 //! What the copies of one seed share: their database, the misbehaviour of their code, and the oracle.
 
 use std::{
-    collections::BTreeMap, future::pending, ops::Range, panic::resume_unwind, time::Duration,
+    collections::BTreeMap, future::pending, ops::Range, panic::resume_unwind,
+    sync::atomic::AtomicBool, time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -29,6 +30,8 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) oracle: Mutex<Oracle>,
     pub(crate) misbehaviours: Mutex<Vec<Misbehaviour>>,
+    /// Whether requests are rare, which makes long waits cheap.
+    pub(crate) is_quiet: AtomicBool,
     /// By name, with the highest epoch that has read or written it.
     database: Mutex<BTreeMap<String, (Epoch, Option<Counters>)>>,
     random: Mutex<StdRng>,
@@ -64,6 +67,7 @@ impl World {
             plan: Plan::draw(&mut random),
             oracle: Mutex::new(Oracle::new()),
             misbehaviours: Mutex::default(),
+            is_quiet: AtomicBool::new(false),
             database: Mutex::default(),
             random: Mutex::new(random),
         }

@@ -83,7 +83,7 @@ function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, o
     : ["No worker owns it."];
   return [
     el("h2", {}, "Why is it here?"), el("p", {}, ...here),
-    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} was asked to release it.`),
+    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
     el("h2", {}, "Why not elsewhere?"),
     others.length ? rows(others, (other) => [other.worker, verdict(other, !worker || load > fair)]) : el("p", {}, "There is no other worker."),
     el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),

@@ -6,28 +6,19 @@
 use std::time::Duration;
 
 use quorate_core::{
-    Command, Key, Settings, State,
-    internal::{
-        policy::{Motion, digest},
-        timing::PLAN_MS,
-    },
+    Command, Key, State,
+    internal::policy::digest,
     plan::{Basis, Move},
     rejection::Reason,
 };
-use quorate_plan::{
-    Strategies,
-    internal::{FleetViews, Joiners},
-};
+use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners};
 
-use super::{
-    Balancer, act,
-    joins::{Joins, serves_joins},
-};
+use super::{act, joins::Joins};
 use crate::{
-    activity::{ControllerName, HoldReason, MoveCause},
+    activity::MoveCause,
     controller::{
         followed::Followed,
-        runner::{Action, Batch, Controller, Now, Outcome, Pace, Plan},
+        runner::{Action, Batch, Outcome},
     },
 };
 
@@ -38,58 +29,62 @@ const COMMANDS_MAX: usize = 8;
 /// Maximum number of moves that the reason of a command describes.
 const DESCRIBED_MAX: usize = 4;
 
-/// The controller that moves partitions to newly joined workers.
+/// Proposes the moves to newly joined workers.
 #[derive(Debug, Default)]
-pub(in crate::controller) struct JoinBalancer {
+pub(super) struct Shares {
     joins: Joins,
-    joiners: Joiners,
+    pub(super) joiners: Joiners,
     views: Followed<FleetViews>,
     /// Whether the last plan was empty and nothing relevant has changed since.
     is_settled: bool,
-    /// The digest of the policy records, if moves of the last plan wait for their groups.
+    /// The digest of the policy records, if a joiner of the last plan must wait.
     awaited: Option<u64>,
     batch: Batch<MOVES_MAX>,
 }
 
-impl Controller for JoinBalancer {
-    const NAME: ControllerName = ControllerName::Balancer;
-    const PACE: Pace = Pace::OnChange(|_| PLAN_MS);
-    const ASSISTS: bool = true;
-
-    fn held(settings: &Settings) -> Option<HoldReason> {
-        Balancer::held(settings).or((!serves_joins(settings)).then_some(HoldReason::Disabled))
+impl Shares {
+    /// Reads the new events. A joiner that waits is also examined in each periodic pass.
+    pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) {
+        self.views.follow(state);
+        let changed = self.joins.follow(state, now_ms);
+        let joiners = self.joins.joiners(state, now_ms);
+        self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
+        self.is_settled &= self.awaited.is_none_or(|it| !is_periodic && it == digest(state));
+        self.joiners = joiners;
     }
 
-    fn follow(&mut self, state: &State, now: Now) -> bool {
-        self.views.follow(state);
-        let changed = self.joins.follow(state, now.unix_ms);
-        let joiners = self.joins.joiners(state, now.unix_ms);
-        self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
-        self.is_settled &= self.awaited.is_none_or(|it| it == digest(state));
-        self.joiners = joiners;
+    pub(super) fn has_work(&self) -> bool {
         !self.is_settled && !self.joiners.due.is_empty()
     }
 
-    fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
-        let views = self.views.current(state);
-        let mut moves = views.map(|it| it.share_with(state, &self.joiners)).unwrap_or_default();
-        let (mut motion, count) = (Motion::of(state), moves.len());
-        moves.retain(|it| motion.admit(state, &it.partition, now.unix_ms));
-        self.awaited = (moves.len() < count).then(|| digest(state));
+    pub(super) fn plan(&mut self, state: &State, now_ms: u64) -> Vec<Action> {
+        self.is_settled = true;
+        let Some(views) = self.views.current(state) else { return Vec::new() };
+        let mut moves = views.share_with(state, &self.joiners);
+        let mut waiting: Vec<_> = Holds::of(state, now_ms).closed.into_iter().collect();
+        if !moves.is_empty() {
+            let mut gate = Gate::of(views.cluster(), state, now_ms);
+            let refused = moves.extract_if(.., |it| !gate.accepts(it));
+            waiting.extend(refused.flat_map(|it| it.from.into_iter().chain([it.to])));
+        }
+
+        waiting.retain(|it| self.joiners.due.contains(it));
+        waiting.iter().for_each(|it| self.joins.postpone(it, now_ms));
+        self.awaited = (!waiting.is_empty()).then(|| digest(state));
         self.is_settled = moves.is_empty();
+
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
-        Ok(batches.map(|moves| command(state, moves)).collect())
+        batches.map(|moves| command(state, moves)).collect()
     }
 
-    fn learn(&mut self, _: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
+    pub(super) fn learn(&mut self, command: &Command, outcome: &Outcome) {
         if *outcome != Outcome::Refused(Reason::StalePlan) {
             self.batch.learn(command, outcome);
         }
-        Vec::new()
     }
 
-    fn due(&self, state: &State, now: Now) -> Option<Duration> {
-        self.joins.next_due_ms(state, now.unix_ms).map(Duration::from_millis)
+    pub(super) fn due(&self, state: &State, now_ms: u64) -> Option<Duration> {
+        self.joins.next_due_ms(state, now_ms).map(Duration::from_millis)
     }
 }
 

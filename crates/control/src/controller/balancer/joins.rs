@@ -48,8 +48,9 @@ struct Join {
     at_ms: u64,
     /// Penalty points of the worker's departures before this join.
     points: u32,
-    /// When balancing was last switched on or off since. A join during maintenance is served afterwards.
-    switched_ms: u64,
+    /// When it last could not get its share: balancing was stopped, the gate was closed, it could not load, or it was
+    /// kept for probation.
+    postponed_ms: u64,
     /// When an operator last moved a partition to or from the worker.
     overruled_ms: u64,
 }
@@ -79,12 +80,18 @@ impl Joins {
         changed
     }
 
+    /// Restarts the period in which a worker is due.
+    pub(super) fn postpone(&mut self, name: &Name, now_ms: u64) {
+        self.joins.entry(name.clone()).and_modify(|it| it.postponed_ms = now_ms);
+    }
+
     /// Classifies the recently joined workers as expected, unstable or due.
     pub(super) fn joiners(&self, state: &State, now_ms: u64) -> Joiners {
         let mut joiners = Joiners::default();
+        joiners.now_ms = now_ms;
         joiners.pinned.extend(self.pinned.keys().cloned());
         for (name, join, delay_ms) in self.delays(state) {
-            let due_ms = join.at_ms.saturating_add(delay_ms).max(join.switched_ms);
+            let due_ms = join.at_ms.saturating_add(delay_ms).max(join.postponed_ms);
             // The period covers an election and the next steps of a rolling restart. A load report ends it, since
             // balancing by load needs the cooldown.
             let is_open = now_ms.abs_diff(due_ms) < PATIENCE_MS
@@ -148,7 +155,7 @@ impl Joins {
                 true
             }
             Kind::Partition => {
-                // The assigner names a target too, when a standby takes over from a draining owner.
+                // The scheduler names a target too, when a standby takes over from a draining owner.
                 let is_automatic =
                     ControllerName::ALL.iter().any(|it| *it.as_str() == *event.origin.label);
                 if let Some(records) = value(before).zip(value(after))
@@ -162,7 +169,7 @@ impl Joins {
             Kind::Setting => {
                 let switches = ["balance_enabled", "balance_interval_ms", "maintenance"];
                 if switches.iter().any(|name| change.key.bytes == name.as_bytes()) {
-                    self.joins.values_mut().for_each(|join| join.switched_ms = event.time_ms);
+                    self.joins.values_mut().for_each(|join| join.postponed_ms = event.time_ms);
                 }
                 true
             }
@@ -186,7 +193,7 @@ impl Joins {
                 let departures = self.departures.get(&name).into_iter().flatten();
                 let recent = departures.filter(|(left_ms, _)| at_ms.abs_diff(*left_ms) < AVOID_MS);
                 let points = recent.map(|(_, points)| points).sum();
-                self.joins.insert(name, Join { at_ms, points, switched_ms: 0, overruled_ms: 0 });
+                self.joins.insert(name, Join { at_ms, points, postponed_ms: 0, overruled_ms: 0 });
             }
             (true, false) => {
                 let crashed = after.is_some_and(|worker| worker.state == WorkerState::Down);
@@ -218,7 +225,7 @@ impl Joins {
 }
 
 /// Returns whether joining workers get their share promptly, as they do with the interval of new clusters.
-pub(super) fn serves_joins(settings: &Settings) -> bool {
+fn serves_joins(settings: &Settings) -> bool {
     settings.balance_interval_ms <= TICK_MS
 }
 

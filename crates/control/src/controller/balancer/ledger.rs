@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
-    internal::{policy, timing::PATIENCE_MS},
+    internal::{policy, replicas::standbys_of, timing::PATIENCE_MS},
     plan::counts_on,
 };
 use quorate_plan::{
@@ -27,7 +27,7 @@ pub(super) struct Ledger {
     /// The last revision included in the view.
     seen: Revision,
     view: ClusterView,
-    /// Partitions that are being released, or whose target warms up.
+    /// Partitions that are being released, or whose moves are queued.
     releasing: BTreeSet<PartitionId>,
     /// The other partitions that may still be in cooldown, keyed by the revision of their epoch.
     grants: BTreeMap<Revision, Cohort>,
@@ -97,12 +97,15 @@ impl Ledger {
         &mut self.view
     }
 
-    /// Returns the worker that each move in flight counts against, except for overdue releases.
+    /// Returns the worker that each move in flight counts against, except for overdue releases and standbys.
     pub(super) fn in_flight(&self, state: &State, now_ms: u64) -> Vec<Name> {
         let counted = self.releasing.iter().filter_map(|id| {
             let partition = state.partition(id)?;
             let asked_ms = policy::of_partition(state, id).and_then(|it| it.moving_ms);
-            let is_overdue = partition.state == PartitionState::Releasing
+            let mut behind = standbys_of(state, id).iter().filter(|it| !it.is_ready);
+            let waits_for_worker = partition.state == PartitionState::Releasing
+                || behind.any(|it| Some(&it.worker) == partition.target.as_ref());
+            let is_overdue = waits_for_worker
                 && asked_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) >= PATIENCE_MS);
             counts_on(partition).filter(|_| !is_overdue).cloned()
         });

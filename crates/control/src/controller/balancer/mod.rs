@@ -1,15 +1,15 @@
-//! Moves partitions to better-suited workers by asking their owners to release them.
+//! Proposes moves to better-suited workers. The scheduler carries them out.
 //!
 //! ```text
 //! every balance_interval_ms: state -> moves (pure) -> MovePartitions { moves, basis }
-//!                                                       owner releases -> assigner grants, to the target
+//! while a joiner is due:     state -> its share (pure) -^
 //! ```
 //!
 //! A plan is computed on one state and rejected if its basis has changed since; it is then
 //! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
 //! until workers, partitions, connections, links, settings or loads change.
 //!
-//! Joining workers are handled by `JoinBalancer`, and get no partitions here until they are due.
+//! Joining workers get no partitions until they are due.
 
 mod join;
 mod joins;
@@ -18,19 +18,21 @@ mod moves;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use quorate_core::{
     Change, Command, Key, Kind, Revision, Settings, State,
-    internal::{policy, timing::REPORT_MS},
+    internal::{
+        policy,
+        timing::{PLAN_MS, REPORT_MS},
+    },
     plan::Basis,
     rejection::Reason,
 };
 use quorate_plan::{Strategies, internal::Joiners};
 
-pub(super) use self::join::JoinBalancer;
 pub use self::moves::{MovePlan, PlannedMove, plan_now};
-use self::{joins::Joins, ledger::Ledger};
+use self::{join::Shares, ledger::Ledger};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
@@ -55,7 +57,11 @@ pub(super) struct Balancer {
     ledger: Option<Ledger>,
     /// When this coordinator began to lead, on its monotonic clock.
     leads_since_ms: Option<u64>,
-    joins: Joins,
+    shares: Shares,
+    /// Whether the timer has fired since the last pass.
+    has_ticked: bool,
+    /// Whether the present pass balances the cluster. The others serve joins.
+    is_periodic: bool,
     timeline: Timeline,
     /// The moves of the last plan.
     planned: Vec<PlannedMove>,
@@ -65,6 +71,7 @@ impl Controller for Balancer {
     const NAME: ControllerName = ControllerName::Balancer;
     const PACE: Pace = Pace::Every(|settings| settings.balance_interval_ms);
     const PLANS_MAX: usize = PLANS_MAX;
+    const FOLLOWS_AFTER: Option<Duration> = Some(Duration::from_millis(PLAN_MS));
 
     fn held(settings: &Settings) -> Option<HoldReason> {
         held(settings, settings.balance_enabled)
@@ -75,7 +82,17 @@ impl Controller for Balancer {
         Self { timeline: self.timeline, ..Self::default() }
     }
 
+    fn tick(&mut self) {
+        self.has_ticked = true;
+    }
+
     fn follow(&mut self, state: &State, now: Now) -> bool {
+        self.is_periodic = std::mem::take(&mut self.has_ticked);
+        self.shares.follow(state, now.unix_ms, self.is_periodic);
+        if !self.is_periodic {
+            return self.shares.has_work();
+        }
+
         self.leads_since_ms.get_or_insert(now.elapsed_ms);
         self.timeline.sample(state, state.settings().balance_cooldown_ms);
         self.settled = self
@@ -89,12 +106,14 @@ impl Controller for Balancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
-        self.joins.follow(state, now.unix_ms);
-        let Joiners { mut expected, mut unstable, .. } = self.joins.joiners(state, now.unix_ms);
-        unstable.append(&mut expected);
+        if !self.is_periodic {
+            return Ok(self.shares.plan(state, now.unix_ms));
+        }
+        let Joiners { expected, unstable, .. } = &self.shares.joiners;
+        let excluded = expected | unstable;
         let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORT_MS);
         let MovePlan { moves, why, basis, held, is_provisional, .. } =
-            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &unstable, is_new)?;
+            moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &excluded, is_new)?;
         self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());
         self.policies = policy::digest(state);
         if let Some(held) = held.filter(|_| moves.is_empty()) {
@@ -107,7 +126,10 @@ impl Controller for Balancer {
         Ok(acts)
     }
 
-    fn learn(&mut self, state: &State, _: &Command, outcome: &Outcome) -> Vec<Action> {
+    fn learn(&mut self, state: &State, command: &Command, outcome: &Outcome) -> Vec<Action> {
+        if !self.is_periodic {
+            self.shares.learn(command, outcome);
+        }
         let planned = std::mem::take(&mut self.planned);
         match outcome {
             Outcome::Refused(reason) if *reason != Reason::StalePlan => {
@@ -119,6 +141,10 @@ impl Controller for Balancer {
             }
             _ => Vec::new(),
         }
+    }
+
+    fn due(&self, state: &State, now: Now) -> Option<Duration> {
+        self.shares.due(state, now.unix_ms)
     }
 }
 

@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Name, PartitionId, State,
-    internal::policy::Motion,
     plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
-    internal::{Restraints, rebalance_within},
+    internal::{Gate, Restraints, rebalance_within},
 };
 use quorate_replica::log;
 
@@ -91,7 +90,7 @@ fn cause(reason: &MoveReason) -> Option<MoveCause> {
 /// state. The `excluded` workers get no partitions. With `doubts_links`, nothing moves because of a link.
 ///
 /// # Errors
-/// Fails if nothing can move because a fleet's maximum number of moves is in flight, or other members of groups are.
+/// Fails if nothing can move because a fleet's maximum number of moves is in flight, or its gate accepts none.
 pub(super) fn plan(
     known: &mut Option<Ledger>,
     state: &State,
@@ -114,10 +113,11 @@ pub(super) fn plan(
     restraints.doubts_links = doubts_links;
     let mut planned =
         rebalance_within(ledger.view(), state, &BalancePolicy::of(state.settings()), restraints);
-    let (mut motion, mut must_wait) = (Motion::of(state), false);
+    let mut must_wait = false;
     if let Some(wave) = planned.plan.waves.first_mut() {
+        let mut gate = Gate::of(ledger.view(), state, now_ms);
         let count = wave.len();
-        wave.retain(|it| it.from.is_none() || motion.admit(state, &it.partition, now_ms));
+        wave.retain(|it| it.from.is_none() || gate.accepts(it));
         must_wait = wave.len() < count;
     }
     let plan = MovePlan::of(&planned.plan);
@@ -131,7 +131,7 @@ pub(super) fn plan(
     ];
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
     let is_provisional =
-        held.is_some() || cooling_down > 0 || !in_flight.is_empty() || planned.avoids_links;
+        held.is_some() || cooling_down > 0 || !in_flight.is_empty() || planned.changes_with_time;
     Ok(MovePlan { cooling_down, held, is_provisional, ..plan })
 }
 

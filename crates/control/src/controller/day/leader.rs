@@ -4,11 +4,11 @@ use quorate_core::{Command, Reply, Stamp, State, Term, apply};
 use quorate_plan::Strategies;
 
 use crate::controller::{
-    assigner::Assigner,
     balancer::Balancer,
     partitioner::Partitioner,
     runner::{Controller, Now, Outcome, Pace},
     scaler::Scaler,
+    scheduler::Scheduler,
 };
 
 /// Start of the simulation, in Unix milliseconds.
@@ -25,7 +25,7 @@ pub(super) struct Changes {
 
 #[derive(Debug, Default)]
 pub(super) struct Leader {
-    assigner: Assigner,
+    scheduler: Scheduler,
     balancer: Balancer,
     scaler: Scaler,
     partitioner: Partitioner,
@@ -40,7 +40,7 @@ impl Leader {
     /// Runs a reconcile pass of each controller that is due.
     pub(super) fn look(&mut self, state: &mut State, second: u64) {
         let changes = &mut self.changes;
-        look(&mut self.assigner, state, second, changes);
+        look(&mut self.scheduler, state, second, changes);
         look(&mut self.scaler, state, second, changes);
         look(&mut self.partitioner, state, second, changes);
         look(&mut self.balancer, state, second, changes);
@@ -56,6 +56,7 @@ fn look<C: Controller>(controller: &mut C, state: &mut State, second: u64, chang
         return;
     }
     let now = Now { elapsed_ms: second * 1_000, unix_ms: BEGAN_MS + second * 1_000 };
+    controller.tick();
     if !controller.follow(state, now) {
         return;
     }

@@ -164,7 +164,10 @@ impl World {
             let is_due = |it: &Holding| self.now_ms - it.granted_ms >= self.poison_ms;
             let killer = self.poison.iter().find(|id| run.held.get(*id).is_some_and(is_due));
             let is_old = agent.lives_ms.is_some_and(|ms| self.now_ms - run.started_ms >= ms);
-            if is_old || killer.is_some() || is_evicted(&self.state, run.session) {
+            let follows_killer =
+                run.following.keys().any(|it| Some(&it.0) == self.kills_standbys.as_ref());
+            if is_old || follows_killer || killer.is_some() || is_evicted(&self.state, run.session)
+            {
                 dying.push(worker.clone());
             }
         }

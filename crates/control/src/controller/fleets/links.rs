@@ -5,17 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Command, ConnectionObservation, ConnectionReport, ConnectionState, ConnectionStatus, Key, Link,
     LinkId, LinkReport, LinkState, Name, PartitionId, ProcessEdge, Record,
+    definition::NetworkOptions,
     fixtures::{chain, name, partition, put},
-    internal::{link::LinkCommand, policy::PolicyCommand},
+    internal::{define_network, link::LinkCommand, policy::PolicyCommand, replicas::promotable},
 };
 use quorate_plan::internal::{describe_holds, is_outage};
 
-use super::{Random, agent::agent, for_each_seed, world::World};
+use super::{Random, agent::agent, for_each_seed, policies::move_to, world::World};
 
 /// A network `n` with one process per partition, on workers `w0`, `w1` and so on.
 #[derive(Debug, Clone, Default)]
 struct Shape {
     workers: usize,
+    standbys: u32,
     partitions: usize,
     edges: BTreeSet<(usize, usize)>,
     /// The members of one anti-affinity group.
@@ -70,8 +72,11 @@ impl Shape {
 impl Cables {
     fn new(shape: Shape) -> Self {
         let mut world = World::new();
-        (0..shape.workers)
-            .for_each(|it| world.add(&format!("w{it}"), agent(["even", "odd"][it % 2])));
+        for number in 0..shape.workers {
+            let mut agent = agent(["even", "odd"][number % 2]);
+            agent.follows_ms = (shape.standbys > 0).then_some(0);
+            world.add(&format!("w{number}"), agent);
+        }
         let mut network = chain("n", u32::try_from(shape.partitions).unwrap());
         let process = |index: usize| name(&format!("p{index:02}"));
         for (at, it) in network.spec.processes.iter_mut().enumerate() {
@@ -85,7 +90,10 @@ impl Cables {
             rate: 0,
         };
         network.spec.connections = shape.edges.iter().map(edge).collect();
-        world.apply(Command::ApplyNetwork(network));
+        let mut options = NetworkOptions::default();
+        options.ownership.standbys = shape.standbys;
+        world.apply(define_network(network, None, options.clone()));
+        world.oracle.options.insert(name("n"), options.ownership);
         let mut cables = Self { world, shape, cut: BTreeSet::new(), is_released: false };
         cables.world.run(6_000);
         cables
@@ -282,6 +290,24 @@ fn flapping_links_move_nothing_back_and_forth() {
             grants <= 2 && (down_ms > 1_000 || grants == 0),
             "{grants} with {down_ms} and {up_ms}"
         );
+    }
+}
+
+#[test]
+fn a_detour_takes_a_ready_standby_even_if_it_began_with_another_target() {
+    for has_begun in [false, true] {
+        let mut cables = Cables::new(Shape { standbys: 1, ..Shape::pair(6) });
+        cables.run(40_000);
+        cables.world.agents.values_mut().for_each(|it| it.follows_ms = Some(1 << 40));
+        let [sender, receiver] = cables.places()[..] else { panic!() };
+        let standby = number(promotable(&cables.world.state, &id(1))[0]);
+        if has_begun {
+            let cold = (0..6).find(|it| ![sender, receiver, standby].contains(it)).unwrap();
+            move_to(&mut cables.world, &id(1), &format!("w{cold}"));
+        }
+        cables.cut_between(0, 1);
+        cables.run(if has_begun { 35_000 } else { 20_000 });
+        assert_eq!(cables.places(), [sender, standby], "{has_begun}");
     }
 }
 

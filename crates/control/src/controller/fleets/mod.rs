@@ -3,6 +3,7 @@
 
 mod agent;
 mod crashes;
+mod gate;
 mod host;
 mod kills;
 mod links;

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Epoch, Event, Guard, Name, OwnerState, Partition, PartitionId, PartitionState, Reason,
-    RecordValue as _, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
+    RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
     definition::{OwnershipOptions, Spread},
     internal::{
         is_evicted,
-        policy::{PolicyCommand, serves},
+        policy::{PolicyCommand, is_served, serves},
         replicas::{of_partition, standbys_of},
         status,
     },
@@ -79,6 +79,8 @@ pub(super) struct Oracle {
     /// By network: the number of its workers just before each recent exit.
     sizes: BTreeMap<Name, Vec<(u64, usize)>>,
     waiting: BTreeMap<PartitionId, Wait>,
+    /// The partitions that the leader has taken from their owners or split off, and that were not served since.
+    taken: BTreeSet<PartitionId>,
     /// When each partition entered its state.
     changed_ms: BTreeMap<PartitionId, u64>,
     /// The revision and the number of loads at the last check of the statuses.
@@ -111,6 +113,15 @@ impl Oracle {
                 (was, is) => {
                     assert_eq!(was, is.as_ref(), "20, 21: {id} changed hands without a release")
                 }
+            }
+            if matches!(
+                command,
+                Command::Policy(PolicyCommand::Admit(_) | PolicyCommand::Replicate(_))
+            ) {
+                let all = state.all_in::<Replicas>(&id.network);
+                let splits = matches!(command, Command::Policy(PolicyCommand::Replicate(_)));
+                let children = all.filter(|(_, it)| splits && it.parent == Some(id.index));
+                self.taken.extend(children.map(|(id, _)| id).chain([id.clone()]));
             }
             if before.is_none_or(|it| it.state != after.state) {
                 self.changed_ms.insert(id.clone(), event.time_ms);
@@ -232,6 +243,9 @@ impl Oracle {
 
     pub(super) fn check_bounds(&mut self, state: &State, agents: &Agents, now_ms: u64) {
         let mut described = None;
+        // A move may wait for an earlier one, but not at an empty gate.
+        let is_gate_in_use = !self.taken.is_empty();
+        self.taken.retain(|id| !is_served(state, id));
         for (id, wait) in self.waiting.clone() {
             let (partition, options) =
                 (state.partition(&id).unwrap(), self.options.get(&id.network));
@@ -246,7 +260,7 @@ impl Oracle {
                         "{id} is past its release deadline"
                     );
                 }
-                Some(_) if self.must_wait(state, (&id, partition), now_ms) => {
+                Some(_) if is_gate_in_use || self.must_wait(state, (&id, partition), now_ms) => {
                     self.waiting.insert(id, Wait { blocked_ms: now_ms + SLACK_MS, ..wait });
                 }
                 None if of_partition(state, &id).is_some_and(|it| it.parent.is_some()) => {

@@ -58,7 +58,7 @@ pub(super) fn move_to(world: &mut World, id: &PartitionId, worker: &str) {
     });
 }
 
-fn only_serving(network: &str) -> Agent {
+pub(super) fn only_serving(network: &str) -> Agent {
     let mut agent = Agent::default();
     agent.labels.insert(network_label(&name(network)), NETWORK_VALUE.to_owned());
     agent

@@ -150,7 +150,7 @@ fn check_request(world: &World, id: &PartitionId, partition: &Partition) {
     }
 }
 
-fn copy(number: usize, count: u32) -> Agent {
+pub(super) fn copy(number: usize, count: u32) -> Agent {
     let mut copy = agent(ZONES[number % 3]);
     (copy.follows_ms, copy.loads_ms, copy.reports_death) = (Some(5_000), Some(0), true);
     copy.labels.insert(shard_set_label(&name("s")), count.to_string());
@@ -172,7 +172,7 @@ fn define_set(world: &mut World, count: u32, standbys: u32) -> Command {
     define_network(command, None, options)
 }
 
-fn set(copies: usize, count: u32, standbys: u32) -> World {
+pub(super) fn set(copies: usize, count: u32, standbys: u32) -> World {
     let mut world = World::new();
     world.checks_copies = true;
     (0..copies).for_each(|it| world.add(&format!("w{it}"), copy(it, count)));
@@ -182,7 +182,7 @@ fn set(copies: usize, count: u32, standbys: u32) -> World {
     world
 }
 
-fn drain(world: &mut World, worker: &str, drain: bool) {
+pub(super) fn drain(world: &mut World, worker: &str, drain: bool) {
     world.apply(Command::DrainWorker { name: name(worker), drain });
 }
 
@@ -196,7 +196,7 @@ fn at_risk(world: &World, workers: &[&str]) -> usize {
     .len()
 }
 
-fn shares<'a>(workers: impl Iterator<Item = &'a Name>) -> Vec<usize> {
+pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a Name>) -> Vec<usize> {
     let mut counts = BTreeMap::<_, usize>::new();
     workers.for_each(|it| *counts.entry(it).or_default() += 1);
     counts.into_values().collect()
@@ -383,7 +383,8 @@ fn one_member_of_a_group_moves_at_a_time() {
     assert!(
         describe_holds(&world.state, world.now_ms, |_| true).iter().any(|it| it.policy == "group")
     );
-    world.run(60_000);
+    // The gate admits 1, 5, 6 and 4 of the 16, and each round loads for 20 s.
+    world.run(90_000);
     assert_eq!(shares(world.owners().values().flatten()), [12; 2]);
 }
 

@@ -160,6 +160,9 @@ fn a_failed_preload_cancels_an_optional_move_but_not_a_drain() {
     assert_eq!((world.run(120_000), world.owned_by("w0").len()), (0, 8));
     world.apply(Command::DrainWorker { name: name("w0"), drain: true });
     world.run(5_000);
+    assert_eq!(world.owned_by("w0").len(), 7, "the first cannot load either, and closes the gate");
+    world.agent("w1").cannot_load = false;
+    world.run(15_000);
     assert_eq!(world.owned_by("w0"), []);
 }
 

@@ -16,11 +16,9 @@ use super::{agent::Agent, host::Work, oracle::Oracle, replicas};
 use crate::{
     activity::HoldReason,
     controller::{
-        assigner::Assigner,
-        balancer::{Balancer, JoinBalancer},
-        deadlines::Deadlines,
-        replicator::Replicator,
-        runner::{Controller, Now, Outcome, Pace},
+        balancer::Balancer,
+        runner::{Controller, Now, Outcome},
+        scheduler::Scheduler,
     },
 };
 
@@ -31,11 +29,8 @@ pub(super) const ELECTION_MS: u64 = 2_000;
 
 #[derive(Default)]
 struct Leader {
-    assigner: Assigner,
-    deadlines: Deadlines,
-    replicator: Replicator,
+    scheduler: Scheduler,
     balancer: Balancer,
-    join_balancer: JoinBalancer,
 }
 
 pub(super) struct World {
@@ -46,6 +41,8 @@ pub(super) struct World {
     pub(super) poison: BTreeSet<PartitionId>,
     /// How long after the grant they do.
     pub(super) poison_ms: u64,
+    /// A partition that kills the workers that follow it.
+    pub(super) kills_standbys: Option<PartitionId>,
     /// How long a worker then stays down.
     pub(super) restart_ms: u64,
     /// Partitions whose loads and preloads fail on every worker.
@@ -75,6 +72,7 @@ impl World {
             agents: BTreeMap::new(),
             poison: BTreeSet::new(),
             poison_ms: 0,
+            kills_standbys: None,
             restart_ms: 1_000,
             unloadable: BTreeSet::new(),
             deaths: 0,
@@ -194,14 +192,16 @@ impl World {
         }
         self.start_what_is_due();
         let mut leader = std::mem::take(&mut self.leader);
-        self.pass(&mut leader.deadlines);
-        self.held = self.pass(&mut leader.balancer).unwrap_or(self.held);
-        self.pass(&mut leader.join_balancer);
+        if self.now_ms.is_multiple_of(self.state.settings().balance_interval_ms) {
+            leader.balancer.tick();
+            self.held = self.pass(&mut leader.balancer);
+        }
+        self.pass(&mut leader.balancer);
         self.work(Work::Follow);
-        self.pass(&mut leader.replicator);
+        self.pass(&mut leader.scheduler);
         self.work(Work::Move);
         self.end_stops();
-        self.pass(&mut leader.assigner);
+        self.pass(&mut leader.scheduler);
         self.leader = leader;
         self.work(Work::Load);
         self.let_die();
@@ -209,19 +209,15 @@ impl World {
         self.oracle.check_bounds(&self.state, &self.agents, self.now_ms);
     }
 
-    /// Runs a pass if one is due, and returns what holds the controller back.
-    fn pass<C: Controller>(&mut self, controller: &mut C) -> Option<Option<HoldReason>> {
+    /// Runs a pass, and returns what holds the controller back.
+    fn pass<C: Controller>(&mut self, controller: &mut C) -> Option<HoldReason> {
         let now = Now { elapsed_ms: self.now_ms, unix_ms: self.now_ms };
-        if matches!(C::PACE, Pace::Every(ms) if !self.now_ms.is_multiple_of(ms(self.state.settings())))
-        {
-            return None;
-        }
         if !controller.follow(&self.state, now) {
-            return Some(None);
+            return None;
         }
         let acts = match controller.plan(&self.state, &Strategies::builtin(), now) {
             Ok(acts) => acts,
-            Err(held) => return Some(Some(held)),
+            Err(held) => return Some(held),
         };
         for act in acts {
             let request = Request {
@@ -235,6 +231,6 @@ impl World {
             };
             controller.learn(&self.state, &act.command, &outcome);
         }
-        Some(None)
+        None
     }
 }

@@ -20,6 +20,7 @@
 //! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network |
 //! | `worker_cannot_load` | a worker [fails more loads than it completes](docs/concepts/ownership.md#loading-serving-failed) |
 //! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
+//! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
@@ -47,6 +48,7 @@ mod history;
 mod link;
 mod machine;
 mod members;
+mod moves;
 mod ownership;
 mod partition;
 mod pipeline;
@@ -99,6 +101,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("standby_missing", standby::missing)),
         Arc::new(OfState::new("token_expiring", token::expiring)),
         Arc::new(machine::DiskError),
+        Arc::new(OfState::new("moves_stalled", moves::stalled)),
     ];
     all.extend(pipeline::checks());
     all

@@ -8,7 +8,7 @@ use quorate_core::{
     definition::Spread,
     internal::{
         policy::{ownership_options, serves},
-        unsettled,
+        replicas, unsettled,
     },
 };
 use quorate_plan::internal::Holds;
@@ -22,7 +22,9 @@ pub(super) fn unowned(context: &HealthContext, ages: &mut Ages) -> Findings {
     let max = state.settings().health_unowned_ms_max;
     let (mut findings, holds) = (Findings::new(), Holds::of(state, context.now_ms()));
     for (key, record, partition) in unsettled::<Partition>(state) {
-        if partition.state != PartitionState::Unassigned {
+        // The keys of a new shard are served by its parent, until that has split.
+        let parent = || replicas::of_partition(state, &key.as_partition()?)?.parent;
+        if partition.state != PartitionState::Unassigned || parent().is_some() {
             continue;
         }
         let age_ms = ages.of(context, key, record);

@@ -3,11 +3,12 @@
 use quorate_core::{
     Key, Name, Network, Partition, PartitionId, Replicas, Severity,
     internal::{
-        policy::ownership_options,
+        policy::{self, PartitionFacts, is_served, ownership_options},
         replicas::{of_partition, promotable},
     },
     network::options_key,
 };
+use quorate_plan::internal::SUSPECT_CRASHES;
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -40,9 +41,16 @@ fn of_network(context: &HealthContext, ages: &mut Ages, network: &Name) -> Optio
         .collect();
     let id = short.iter().min_by_key(|id| error(id).is_none())?;
     let behind = of_partition(state, id).and_then(|it| it.standbys.iter().find(|it| !it.is_ready));
+    let is_suspect = |it: &PartitionFacts| {
+        it.crashes >= SUSPECT_CRASHES || context.now_ms() < it.standby_crashes.retry_at_ms()
+    };
     let cause = match (error(id), behind) {
         (Some(error), _) => format!("one failed on {error}"),
         (_, Some(it)) => format!("worker {} has not caught up", it.worker),
+        _ if !is_served(state, id) => "it gets none while it is not served".to_owned(),
+        _ if policy::of_partition(state, id).is_some_and(is_suspect) => {
+            "workers have died with it, so it gets none for now".to_owned()
+        }
         _ => "no other worker that keeps standbys has room for it, or is in another zone where spread is required".to_owned(),
     };
     let others = if short.len() > 1 {

@@ -3,16 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    AlertContent, ApplyNetwork, Command, Grant, Holder, Load, LoadId, LogIndex, MemberId,
+    AlertContent, ApplyNetwork, Command, Grant, Holder, Level, Load, LoadId, LogIndex, MemberId,
     NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
     RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, Severity, Stamp,
     State, StateHash, Term, Transaction, apply, component,
     fixtures::{empty_state, name},
+    internal::{
+        policy::PolicyCommand,
+        status::{Abilities, Report},
+    },
 };
 use quorate_replica::members::{MemberInfo, Standing};
 use quorate_storage::Mark;
 
-use super::{age::Ages, connection, machine, ownership, partition, pool, replica, worker};
+use super::{age::Ages, connection, machine, moves, ownership, partition, pool, replica, worker};
 use crate::health::check::{Findings, HealthContext};
 
 fn run(state: &mut State, time_ms: u64, command: &Command) -> Reply {
@@ -371,4 +375,33 @@ fn a_silent_owner_is_found_if_other_workers_declare_the_components() {
     let findings = found(&state, 60_000);
     assert_eq!(findings.keys().collect::<Vec<_>>(), ["n/0"]);
     assert!(findings["n/0"].message.contains("its owner stranger"));
+}
+
+#[test]
+fn a_gate_that_is_blocked_for_long_or_closed_names_the_partition_to_resume() {
+    let mut state = with_network();
+    run(&mut state, 1_000, &Command::RaiseLevel { to: Level::NEWEST });
+    let policy = |state: &mut State, it| run(state, 1_000, &Command::Policy(it));
+    let [old, new] = ["old", "new"].map(|it| register(&mut state, it));
+    (0..2).for_each(|index| grant(&mut state, index, "old", old));
+    for session in [old, new] {
+        policy(&mut state, PolicyCommand::Declare(session, Abilities::new(true, false)));
+    }
+    let id = PartitionId { network: name("n"), index: 0 };
+    let epoch = |state: &State| state.partition(&id).unwrap().epoch.unwrap();
+
+    run(&mut state, 1_000, &Command::DrainWorker { name: name("old"), drain: true });
+    policy(&mut state, PolicyCommand::Admit(vec![id.clone()]));
+    let release = Command::ReleasePartition { id: id.clone(), epoch: epoch(&state) };
+    run(&mut state, 1_000, &release);
+    grant(&mut state, 0, "new", new);
+    assert!(find(moves::stalled, &state, 300_000).is_empty());
+    assert!(find(moves::stalled, &state, 301_000)["n"].message.contains("partition resume n/0"));
+
+    let failed = Report::Failed(epoch(&state), "no database".into());
+    policy(&mut state, PolicyCommand::Report(new, vec![(id.clone(), failed)]));
+    let message = &find(moves::stalled, &state, 2_000)["n"].message;
+    assert!(message.contains("resume n/0") && message.contains("no database"), "{message}");
+    policy(&mut state, PolicyCommand::Resume(vec![id.clone()]));
+    assert!(find(moves::stalled, &state, 301_000).is_empty());
 }

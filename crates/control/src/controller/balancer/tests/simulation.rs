@@ -1,4 +1,4 @@
-//! A new cluster in simulated time: the assigner and both balancers, and workers that release when asked.
+//! A new cluster in simulated time: the scheduler and the balancer, and workers that release when asked.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,17 @@ use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;
 
 use crate::controller::{
-    assigner::Assigner,
-    balancer::{Balancer, JoinBalancer},
-    runner::{Controller, Now, Outcome, Pace},
+    balancer::Balancer,
+    runner::{Controller, Now, Outcome},
+    scheduler::Scheduler,
 };
 
 const TICK_MS: u64 = 50;
 
 #[derive(Default)]
 struct Leader {
-    assigner: Assigner,
+    scheduler: Scheduler,
     balancer: Balancer,
-    join_balancer: JoinBalancer,
 }
 
 pub(super) struct Simulation {
@@ -122,9 +121,12 @@ impl Simulation {
         for _ in 0..time_ms / TICK_MS {
             self.now_ms += TICK_MS;
             let mut leader = std::mem::take(&mut self.leader);
-            self.pass(&mut leader.assigner);
+            self.pass(&mut leader.scheduler);
+            if self.now_ms.is_multiple_of(self.state.settings().balance_interval_ms) {
+                leader.balancer.tick();
+                self.pass(&mut leader.balancer);
+            }
             self.pass(&mut leader.balancer);
-            self.pass(&mut leader.join_balancer);
             self.release_what_was_asked();
             if !self.changes_leader {
                 self.leader = leader;
@@ -174,9 +176,6 @@ impl Simulation {
     fn pass<C: Controller>(&mut self, controller: &mut C) {
         let now = Now { elapsed_ms: self.now_ms, unix_ms: self.now_ms };
         let settings = self.state.settings();
-        if matches!(C::PACE, Pace::Every(ms) if !self.now_ms.is_multiple_of(ms(settings))) {
-            return;
-        }
         if !controller.follow(&self.state, now) || C::held(settings).is_some() {
             return;
         }

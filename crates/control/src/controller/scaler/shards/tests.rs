@@ -15,9 +15,9 @@ use quorate_plan::{
 use super::*;
 use crate::{
     controller::{
-        assigner::Assigner,
         runner::{Controller, Now},
         scaler::Scaler,
+        scheduler::Scheduler,
     },
     network::{Planned, Reshape, plan_apply, plan_definition, plan_reshape},
 };
@@ -63,9 +63,9 @@ impl Cluster {
         for release in releasing.collect::<Vec<_>>() {
             accept(&mut self.state, &release);
         }
-        let (mut assigner, now) = (Assigner::default(), Now { elapsed_ms: 0, unix_ms: 0 });
-        assigner.follow(&self.state, now);
-        for act in assigner.plan(&self.state, &Strategies::builtin(), now).unwrap() {
+        let (mut scheduler, now) = (Scheduler::default(), Now { elapsed_ms: 0, unix_ms: 0 });
+        scheduler.follow(&self.state, now);
+        for act in scheduler.plan(&self.state, &Strategies::builtin(), now).unwrap() {
             accept(&mut self.state, &act.command);
         }
         assert_eq!(self.state.check(), Ok(()));

@@ -1,4 +1,4 @@
-//! The assigner's index of unassigned partitions and candidate workers. Pure.
+//! Proposes grants, from an index of unassigned partitions and candidate workers. Pure.
 //!
 //! Updated incrementally, so that the cost of a reconcile pass depends on the changes and not on
 //! the size of the state. It can be rebuilt from the state, except for one hint: the worker that
@@ -33,7 +33,7 @@ pub(super) struct Ledger {
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
     /// Cached input for placement.
-    view: Followed<ClusterView>,
+    pub(super) view: Followed<ClusterView>,
     /// The last attempt that granted nothing. `None` if a worker or partition has changed since.
     tried: Option<Tried>,
 }

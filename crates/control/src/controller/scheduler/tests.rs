@@ -9,7 +9,7 @@ use quorate_core::{
     fixtures::{empty_state, name, put},
 };
 
-use super::ledger::Ledger;
+use super::grants::Ledger;
 
 fn run(state: &mut State, command: &Command) -> Option<Reply> {
     let applied = apply(state, Stamp { time_ms: 1, term: Term(1) }, command);

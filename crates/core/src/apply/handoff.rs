@@ -1,0 +1,50 @@
+//! Records how the operations that have passed the scheduler's gate begin, fail and end.
+//!
+//! Invariant: a handoff is in progress only while its partition is not served.
+
+use super::{draft::Draft, ownership::partition, status::status};
+use crate::{
+    key::{Key, PartitionId},
+    level::WITH_GATE,
+    policy::{Handoff, Purpose, is_served},
+    record::PartitionState,
+    status::OwnerState,
+};
+
+/// Records that this command has requested a partition's release. One that was not served anyway weighs nothing.
+pub(super) fn begin(draft: &mut Draft<'_>, id: &PartitionId, purpose: Purpose) {
+    let state = draft.state();
+    if is_served(state, id) {
+        let owner = state.partition(id).and_then(|it| it.owner.as_ref());
+        let from = owner.map(|it| it.worker.clone());
+        let handoff = Handoff { purpose, from, began_ms: state.time_ms(), ..Handoff::default() };
+        draft.remember_since(WITH_GATE, id, |it| it.handoff = Some(handoff));
+    }
+}
+
+/// Marks a partition's handoff as failed. It continues until some owner serves, which may be the same one.
+pub(super) fn fail(draft: &mut Draft<'_>, id: &PartitionId) {
+    update(draft, id, true);
+}
+
+/// Ends a partition's handoff, if it is served now.
+pub(super) fn end_if_served(draft: &mut Draft<'_>, id: &PartitionId) {
+    update(draft, id, false);
+}
+
+fn update(draft: &mut Draft<'_>, id: &PartitionId, has_failed: bool) {
+    let known = draft.state().policy(id).and_then(|it| it.handoff_in_progress());
+    if known.is_none() {
+        return;
+    }
+    let found = partition(draft, &Key::partition(id));
+    let is_served = found.is_some_and(|it| it.state == PartitionState::Assigned)
+        && status(draft, id).is_none_or(|it| it.state == OwnerState::Serving);
+    let ended_ms = is_served.then_some(draft.state().time_ms());
+    draft.remember(id, |it| {
+        if let Some(handoff) = &mut it.handoff {
+            handoff.has_failed |= has_failed;
+            handoff.ended_ms = ended_ms;
+        }
+    });
+}

@@ -1,0 +1,43 @@
+//! The one ranking of the workers that could get a copy of a partition: as its owner, as a standby, or by a detour.
+//!
+//! Each use breaks ties in its own way, by spread and then by load.
+
+use super::{links::Cuts, usage::Usage};
+
+/// How well a worker suits a partition. Lower is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    /// How likely the partition is to fail there.
+    pub(super) aversion: usize,
+    /// Whether the worker is no ready standby.
+    pub(super) is_cold: bool,
+    /// The partition's connections that would be on avoided links.
+    pub(super) cuts: Cuts,
+    /// Whether it would have to catch up over an avoided link to the owner.
+    pub(super) is_cut_off: bool,
+}
+
+impl Rank {
+    /// Returns whether nothing speaks against the worker.
+    pub(super) fn is_sound(self) -> bool {
+        self.aversion == 0 && self.cuts == Cuts::default() && !self.is_cut_off
+    }
+}
+
+impl Usage<'_> {
+    pub(super) fn rank(&self, partition: u32, worker: u32) -> Rank {
+        let ties = &self.view.ties;
+        let is_cold = !self.view.is_tied(partition, |it| it.standbys.contains(&(worker, true)));
+        let owner = self.of(partition);
+        let follows = is_cold
+            && owner.is_some()
+            && self.view.is_tied(partition, |it| !it.standbys.is_empty());
+        let distrust = |from, to| ties.avoided.distrust(from, to).is_some();
+        Rank {
+            aversion: self.view.aversion(partition, worker),
+            is_cold,
+            cuts: self.cuts(partition, worker),
+            is_cut_off: follows && (distrust(Some(worker), owner) || distrust(owner, Some(worker))),
+        }
+    }
+}
