@@ -65,9 +65,16 @@ async fn progress(client: &Client, set: &Name) -> Result<Option<String>, Error> 
             .filter(|it| !it.error.is_empty())
             .map(|it| format!("; {}: {}", key.text(), it.error))
     });
-    let (all, open) = (shards.len(), open.count());
-    Ok((open > 0)
-        .then(|| format!("{} of {all} shards are done{}", all - open, failure.unwrap_or_default())))
+    // A shard that has split may move again, so only the splits measure the progress.
+    let records = || shards.iter().filter_map(|(_, record)| Replicas::of(&record.value));
+    let unsplit = records().filter(|it| it.splits_into.or(it.parent).is_some()).count();
+    let open = open.count();
+    let all = shards.len();
+    let progress = match open.saturating_sub(unsplit) {
+        0 => format!("{} of {all} shards are split", all - unsplit),
+        loading => format!("{} of {all} shards are split, {loading} not served yet", all - unsplit),
+    };
+    Ok((open > 0).then(|| progress + &failure.unwrap_or_default()))
 }
 
 /// Returns the moves after the loss of workers, and the partitions at risk with the reasons.
