@@ -10,8 +10,8 @@ pub struct Explanation {
     pub partition: PartitionId,
     /// The worker that owns the partition, or will own it next. `None` if there is none.
     pub worker: Option<Name>,
-    /// The worker that still runs the partition and was asked to release it. `None` if it is not
-    /// being moved.
+    /// The worker that still runs the partition while it moves, whether or not it has been asked to
+    /// release it yet. `None` if it is not being moved.
     pub leaving: Option<Name>,
     /// The cost of the partition's traffic at its current location, in bytes per second times
     /// distance.
