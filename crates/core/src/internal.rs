@@ -138,10 +138,10 @@ pub mod policy {
         definition::ownership::{HOLD_MS_MAX, ownership_options},
         policy::{
             FAILED_SESSIONS_MAX, Handoff, Lifetime, Loads, Motion, PROBATION_CRASHES,
-            PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, Standing,
-            WARM_UP_LABEL, cordons, digest, due, expects_worker, failing_workers, has_gate,
-            is_cordoned, is_enabled, is_served, is_stopping, is_warming_up, lifetime, needs_gate,
-            of_partition, of_partitions, of_partitions_where,
+            PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
+            Standing, WARM_UP_LABEL, active, cordons, digest, due, expects_worker, failing_workers,
+            has_gate, is_cordoned, is_enabled, is_served, is_stopping, is_warming_up, lifetime,
+            needs_gate, of_partition, of_partitions, of_partitions_where,
         },
         served::{
             NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,

@@ -22,6 +22,7 @@ use crate::{
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
     level::{Level, WITH_DELETIONS, WITH_GAPS},
     name::Name,
+    policy::PolicyRecord,
     pool::{Allocation, Pool},
     quota::Quotas,
     record::{Partition, Record, Session, Versioned, Worker},
@@ -75,6 +76,8 @@ pub struct State {
     pub(crate) quotas: Quotas,
     /// What the ownership policies remember.
     pub(crate) policies: InternalRecords,
+    /// The policy records of the partitions that are in an operation or in trouble. Derived from `policies`.
+    pub(crate) active_policies: imbl::OrdMap<PartitionId, Arc<PolicyRecord>>,
     /// The summary of the deletions that have left the history.
     pub(crate) deletions: InternalRecords,
     /// The deadlines of the entries that have a time to live.
@@ -108,6 +111,7 @@ impl State {
             in_use: Usage::default(),
             quotas: Quotas::default(),
             policies: InternalRecords::default(),
+            active_policies: imbl::OrdMap::new(),
             deletions: InternalRecords::default(),
             deadlines: Deadlines::default(),
             last_write: None,

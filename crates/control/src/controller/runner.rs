@@ -457,9 +457,8 @@ pub(super) fn items(command: &Command) -> usize {
         Command::RequireAllocations { partitions } => partitions.len(),
         Command::ManageConnections { steps } => steps.len(),
         Command::Policy(PolicyCommand::Replicate(steps)) => steps.len(),
-        Command::Policy(
-            PolicyCommand::Advance(ids) | PolicyCommand::Admit(ids) | PolicyCommand::Cancel(ids),
-        ) => ids.len(),
+        Command::Policy(PolicyCommand::Admit(moves)) => moves.len(),
+        Command::Policy(PolicyCommand::Advance(ids) | PolicyCommand::Cancel(ids)) => ids.len(),
         _ => 1,
     }
 }

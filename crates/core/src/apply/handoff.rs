@@ -2,12 +2,16 @@
 //!
 //! Invariant: a handoff is in progress only while its partition is not served.
 
+use std::collections::BTreeSet;
+
 use super::{draft::Draft, ownership::partition, status::status};
 use crate::{
     key::{Key, PartitionId},
     level::WITH_GATE,
+    name::Name,
     policy::{Handoff, Purpose, is_served},
     record::PartitionState,
+    replicas::Replicas,
     status::OwnerState,
 };
 
@@ -19,6 +23,29 @@ pub(super) fn begin(draft: &mut Draft<'_>, id: &PartitionId, purpose: Purpose) {
         let from = owner.map(|it| it.worker.clone());
         let handoff = Handoff { purpose, from, began_ms: state.time_ms(), ..Handoff::default() };
         draft.remember_since(WITH_GATE, id, |it| it.handoff = Some(handoff));
+    }
+}
+
+/// Records the splits that began before the gate existed, so that they keep their places and still complete.
+pub(super) fn adopt_splits(draft: &mut Draft<'_>) {
+    let state = draft.state();
+    let unsplit = state.all::<Replicas>().filter(|(_, it)| it.splits_into.is_some());
+    let sets: BTreeSet<Name> = unsplit.map(|(id, _)| id.network).collect();
+
+    for (id, record) in sets.iter().flat_map(|set| state.all_in::<Replicas>(set)) {
+        let is_splitting = match record.splits_into {
+            Some(_) => state.partition(&id).is_some_and(|it| it.state == PartitionState::Releasing),
+            None => record.parent.is_none() && !is_served(state, &id),
+        };
+        if is_splitting {
+            let split = Handoff {
+                purpose: Purpose::Split,
+                from: record.owner.clone(),
+                began_ms: state.time_ms(),
+                ..Handoff::default()
+            };
+            draft.remember(&id, |it| it.handoff = Some(split));
+        }
     }
 }
 

@@ -55,7 +55,7 @@ use crate::{
     key::Key,
     kind::Kind,
     lease::PoolCommand,
-    level::{Level, WITH_LARGE_DELETES, WITH_LINKS},
+    level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS},
     policy::PolicyCommand,
     rejection::Rejection,
     reply::{Outcome, Reply},
@@ -294,6 +294,9 @@ fn evaluate(
 fn migrate(draft: &mut Draft<'_>, to: Level) -> Reply {
     if draft.state().level() < WITH_LINKS && to >= WITH_LINKS {
         link::adopt(draft);
+    }
+    if draft.state().level() < WITH_GATE && to >= WITH_GATE {
+        handoff::adopt_splits(draft);
     }
     Reply::Done
 }

@@ -26,7 +26,7 @@ use crate::{
     },
     record::{Partition, PartitionState, Record, Worker, WorkerState},
     rejection::{Reason, Rejection},
-    replicas::successor,
+    replicas::{promotable, successor},
     reply::Reply,
     served::serves,
 };
@@ -66,7 +66,9 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         }),
         PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
         PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
-        PolicyCommand::Admit(ids) => Ok(count(ids.iter().map(|id| pass_gate(draft, id)))),
+        PolicyCommand::Admit(moves) => {
+            Ok(count(moves.iter().map(|(id, standby)| pass_gate(draft, id, standby.as_ref()))))
+        }
         PolicyCommand::Cancel(ids) => Ok(count(ids.iter().map(|id| cancel(draft, id)))),
         PolicyCommand::Declare(session, abilities) => status::declare(draft, *session, abilities),
         PolicyCommand::Replicate(steps) => {
@@ -308,10 +310,19 @@ pub(super) fn begin_warm_up(
 
 /// Requests the release of a partition that is warming up. Returns whether it was.
 fn end_warm_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
+    release_to(draft, id, partition, successor(draft.state(), id, partition))
+}
+
+/// Like [`end_warm_up`], with the standby that takes over instead of the target.
+fn release_to(
+    draft: &mut Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+    standby: Option<&Name>,
+) -> bool {
     let owner = partition.owner.as_ref().filter(|_| is_warming_up(draft.state(), partition));
-    let (key, target) =
-        (Key::partition(id), successor(draft.state(), id, partition).or(partition.target.as_ref()));
-    owner.is_some_and(|owner| request_release(draft, &key, &owner.worker, target))
+    let target = standby.or(partition.target.as_ref());
+    owner.is_some_and(|owner| request_release(draft, &Key::partition(id), &owner.worker, target))
 }
 
 /// Ends the wait for a target. The release may still wait for a standby, the partition's group or the gate.
@@ -340,11 +351,13 @@ fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
 }
 
 /// Requests a release that is due.
-fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
-    let Some(partition) = draft.state().partition(id) else { return false };
+fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId, standby: Option<&Name>) -> bool {
+    let state = draft.state();
+    let Some(partition) = state.partition(id) else { return false };
+    let standby = standby.filter(|it| promotable(state, id).contains(it));
     let is_requested = step(draft, id) == Some(PolicyStep::Release)
         && admit(draft, id, partition)
-        && end_warm_up(draft, id, partition);
+        && release_to(draft, id, partition, standby.or_else(|| successor(state, id, partition)));
     if is_requested && draft.policy(id).is_gated {
         let purpose = if is_drained(draft, partition) { Purpose::Drain } else { Purpose::Move };
         handoff::begin(draft, id, purpose);

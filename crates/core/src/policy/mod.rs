@@ -36,6 +36,8 @@ use crate::{
     status::{Abilities, Report},
 };
 
+/// From this number of crashes, a partition is kept apart from other suspects.
+pub const SUSPECT_CRASHES: u32 = 2;
 /// From this number of crashes, a partition is more than a suspect.
 pub const PROBATION_CRASHES: u32 = 3;
 /// The label of a worker that reports when it has warmed up. All others count as always ready.
@@ -79,8 +81,9 @@ pub enum PolicyCommand {
     Replicate(Vec<(PartitionId, ReplicaStep)>),
     /// Grows a shard set to this count.
     Resize(Name, u32),
-    /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate.
-    Admit(Vec<PartitionId>),
+    /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate, and
+    /// names the ready standby that takes over, if there is a choice.
+    Admit(Vec<(PartitionId, Option<Name>)>),
     /// Cancels the optional moves of these partitions, if they still wait for the gate.
     Cancel(Vec<PartitionId>),
 }
@@ -175,6 +178,12 @@ pub fn of_partitions_where<'a>(
         let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
         Some((id, record))
     })
+}
+
+/// Returns the records of the partitions that are moving, were handed off recently, are suspects, or have failed on an
+/// owner or a standby. It reads no others.
+pub fn active(state: &State) -> impl Iterator<Item = (&PartitionId, &PartitionFacts)> {
+    state.active_policies.iter().map(|(id, record)| (id, &record.partition))
 }
 
 /// Returns the records of all subjects.

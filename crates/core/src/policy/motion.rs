@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    of_partition, of_partitions_where,
+    active, of_partition,
     timing::{PATIENCE_MS, REPORT_MS, WAIT_MS_MAX},
 };
 use crate::{
@@ -26,8 +26,8 @@ impl Motion {
     #[must_use]
     pub fn of(state: &State) -> Self {
         let mut motion = Self::default();
-        for (id, _) in of_partitions_where(state, |it| it.moved_ms.is_some()) {
-            state.partition(&id).into_iter().for_each(|it| motion.add(&id, it));
+        for (id, _) in active(state).filter(|(_, it)| it.moved_ms.is_some()) {
+            state.partition(id).into_iter().for_each(|it| motion.add(id, it));
         }
         motion
     }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
+    SUSPECT_CRASHES,
     facts::{Evidence, Failures, StandbyCrashes},
     handoff::Handoff,
     is_warming_up, motion,
@@ -72,6 +73,16 @@ impl PartitionFacts {
     #[must_use]
     pub fn handoff_in_progress(&self) -> Option<&Handoff> {
         self.handoff.as_ref().filter(|it| it.ended_ms.is_none())
+    }
+
+    /// Returns whether it is in an operation or in trouble. Former owners, a pin and a single crash do not count: after
+    /// a deployment or a failover, most partitions have those.
+    pub(super) fn is_active(&self) -> bool {
+        self.moving_ms.or(self.moved_ms).is_some()
+            || self.handoff.is_some()
+            || self.crashes >= SUSPECT_CRASHES
+            || self.failures != Failures::default()
+            || self.standby_crashes.count > 0
     }
 
     /// Returns false if no step can be [`due`](super::due). It reads no other record.

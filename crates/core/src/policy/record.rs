@@ -169,7 +169,19 @@ impl State {
         let at = self.revision;
         let versioned =
             |value| Arc::new(Versioned { created: at, modified: at, version: 1, value });
-        self.policies.write(Key::of::<PolicyRecord>(id), record.map(versioned));
+        self.write_policy(id, record.map(versioned));
+    }
+
+    fn write_policy(&mut self, id: &PolicyId, record: Option<Arc<Versioned<Record>>>) {
+        if let PolicyId::Partition(id) = id {
+            match record.as_ref().map(|it| &it.value) {
+                Some(Record::Policy(it)) if it.partition.is_active() => {
+                    self.active_policies.insert(id.clone(), Arc::clone(it))
+                }
+                _ => self.active_policies.remove(id),
+            };
+        }
+        self.policies.write(Key::of::<PolicyRecord>(id), record);
     }
 
     /// Deletes the records of sessions and connections, which a restore has ended.
@@ -188,10 +200,8 @@ impl State {
         key: &Key,
         record: &Arc<Versioned<Record>>,
     ) -> Result<(), String> {
-        if key.id::<PolicyRecord>().is_none() || record.value.kind() != Kind::Policy {
-            return Err("is no policy record".into());
-        }
-        self.policies.write(key.clone(), Some(Arc::clone(record)));
+        let id = key.id::<PolicyRecord>().filter(|_| record.value.kind() == Kind::Policy);
+        self.write_policy(&id.ok_or("is no policy record")?, Some(Arc::clone(record)));
         Ok(())
     }
 }

@@ -143,9 +143,13 @@ pub(super) fn between(
         return None;
     }
     let usage = &draft.usage;
-    let had = usage.load(from);
+    // A broken partition is about to leave, so a move must pay off without it.
+    let broken = usage.view.ties.broken.iter().filter(|it| usage.of(**it) == Some(from));
+    let leaving: u64 = broken.map(|it| usage.load(from) - usage.load_without(from, *it)).sum();
+    let had = usage.load(from).saturating_sub(leaving);
     let rank = |partition: u32| {
-        let (gets, keeps) = (usage.load_with(to, partition), usage.load_without(from, partition));
+        let gets = usage.load_with(to, partition);
+        let keeps = usage.load_without(from, partition).saturating_sub(leaving);
         let larger = gets.max(keeps);
         if larger >= had || !usage.fits(partition, to) || usage.crowds(partition, from, to) {
             return None;

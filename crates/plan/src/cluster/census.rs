@@ -6,12 +6,15 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Name, State, WorkerState,
-    internal::{policy::lifetime, timing::WAIT_MS_MAX},
+    internal::{
+        policy::{lifetime, of_partitions_where},
+        timing::WAIT_MS_MAX,
+    },
 };
 
 use super::{
     from_state::{self, Implied},
-    holds::{Remembered, remembered},
+    holds::Remembered,
     view::{CountedAt, Labels, WorkerSpec},
 };
 
@@ -38,9 +41,10 @@ pub(super) struct Census<'a> {
 }
 
 impl<'a> Lost<'a> {
+    /// Reads all policy records.
     pub(super) fn of(state: &'a State, now_ms: u64) -> Self {
         let mut since_ms = BTreeMap::<&Name, u64>::new();
-        let samples = remembered(state, |record| {
+        let samples = of_partitions_where(state, |record| {
             let known = since_ms.len();
             for former in record.former.iter().filter(|it| now_ms < it.left_ms + WAIT_MS_MAX) {
                 let latest_ms = since_ms.entry(&former.worker).or_default();
@@ -48,6 +52,8 @@ impl<'a> Lost<'a> {
             }
             since_ms.len() > known
         });
+        let with_partition = |(id, record)| state.partition(&id).map(|it| (id, &**it, record));
+        let samples = samples.filter_map(with_partition).collect();
         since_ms
             .retain(|name, _| state.worker(name).is_some_and(|it| it.state == WorkerState::Down));
         Self { since_ms, samples }

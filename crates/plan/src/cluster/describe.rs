@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    LinkId, Name, Partition, PartitionId, PartitionState, Replicas, State,
+    Key, LinkId, Name, Partition, PartitionId, PartitionState, Replicas, State, Worker,
     definition::OwnershipOptions,
     internal::{
         link::Trust,
         owned_by,
-        policy::{PROBATION_CRASHES, PartitionFacts, Purpose, of_partitions, ownership_options},
+        policy::{
+            PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
+        },
         replicas::{is_replicated, promotable},
-        timing::{MEMORY_MS, WAIT_MS_MAX},
+        timing::{AVOID_MS, MEMORY_MS, WAIT_MS_MAX},
     },
 };
 
@@ -73,6 +75,7 @@ pub fn describe_holds(
     }
     for (id, record) in &records {
         add(id, state.partition(id).and_then(|it| unsaved(it, record)));
+        add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
         add(id, claim(record));
     }
@@ -181,6 +184,19 @@ fn unsaved<'a>(partition: &'a Partition, record: &PartitionFacts) -> Effect<'a> 
     };
     let text = format!("worker {owner} could not save it, so {effect}");
     Some(("unsaved", Some(owner), None, text))
+}
+
+/// Describes why a partition that is served does not move to the workers that have failed with it.
+fn avoided<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
+    let owner = state.partition(id)?.owner.as_ref().filter(|_| is_served(state, id))?;
+    let sessions = record.failures.sessions.iter().filter(|it| **it != owner.session);
+    let keys = sessions.filter_map(|it| state.bound_to(*it)).flatten();
+    let names: Vec<_> = keys.filter_map(Key::id::<Worker>).map(|it| it.to_string()).collect();
+
+    let text =
+        format!("it does not move to the workers that could not load it: {}", names.join(", "));
+    let until_ms = record.failures.last_ms.saturating_add(AVOID_MS);
+    (!names.is_empty()).then_some(("failed", None, Some(until_ms), text))
 }
 
 fn without_standbys(holds: &Holds, id: &PartitionId, record: &PartitionFacts) -> Effect<'static> {

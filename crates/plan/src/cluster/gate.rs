@@ -14,8 +14,8 @@ use quorate_core::{
     Name, PartitionId, PartitionState, Replicas, State,
     internal::{
         policy::{
-            Handoff, Motion, Purpose, failing_workers, has_gate, is_served, needs_gate,
-            of_partition, of_partitions_where,
+            Handoff, Motion, Purpose, active, failing_workers, has_gate, is_served, needs_gate,
+            of_partition,
         },
         replicas::{self, standbys_of},
     },
@@ -170,10 +170,9 @@ impl<'a> Gate<'a> {
     fn count_handoffs(&mut self) {
         let view = self.view;
         let mut usage = None;
-        for (id, facts) in of_partitions_where(self.state, |it| it.handoff.is_some()) {
-            let Some((handoff, number)) = facts.handoff.as_ref().zip(view.partition(&id)) else {
-                continue;
-            };
+        for (id, facts) in active(self.state) {
+            let Some(handoff) = &facts.handoff else { continue };
+            let Some(number) = view.partition(id) else { continue };
             // A drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
             if handoff.purpose == Purpose::Drain && view.worker_of[number as usize].is_none() {
                 let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
@@ -181,7 +180,7 @@ impl<'a> Gate<'a> {
                     continue;
                 }
             }
-            self.count(&id, handoff);
+            self.count(id, handoff);
         }
         self.windows.values_mut().for_each(|it| it.successes_ms.sort_unstable());
     }

@@ -1,7 +1,7 @@
 //! Which unowned partitions the ownership policies hold back, why, and until when.
 //!
 //! Everything derives from the policy records and the time, so a new leader decides the same. The cost is linear in the
-//! number of records.
+//! number of partitions that are unowned, moving or in trouble.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use quorate_core::{
     Name, Partition, PartitionId, State,
     internal::{
         policy::{
-            PROBATION_CRASHES, PartitionFacts, failing_workers, is_cordoned, is_enabled,
-            is_stopping, of_partition, of_partitions_where, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, active, failing_workers, is_cordoned, is_enabled,
+            is_stopping, of_partition, ownership_options,
         },
         replicas::promotable,
         setting_table,
@@ -20,9 +20,6 @@ use quorate_core::{
 };
 
 use super::links::AvoidedLinks;
-
-/// From this number of crashes, a partition is kept apart from other suspects.
-pub const SUSPECT_CRASHES: u32 = 2;
 
 /// Why a partition stays unowned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +106,7 @@ impl Holds {
         holds.find_failures(state, now_ms);
         holds.find_crash_loops(state, now_ms);
         if is_enabled(state, setting_table(state).partition_mass_loss_limit) {
-            holds.find_mass_losses(state, now_ms);
+            holds.find_mass_losses(state, &unowned, now_ms);
             holds.find_outages(state, &unowned, now_ms);
         }
         // These wait for a worker with the partition's state, or spare others its load.
@@ -153,16 +150,15 @@ impl Holds {
 
     /// Spaces out the grants of partitions that their owners give back.
     fn find_failures(&mut self, state: &State, now_ms: u64) {
-        for (id, partition, record) in remembered(state, |it| it.failures.count > 0) {
+        for (id, partition, record) in troubled(state, |it| it.failures.count > 0) {
             let pause_ms = backoff_ms(TICK_MS, record.failures.count - 1, RETRY_MS);
             if partition.owner.is_none() {
                 self.hold(&id, Cause::Failed, record.failures.last_ms + pause_ms, now_ms);
             }
         }
-        for (id, facts) in
-            of_partitions_where(state, |it| now_ms < it.standby_crashes.retry_at_ms())
+        for (id, facts) in active(state).filter(|(_, it)| now_ms < it.standby_crashes.retry_at_ms())
         {
-            self.without_standbys.insert(id, facts.standby_crashes.retry_at_ms());
+            self.without_standbys.insert(id.clone(), facts.standby_crashes.retry_at_ms());
             self.expect(facts.standby_crashes.retry_at_ms());
         }
         for (name, loads) in failing_workers(state) {
@@ -176,7 +172,7 @@ impl Holds {
 }
 
 /// Returns the unowned partitions that have had an owner.
-fn unowned(state: &State) -> Vec<Remembered<'_>> {
+pub(super) fn unowned(state: &State) -> Vec<Remembered<'_>> {
     let unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
     let remembered = unowned.filter_map(|(key, _, partition)| {
         let id = key.as_partition()?;
@@ -186,10 +182,11 @@ fn unowned(state: &State) -> Vec<Remembered<'_>> {
     remembered.collect()
 }
 
-pub(super) fn remembered<'a>(
-    state: &'a State,
-    test: impl FnMut(&'a PartitionFacts) -> bool,
-) -> Vec<Remembered<'a>> {
-    let with_partition = |(id, record)| state.partition(&id).map(|it| (id, &**it, record));
-    of_partitions_where(state, test).filter_map(with_partition).collect()
+/// Returns those of the [`active`] records that pass `test`.
+pub(super) fn troubled(
+    state: &State,
+    test: impl Fn(&PartitionFacts) -> bool,
+) -> Vec<Remembered<'_>> {
+    let records = active(state).filter(|(_, it)| test(it));
+    records.filter_map(|(id, it)| Some((id.clone(), &**state.partition(id)?, it))).collect()
 }

@@ -17,7 +17,7 @@ use super::{
     census::{Census, Lost, Roster},
     fleets::Fleets,
     from_state::{self, Implied},
-    holds::{Cause, Holds, MassLoss, Remembered, remembered},
+    holds::{Cause, Holds, MassLoss, Remembered},
     view::CountedAt,
 };
 
@@ -27,7 +27,16 @@ const LARGE_FLEET: usize = 10;
 const SHARES_MAX: u64 = 2;
 
 impl Holds {
-    pub(super) fn find_mass_losses(&mut self, state: &State, now_ms: u64) {
+    pub(super) fn find_mass_losses(
+        &mut self,
+        state: &State,
+        unowned: &[Remembered<'_>],
+        now_ms: u64,
+    ) {
+        let down = state.all::<Worker>().filter(|(_, it)| it.state == WorkerState::Down);
+        if down.count() <= LARGE_FLEET / 2 {
+            return;
+        }
         let Lost { since_ms: lost, samples } = Lost::of(state, now_ms);
         if lost.len() <= LARGE_FLEET / 2 || !may_be_mass_loss(state, &lost, &samples) {
             return;
@@ -59,9 +68,8 @@ impl Holds {
             census.gone.iter().for_each(|name| self.expect(until_ms(name)));
             affected.extend(census.gone);
         }
-        for (id, partition, record) in &remembered(state, |it| it.crashes > 0) {
-            let last = record.former.last().filter(|it| affected.contains(&it.worker));
-            if let Some(last) = last.filter(|_| partition.owner.is_none()) {
+        for (id, _, record) in unowned.iter().filter(|(.., it)| it.crashes > 0) {
+            if let Some(last) = record.former.last().filter(|it| affected.contains(&it.worker)) {
                 self.hold(id, Cause::MassLoss, until_ms(&last.worker), now_ms);
             }
         }

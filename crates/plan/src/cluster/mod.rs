@@ -41,7 +41,7 @@ mod order;
 pub(crate) mod place;
 mod policy;
 mod probation;
-mod rank;
+pub(crate) mod rank;
 mod rebalance;
 mod rejected;
 mod repair;

@@ -8,8 +8,7 @@ use quorate_core::{
     Kind, Partition, PartitionId, PartitionState, State, WorkerState,
     internal::{
         policy::{
-            PartitionFacts, PolicyStep, Purpose, due, is_warming_up, of_partitions_where,
-            ownership_options,
+            PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, ownership_options,
         },
         unsettled,
     },
@@ -60,7 +59,7 @@ pub enum Step {
 pub fn may_have_operations(state: &State) -> bool {
     let may_resize = state.records_of(Kind::Replicas).next().is_some()
         && unsettled::<Partition>(state).next().is_some();
-    may_resize || of_partitions_where(state, is_in_operation).next().is_some()
+    may_resize || active(state).any(|(_, it)| is_in_operation(it))
 }
 
 /// Returns all operations, the most urgent and then the oldest first. `view` must be that of the whole `state`.
@@ -73,21 +72,21 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
     // With whether each must pass the gate.
     let mut all = Vec::new();
 
-    for (id, facts) in of_partitions_where(state, is_in_operation) {
-        let Some(partition) = state.partition(&id).filter(|_| !splits.contains(&id)) else {
+    for (id, facts) in active(state).filter(|(_, it)| is_in_operation(it)) {
+        let Some(partition) = state.partition(id).filter(|_| !splits.contains(id)) else {
             continue;
         };
-        let Some(mut operation) = of_partition(state, &id, partition, facts) else { continue };
+        let Some(mut operation) = of_partition(state, id, partition, facts) else { continue };
         let options = || {
             let known = options.entry(id.network.clone());
             known.or_insert_with(|| ownership_options(state, &id.network)).clone()
         };
         if operation.step == Step::Prepare
-            && due(state, (&id, partition, facts), options, now_ms) == Some(PolicyStep::Release)
+            && due(state, (id, partition, facts), options, now_ms) == Some(PolicyStep::Release)
         {
             let is_futile = facts.is_gated
                 && operation.purpose == Purpose::Move
-                && partition.target.as_ref().is_some_and(|it| gate.is_futile(&id, it));
+                && partition.target.as_ref().is_some_and(|it| gate.is_futile(id, it));
             operation.step = if is_futile { Step::Cancel } else { Step::Release };
         }
         all.push((operation, facts.is_gated));

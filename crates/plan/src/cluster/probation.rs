@@ -14,8 +14,8 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            PROBATION_CRASHES, PartitionFacts, Standing, is_enabled, lifetime, of_partitions_where,
-            ownership_options,
+            PROBATION_CRASHES, PartitionFacts, SUSPECT_CRASHES, Standing, active, is_enabled,
+            lifetime, of_partitions_where, ownership_options,
         },
         setting_table,
         timing::{PATIENCE_MS, WAIT_MS_MAX},
@@ -26,7 +26,7 @@ use quorate_core::{
 
 use super::{
     census::{Census, Lost, Roster},
-    holds::{Cause, Holds, Remembered, SUSPECT_CRASHES, remembered},
+    holds::{Cause, Holds, Remembered, troubled, unowned},
 };
 
 /// A partition is named once this many owners died alone with it, or this many in any company.
@@ -49,10 +49,10 @@ type Wanted<'a> = (BTreeSet<&'a Name>, BTreeSet<&'a Name>);
 
 impl Holds {
     pub(super) fn find_crash_loops(&mut self, state: &State, now_ms: u64) {
-        if of_partitions_where(state, |it| it.crashes >= PROBATION_CRASHES).next().is_none() {
+        if active(state).all(|(_, it)| it.crashes < PROBATION_CRASHES) {
             return;
         }
-        let (suspects, mut prime) = (remembered(state, |it| it.crashes >= SUSPECT_CRASHES), vec![]);
+        let (suspects, mut prime) = (troubled(state, |it| it.crashes >= SUSPECT_CRASHES), vec![]);
         let mut blamed = BTreeSet::new();
         let is_on = is_enabled(state, setting_table(state).partition_crash_backoff);
         for network in suspects.chunk_by(|a, b| a.0.network == b.0.network) {
@@ -238,7 +238,8 @@ fn wanted_workers(state: &State) -> Wanted<'_> {
     let pins = of_partitions_where(state, |it| it.pinned.is_some());
     let targets = unsettled::<Partition>(state).filter_map(|(.., it)| it.target.as_ref());
     let pinned = pins.filter_map(|(_, it)| it.pinned.as_ref()).chain(targets).collect();
-    let waiting = remembered(state, |it| it.may_wait && it.crashes < PROBATION_CRASHES);
+    let mut waiting = unowned(state);
+    waiting.retain(|(.., it)| it.may_wait && it.crashes < PROBATION_CRASHES);
     let networks = waiting.chunk_by(|a, b| a.0.network == b.0.network);
     let graced =
         networks.filter(|it| ownership_options(state, &it[0].0.network).restart_grace_ms.is_some());

@@ -2,7 +2,9 @@
 //!
 //! Each use breaks ties in its own way, by spread and then by load.
 
-use super::{links::Cuts, usage::Usage};
+use quorate_core::{Name, PartitionId, State, internal::replicas::promotable};
+
+use super::{holds::Holds, links::Cuts, usage::Usage, view::ClusterView};
 
 /// How well a worker suits a partition. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,4 +42,38 @@ impl Usage<'_> {
             is_cut_off: follows && (distrust(Some(worker), owner) || distrust(owner, Some(worker))),
         }
     }
+}
+
+/// Pairs each partition that is about to be released with its best ready standby. That is `None` if there is no choice:
+/// it has fewer than two, or its target is one of them.
+#[must_use]
+pub fn successors(
+    view: &mut ClusterView,
+    state: &State,
+    partitions: Vec<PartitionId>,
+    now_ms: u64,
+) -> Vec<(PartitionId, Option<Name>)> {
+    let choices = |id: &PartitionId| {
+        let ready = promotable(state, id);
+        let target = state.partition(id)?.target.as_ref();
+        (ready.len() > 1 && target.is_none_or(|it| !ready.contains(&it))).then_some(ready)
+    };
+    if partitions.iter().all(|id| choices(id).is_none()) {
+        return partitions.into_iter().map(|id| (id, None)).collect();
+    }
+
+    // The byte budgets are those of the last grants.
+    view.bytes = None;
+    view.tie(state, &Holds::of(state, now_ms));
+    let mut usage = Usage::without_traffic(view);
+    let mut choose = |id: &PartitionId| {
+        let partition = view.partition(id)?;
+        let ready = choices(id)?.into_iter().filter_map(|it| view.worker(it));
+        let best = ready.min_by_key(|it| {
+            (!usage.fits(partition, *it), usage.rank(partition, *it), usage.load(*it))
+        })?;
+        usage.shift(partition, best);
+        Some(view.workers[best as usize].name.clone())
+    };
+    partitions.into_iter().map(|id| (id.clone(), choose(&id))).collect()
 }

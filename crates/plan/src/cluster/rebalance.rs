@@ -409,6 +409,7 @@ impl<'a> Draft<'a> {
         !self.moved[at]
             && !self.is_unplaced[at]
             && !view.partitions[at].rests
+            && !view.ties.broken.contains(&partition)
             && !view
                 .is_tied(partition, |tie| tie.is_pinned || tie.must_stay || tie.probation.is_some())
     }

@@ -4,12 +4,17 @@ use std::collections::BTreeMap;
 
 use quorate_core::plan::{Obstacle, RejectedPartition};
 
-use super::{rebalance::Draft, rules::Rule};
+use super::{holds::Cause, rebalance::Draft, rules::Rule};
 
 /// Returns the unplaced partitions, sorted by id.
 pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     let view = draft.usage.view;
     let mut unplaced: Vec<u32> = draft.unplaced.iter().map(|(partition, _)| *partition).collect();
+    // One that only waits for its next attempt is a hold, not a lack of capacity.
+    unplaced.retain(|it| {
+        !view.is_tied(*it, |tie| tie.held == Some(Cause::Failed))
+            || !draft.by_load().any(|worker| draft.usage.fits(*it, worker))
+    });
     unplaced.sort_unstable();
     // Partitions that are equal in everything that the rules check have the same obstacle.
     let mut known = BTreeMap::new();

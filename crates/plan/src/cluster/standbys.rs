@@ -4,7 +4,7 @@
 //! replaced for spread or balance only while all copies of its partition are ready and none is moving. A partition that is not
 //! served, or is suspected of killing workers, gets no new standby.
 //!
-//! A standby that is late may be stuck, or merely slow. So it stays, and gets a rival on a worker that has caught up with
+//! A standby that is late may be stuck, or merely slow. So it stays, and gets a competitor on a worker that has caught up with
 //! everything else. The first to be ready wins.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +38,7 @@ pub struct StandbyPlan {
 pub struct Lag {
     /// Since when each standby is not ready.
     behind_ms: BTreeMap<(PartitionId, SessionId), u64>,
-    /// When each session last lost to a rival.
+    /// When each session last lost to a competitor.
     beaten_ms: BTreeMap<SessionId, u64>,
 }
 
@@ -158,7 +158,7 @@ impl<'a> Placer<'a> {
         if let Some(target) = target.filter(is_missing) {
             return self.step(it, ReplicaStep::Add, target);
         }
-        let needed = wanted.max(self.needed_with_rival(it, &kept));
+        let needed = wanted.max(self.needed_with_competitor(it, &kept));
         while places.len() < needed
             && let Some(worker) = self.filler(it, &places, &spare)
         {
@@ -207,7 +207,7 @@ impl<'a> Placer<'a> {
 
     /// Returns how many standbys a partition needs because one is late, or else 0. If it must leave a dead link and a ready
     /// standby would do, diverts its move there instead.
-    fn needed_with_rival(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> usize {
+    fn needed_with_competitor(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> usize {
         let view = self.usage.view;
         let wanted = it.options.standbys as usize;
         let late: Vec<_> = kept.iter().filter(|(_, one)| self.is_late(it, one)).collect();
@@ -238,10 +238,10 @@ impl<'a> Placer<'a> {
 
     /// Returns the best worker for another standby. One that was leaving has its copy already.
     fn filler(&mut self, it: &Subject<'_>, places: &[u32], spare: &[Placed<'_>]) -> Option<u32> {
-        let is_rival = places.len() >= it.options.standbys as usize;
+        let is_competitor = places.len() >= it.options.standbys as usize;
         let is_open = |worker: u32| {
             (it.may_grow || spare.iter().any(|one| one.0 == worker))
-                && !(is_rival && self.busy.contains(&worker))
+                && !(is_competitor && self.busy.contains(&worker))
                 && self.fits(it, places, worker)
         };
         let rank = |&(count, worker): &(usize, u32)| {

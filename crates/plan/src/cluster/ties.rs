@@ -8,8 +8,8 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{
-            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, Standing, lifetime,
-            of_partition, of_partitions, of_partitions_where, ownership_options,
+            FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
+            Standing, active, is_served, lifetime, of_partition, of_partitions, ownership_options,
         },
         replicas, status,
     },
@@ -17,7 +17,7 @@ use quorate_core::{
 };
 
 use super::{
-    holds::{Cause, Holds, SUSPECT_CRASHES},
+    holds::{Cause, Holds},
     links::Avoided,
     rebalance::{Draft, mul_ppm},
     view::ClusterView,
@@ -48,6 +48,8 @@ pub(super) struct Ties {
     pub(super) failing: BTreeSet<u32>,
     /// By worker. Empty unless some partition was given back recently.
     loaders: BTreeMap<u32, Loader>,
+    /// The partitions that were given back, and have not been served since. They wander from worker to worker.
+    pub(super) broken: BTreeSet<u32>,
     /// The groups whose members may not share a zone.
     pub(super) strict: BTreeSet<u32>,
     /// The fleets that expect workers back, and so make no optional moves.
@@ -113,8 +115,8 @@ impl ClusterView {
             .filter_map(|id| replicas::of_partition(state, id).map(|it| (id.clone(), it)));
         let copies: Vec<_> = copies.collect();
         let unowned = ids.filter_map(|id| of_partition(state, id).map(|it| (id.clone(), it)));
-        let suspects = of_partitions_where(state, |it| it.crashes >= SUSPECT_CRASHES);
-        let records: Vec<_> = unowned.chain(suspects).collect();
+        let suspects = active(state).filter(|(_, it)| it.crashes >= SUSPECT_CRASHES);
+        let records: Vec<_> = unowned.chain(suspects.map(|(id, it)| (id.clone(), it))).collect();
         self.tie_records(state, holds, records);
         self.tie_replicas(state, copies);
     }
@@ -157,6 +159,9 @@ impl ClusterView {
             let tie = self.tie_of(state, holds, &id, record);
             if tie.held.is_some_and(|cause| !matches!(cause, Cause::CrashLoop | Cause::Failed)) {
                 awaited.insert(&self.partitions[partition as usize].requires, partition);
+            }
+            if record.failures.count > 0 && !is_served(state, &id) {
+                ties.broken.insert(partition);
             }
             ties.of.insert(partition, tie);
         }

@@ -1,10 +1,10 @@
 //! What planned moves, drains and splits may cost when loads fail or hang, or standbys misbehave.
 
 use quorate_core::{
-    Command, PartitionId, Replicas,
-    fixtures::{name, partition},
+    Command, Level, Partition, PartitionId, PartitionState, Replicas,
+    fixtures::{empty_state, name, partition},
     internal::{
-        policy::{PolicyCommand, failing_workers},
+        policy::{PolicyCommand, failing_workers, is_served},
         replicas::{of_partition, promotable, standbys_of},
     },
 };
@@ -17,10 +17,11 @@ use super::{
     Random,
     agent::Agent,
     for_each_seed,
-    policies::{fleet, names, only_serving},
-    replicas::{copy, drain, set, shares},
-    world::World,
+    policies::{fleet, move_to, names, only_serving},
+    replicas::{copy, drain, set, set_in, shares},
+    world::{TICK_MS, World},
 };
+use crate::controller::balancer::plan_now;
 
 const NEVER_MS: u64 = 1 << 40;
 
@@ -226,6 +227,91 @@ fn a_resize_whose_children_fail_costs_one_shard_whatever_else_happens() {
     world.unloadable.clear();
     world.run(60_000);
     assert_eq!((unsplit(&world), world.unserved()), (0, 0));
+}
+
+#[test]
+fn a_resize_keeps_its_bound_below_the_gates_level_and_through_the_upgrade() {
+    let mut world = set_in(World::at_level(empty_state(), Level::new(10)), 3, 16, 0);
+    world.agents.values_mut().for_each(|it| it.hangs = true);
+    world.policy(PolicyCommand::Resize(name("s"), 32)).unwrap();
+    world.run(10_000);
+    let releasing = |world: &World| {
+        world.state.all::<Partition>().filter(|it| it.1.state == PartitionState::Releasing).count()
+    };
+    assert_eq!(releasing(&world), 1);
+
+    world.apply(Command::RaiseLevel { to: Level::NEWEST });
+    world.run(10_000);
+    assert_eq!(releasing(&world), 1);
+    world.agents.values_mut().for_each(|it| it.hangs = false);
+    assert_eq!((world.run(60_000), unsplit(&world)), (32, 0), "each shard is loaded once");
+}
+
+#[test]
+fn an_admission_that_times_out_keeps_its_place() {
+    let mut world = set(2, 16, 0);
+    world.agents.values_mut().for_each(|it| it.hangs = true);
+    world.delays_admission = true;
+    world.add("w2", copy(2, 16));
+    while world.delays_admission {
+        world.run(TICK_MS);
+    }
+    // A split is more urgent than the move, so a plan that ignores the timeout would admit it as well.
+    world.policy(PolicyCommand::Resize(name("s"), 32)).unwrap();
+    world.run(20_000);
+    let releasing =
+        world.state.all::<Partition>().filter(|it| it.1.state == PartitionState::Releasing);
+    assert_eq!((releasing.count(), unsplit(&world)), (1, 16));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_shard_that_no_owner_can_load_causes_no_moves_of_its_own_in_a_join() {
+    for (workers, count, loads_ms) in [(2, 12, 0), (2, 12, 2_000), (3, 16, 2_000), (4, 40, 2_000)] {
+        let mut world = set(workers, count, 0);
+        world.agents.values_mut().for_each(|it| it.loads_ms = Some(loads_ms));
+        let broken = partition("s/1");
+        world.unloadable.insert(broken.clone());
+        move_to(&mut world, &broken, "w0");
+        world.run(400_000);
+        assert!(!is_served(&world.state, &broken));
+
+        world.add("new", Agent { loads_ms: Some(loads_ms), ..copy(0, count) });
+        let mut moves = 0;
+        let mut before = world.owners();
+        world.run_with(900_000, |it| {
+            for (id, owner) in it.owners().into_iter().filter(|it| it.0 != broken && it.1.is_some())
+            {
+                moves += usize::from(before.insert(id, owner.clone()) != Some(owner));
+            }
+        });
+        let share = (count as usize).div_ceil(workers + 1);
+        assert!((share - 1..=share).contains(&moves), "{moves} moves for a share of {share}");
+    }
+}
+
+#[test]
+fn a_shard_in_its_retry_pause_is_not_reported_as_fitting_nowhere() {
+    let mut world = set(2, 4, 0);
+    world.unloadable.insert(partition("s/1"));
+    world.stop(&world.owners()[&partition("s/1")].clone().unwrap(), Some(0));
+    world.run_with(60_000, |it| assert_eq!(plan_now(&it.state).unwrap().rejected, []));
+}
+
+#[test]
+fn holds_name_the_worker_that_stays_empty_after_its_warm_ups_failed() {
+    let mut world = fleet(1, 4, |it| it.warm_up_ms = Some(10_000));
+    world.add("w1", Agent { warms_ms: Some(0), cannot_load: true, ..loader(0) });
+    world.run(60_000);
+    world.agent("w1").cannot_load = false;
+    world.run(120_000);
+    let holds = describe_holds(&world.state, world.now_ms, |_| true);
+    let named = holds.iter().filter(|it| it.text.ends_with("could not load it: w1"));
+    assert_eq!((named.count(), world.owned_by("w1")), (4, vec![]));
+
+    world.policy(PolicyCommand::Resume(world.owned_by("w0"))).unwrap();
+    world.run(320_000);
+    assert_eq!(spread(&world), [2, 2]);
 }
 
 #[test]

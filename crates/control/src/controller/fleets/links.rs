@@ -312,6 +312,29 @@ fn a_detour_takes_a_ready_standby_even_if_it_began_with_another_target() {
 }
 
 #[test]
+fn a_drain_promotes_the_standby_with_working_links() {
+    for choice in 0..2 {
+        let mut cables = Cables::new(Shape { standbys: 2, ..Shape::pair(6) });
+        cables.run(40_000);
+        let [sender, receiver] = cables.places()[..] else { panic!() };
+        let ready = promotable(&cables.world.state, &id(1));
+        let [bad, good] = [choice, 1 - choice].map(|it| number(ready[it]));
+
+        // The link is tried, fails, and is left.
+        cables.cut.insert((sender, bad));
+        move_to(&mut cables.world, &id(1), &format!("w{bad}"));
+        cables.run(3_000);
+        move_to(&mut cables.world, &id(1), &format!("w{receiver}"));
+        cables.run(3_000);
+        assert!(promotable(&cables.world.state, &id(1)).contains(&&name(&format!("w{bad}"))));
+
+        cables.world.announce_stop(&name(&format!("w{receiver}")), None);
+        cables.run(1_000);
+        assert_eq!(cables.places(), [sender, good], "{choice}");
+    }
+}
+
+#[test]
 fn a_new_leader_waits_for_delayed_reports() {
     let mut cables = Cables::new(Shape::pair(3));
     cables.cut_between(0, 1);

@@ -173,7 +173,10 @@ fn define_set(world: &mut World, count: u32, standbys: u32) -> Command {
 }
 
 pub(super) fn set(copies: usize, count: u32, standbys: u32) -> World {
-    let mut world = World::new();
+    set_in(World::new(), copies, count, standbys)
+}
+
+pub(super) fn set_in(mut world: World, copies: usize, count: u32, standbys: u32) -> World {
     world.checks_copies = true;
     (0..copies).for_each(|it| world.add(&format!("w{it}"), copy(it, count)));
     let command = define_set(&mut world, count, standbys);

@@ -55,6 +55,9 @@ pub(super) struct World {
     pub(super) held: Option<HoldReason>,
     /// When the sessions of dead processes expire.
     pub(super) expiring: BTreeMap<SessionId, u64>,
+    /// Whether the next command that admits a move times out. It then commits just before the leader's next one.
+    pub(super) delays_admission: bool,
+    delayed: Option<Request>,
     leader: Leader,
     leads_from_ms: u64,
 }
@@ -66,6 +69,10 @@ impl World {
 
     /// Starts from a state of the first release, as after an upgrade.
     pub(super) fn of(state: State) -> Self {
+        Self::at_level(state, Level::NEWEST)
+    }
+
+    pub(super) fn at_level(state: State, level: Level) -> Self {
         let mut world = Self {
             state,
             now_ms: 1_700_000_000_000,
@@ -80,11 +87,13 @@ impl World {
             oracle: Oracle::default(),
             held: None,
             expiring: BTreeMap::new(),
+            delays_admission: false,
+            delayed: None,
             leader: Leader::default(),
             leads_from_ms: 0,
         };
         world.apply(default_settings_command().unwrap());
-        world.apply(Command::RaiseLevel { to: Level::NEWEST });
+        world.apply(Command::RaiseLevel { to: level });
         world
     }
 
@@ -224,6 +233,15 @@ impl World {
                 origin: Origin::new(C::label(), &act.reason),
                 ..act.command.clone().into()
             };
+            if let Some(delayed) = self.delayed.take() {
+                self.try_apply(delayed).unwrap();
+            }
+            let admits = matches!(act.command, Command::Policy(PolicyCommand::Admit(_)));
+            if admits && std::mem::take(&mut self.delays_admission) {
+                self.delayed = Some(request);
+                controller.learn(&self.state, &act.command, &Outcome::Unknown);
+                continue;
+            }
             let outcome = match self.try_apply(request) {
                 Ok(Reply::Changed { changed }) => Outcome::Done(changed),
                 Ok(other) => panic!("{other:?}"),

@@ -23,11 +23,12 @@
 //! **Every wait ends** at a deadline or in an alert. The durations are in `core::policy::timing`.
 //!
 //! A pass takes what is due from four pure parts: `grants`, the steps of `plan::cluster::operations`, `deadlines` and
-//! `standbys`. They share one view, which follows the history. A write that concerns no partition costs one read of its event.
+//! `standbys`. They share one view, which follows the history. A write that concerns no partition costs one read of its event,
+//! and operations and holds read only the partitions that are unowned, moving or in trouble (`core::policy::active`).
 //!
-//! Invariants: operations and gates derive from the state, so a new leader continues them. Only this loop admits, and it
-//! awaits each command before it plans again, so no place is given twice. In the history and in metrics it has its released
-//! name, "assigner".
+//! Invariants: operations and gates derive from the state, so a new leader continues them. Only this loop admits, and only
+//! once it knows the outcome of its earlier commands, so no place is given twice. In the history and in metrics it has its
+//! released name, "assigner".
 
 mod deadlines;
 mod grants;
@@ -47,7 +48,8 @@ use quorate_core::{
 };
 use quorate_plan::{
     Strategies,
-    internal::{Operation, Step, may_have_operations, operations},
+    cluster::ClusterView,
+    internal::{Operation, Step, may_have_operations, operations, successors},
 };
 
 use self::{grants::Ledger, standbys::Standbys};
@@ -75,6 +77,8 @@ pub(super) struct Scheduler {
     operations_ms: Option<u64>,
     /// When deadlines are next examined. `None` while there are none.
     deadlines_ms: Option<u64>,
+    /// Whether a command has timed out, and may still commit. Commands commit in order, so the next one that does settles it.
+    is_in_doubt: bool,
 }
 
 impl Controller for Scheduler {
@@ -127,10 +131,15 @@ impl Controller for Scheduler {
             && may_have_operations(state)
             && let Some(view) = ledger.view.current(state)
         {
-            let operations = operations(view, state, now.unix_ms);
-            // A shard that kills its owners can split only before its next grant.
-            acts.splice(..0, splits(&operations, size));
-            acts.extend(moves(state, &operations, size));
+            if self.is_in_doubt {
+                let barrier = Command::Policy(PolicyCommand::Advance(Vec::new()));
+                acts.push(act(barrier, "an earlier command has timed out"));
+            } else {
+                let operations = operations(view, state, now.unix_ms);
+                // A shard that kills its owners can split only before its next grant.
+                acts.splice(..0, splits(&operations, size));
+                acts.extend(moves(view, state, &operations, now, size));
+            }
             self.operations_ms = (!acts.is_empty()).then_some(now.elapsed_ms + PLAN_MS);
         }
         if grants.is_empty() || self.standbys.is_overdue(now) {
@@ -143,6 +152,11 @@ impl Controller for Scheduler {
         match command {
             Command::AssignPartitions { .. } => self.grants.learn(command, outcome),
             _ => self.others.learn(command, outcome),
+        }
+        match outcome {
+            Outcome::Done(_) => self.is_in_doubt = false,
+            Outcome::Unknown => self.is_in_doubt = true,
+            Outcome::Refused(_) => {}
         }
         Vec::new()
     }
@@ -197,13 +211,24 @@ fn splits(operations: &[Operation], size: usize) -> Vec<Action> {
     batches(PolicyCommand::Replicate, &steps, size, "a shard splits")
 }
 
-fn moves(state: &State, operations: &[Operation], size: usize) -> Vec<Action> {
+fn moves(
+    view: &mut ClusterView,
+    state: &State,
+    operations: &[Operation],
+    now: Now,
+    size: usize,
+) -> Vec<Action> {
     let at = |step: Step| -> Vec<_> {
         let due = operations.iter().filter(|it| it.purpose != Purpose::Split && it.step == step);
         due.map(|it| it.partition.clone()).collect()
     };
-    let admit = if has_gate(state) { PolicyCommand::Admit } else { PolicyCommand::Advance };
-    let mut acts = batches(admit, &at(Step::Release), size, "a planned move begins");
+    let reason = "a planned move begins";
+    let mut acts = if has_gate(state) {
+        let admitted = successors(view, state, at(Step::Release), now.unix_ms);
+        batches(PolicyCommand::Admit, &admitted, size, reason)
+    } else {
+        batches(PolicyCommand::Advance, &at(Step::Release), size, reason)
+    };
     let reason = "a move is cancelled, since earlier ones have failed";
     acts.extend(batches(PolicyCommand::Cancel, &at(Step::Cancel), size, reason));
     acts

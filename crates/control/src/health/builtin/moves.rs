@@ -3,7 +3,7 @@
 use quorate_core::{
     PartitionId, Severity, State,
     internal::{
-        policy::{PartitionFacts, of_partitions_where, ownership_options},
+        policy::{PartitionFacts, active, ownership_options},
         status,
         timing::WAIT_MS_MAX,
     },
@@ -30,7 +30,7 @@ pub(super) fn stalled(context: &HealthContext, _: &mut Ages) -> Findings {
         handoff.is_some_and(|it| it.has_failed) || times.any(|at_ms| at_ms + WAIT_MS_MAX <= now_ms)
     };
     // The view is expensive, and healthy moves need none.
-    let is_needed = of_partitions_where(state, may_stall).next().is_some();
+    let is_needed = active(state).any(|(_, it)| may_stall(it));
     let Some(Ok(view)) = is_needed.then(|| ClusterView::of(state)) else {
         return findings;
     };

@@ -3,12 +3,11 @@
 use quorate_core::{
     Key, Name, Network, Partition, PartitionId, Replicas, Severity,
     internal::{
-        policy::{self, PartitionFacts, is_served, ownership_options},
+        policy::{self, PartitionFacts, SUSPECT_CRASHES, is_served, ownership_options},
         replicas::{of_partition, promotable},
     },
     network::options_key,
 };
-use quorate_plan::internal::SUSPECT_CRASHES;
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};

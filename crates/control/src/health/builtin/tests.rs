@@ -7,9 +7,10 @@ use quorate_core::{
     NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
     RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, Severity, Stamp,
     State, StateHash, Term, Transaction, apply, component,
-    fixtures::{empty_state, name},
+    fixtures::{chain, empty_state, name},
     internal::{
-        policy::PolicyCommand,
+        policy::{PolicyCommand, shard_set_label},
+        replicas::{RESIZABLE_LABEL, process_id},
         status::{Abilities, Report},
     },
 };
@@ -378,6 +379,26 @@ fn a_silent_owner_is_found_if_other_workers_declare_the_components() {
 }
 
 #[test]
+fn a_new_shard_that_waits_for_its_parent_is_not_reported_as_unowned() {
+    let mut state = empty_state();
+    run(&mut state, 1_000, &Command::RaiseLevel { to: Level::NEWEST });
+    let label = (shard_set_label(&name("n")), "1".to_owned());
+    let mut set = chain("n", 1);
+    set.spec.processes[0].id = process_id(0);
+    set.spec.processes[0].requires = [label.clone()].into();
+    run(&mut state, 1_000, &Command::ApplyNetwork(set));
+    let resizable = (RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
+    let session = register_with(&mut state, "w", [label, resizable].into());
+    grant(&mut state, 0, "w", session);
+
+    run(&mut state, 1_000, &Command::Policy(PolicyCommand::Resize(name("n"), 2)));
+    assert!(
+        state.partition(&PartitionId { network: name("n"), index: 1 }).unwrap().owner.is_none()
+    );
+    assert!(find(partition::unowned, &state, 1_000_000).is_empty());
+}
+
+#[test]
 fn a_gate_that_is_blocked_for_long_or_closed_names_the_partition_to_resume() {
     let mut state = with_network();
     run(&mut state, 1_000, &Command::RaiseLevel { to: Level::NEWEST });
@@ -391,7 +412,7 @@ fn a_gate_that_is_blocked_for_long_or_closed_names_the_partition_to_resume() {
     let epoch = |state: &State| state.partition(&id).unwrap().epoch.unwrap();
 
     run(&mut state, 1_000, &Command::DrainWorker { name: name("old"), drain: true });
-    policy(&mut state, PolicyCommand::Admit(vec![id.clone()]));
+    policy(&mut state, PolicyCommand::Admit(vec![(id.clone(), None)]));
     let release = Command::ReleasePartition { id: id.clone(), epoch: epoch(&state) };
     run(&mut state, 1_000, &release);
     grant(&mut state, 0, "new", new);

@@ -9,8 +9,11 @@ use quorate_core::{
 use super::Golden;
 
 pub(super) fn add(golden: &mut Golden) {
-    let commands = [PolicyCommand::Admit, PolicyCommand::Cancel];
-    golden.add("gate.commands", &commands.map(|it| Command::Policy(it(vec![partition("n/3")]))));
+    let commands = [
+        PolicyCommand::Admit(vec![(partition("n/3"), Some(name("a")))]),
+        PolicyCommand::Cancel(vec![partition("n/3")]),
+    ];
+    golden.add("gate.commands", &commands.map(Command::Policy));
     golden.add("gate.purposes", &[Purpose::Drain, Purpose::Split, Purpose::Move]);
 
     let mut handoff = Handoff::default();
