@@ -9,7 +9,7 @@ use quorate_core::Resources;
 
 use super::{
     input::{PoolView, RequestId},
-    ledger::{Decisions, Ledger, QueuedRequest, Queues},
+    ledger::{Decisions, Ledger, QueuedRequest, Queues, add},
     outcome::{GrantBasis, WaitReason},
     turns::{FairShare, Turns},
 };
@@ -73,22 +73,17 @@ pub(super) fn serve_guarantees<'a>(
     (blocked, others)
 }
 
-/// Returns whether a tenant with usage `used` stays within its guarantee after the grant. A resource beyond the guarantee is
-/// ignored if it is plentiful and another one is guaranteed.
+/// Returns whether a tenant with usage `used` stays within its guarantee after the grant: in all resources, or in some that
+/// the others may accompany.
 pub(super) fn within_guarantee(
     ledger: &Ledger<'_>,
     queued: &QueuedRequest<'_>,
     used: &[u64],
 ) -> bool {
-    let guarantee = &ledger.accounts[queued.account].guarantee;
-    let is_covered = |at: usize| {
-        u128::from(used[at]) + u128::from(queued.amount[at]) <= u128::from(guarantee[at])
-    };
+    let is_covered = |at: usize| ledger.covers(queued, at, used);
     queued.resources().all(is_covered)
         || queued.resources().any(is_covered)
-            && queued
-                .resources()
-                .all(|at| is_covered(at) || ledger.is_plentiful(queued, at, used[at]))
+            && queued.resources().all(|at| is_covered(at) || ledger.may_accompany(queued, at, used))
 }
 
 /// Removes the requests that pass `test` from the queues, and returns them oldest first.
@@ -174,6 +169,7 @@ pub(super) fn serve_fairly(
 ///
 /// Age alone must not decide: in a long queue every request is old, and the weights would count for nothing. It is a tenant's
 /// turn if it is below its fair share, and no such tenant with less service waits for the same resources without starving.
+/// Both are judged only in the contested resources: those that do not suffice for all these requests.
 fn serve_starving(
     ledger: &mut Ledger<'_>,
     queues: &mut Queues<'_>,
@@ -189,13 +185,24 @@ fn serve_starving(
             at,
         ))
     });
-    let (mut claimed, mut starving) = (BTreeSet::new(), BTreeSet::new());
-    for (_, account, at) in heads.collect::<BTreeSet<_>>() {
+    let heads: BTreeSet<_> = heads.collect();
+    let mut demand = vec![0; ledger.names.len()];
+    heads.iter().for_each(|(_, account, at)| add(&mut demand, &queues[*account][*at].amount));
+    let is_contested: Vec<_> =
+        (0..demand.len()).map(|at| demand[at] > ledger.available(at)).collect();
+
+    let mut claimed = BTreeSet::new();
+    let mut starving = BTreeSet::new();
+    for (_, account, at) in heads {
         let head = &queues[account][at];
-        let competes =
-            fair.is_below(ledger, account) && !is_limited(ledger.obstacle(head).as_ref());
+        let contested: Vec<_> = head.resources().filter(|it| is_contested[*it]).collect();
+        let is_below = match contested.is_empty() {
+            true => fair.is_below(ledger, account),
+            false => contested.iter().all(|it| fair.is_below_in(ledger, account, *it)),
+        };
+        let competes = is_below && !is_limited(ledger.obstacle(head).as_ref());
         if !view.starves(head.request) {
-            claimed.extend(head.resources().filter(|_| competes));
+            claimed.extend(contested.into_iter().filter(|_| competes));
             continue;
         }
         starving.insert(head.request.id);

@@ -125,6 +125,8 @@ pub(crate) struct Context {
     pub(crate) permanent: BTreeSet<GrantId>,
     /// The grants that are being revoked for a request that no longer waits.
     pub(crate) unclaimed: BTreeSet<GrantId>,
+    /// The requests that earlier passes have revoked grants for.
+    pub(crate) claimants: BTreeSet<RequestId>,
     /// The requests that complete a grant, and whether each can be granted yet. One that cannot only reserves.
     pub(crate) remainders: BTreeMap<RequestId, bool>,
 }

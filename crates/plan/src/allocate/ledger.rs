@@ -29,6 +29,10 @@ pub(super) struct Ledger<'a> {
     lasting: Vec<u64>,
     /// For each resource, the amounts that are requested and by which accounts.
     wanted: Vec<BTreeSet<(u64, usize)>>,
+    /// For each resource, the accounts that request it.
+    waiters: Vec<BTreeSet<usize>>,
+    /// The requests that earlier passes have revoked grants for.
+    claimants: BTreeSet<RequestId>,
     reserved: Vec<u64>,
     /// For each resource, the first request that holds a reservation of it.
     holder: Vec<Option<RequestId>>,
@@ -83,6 +87,8 @@ impl<'a> Ledger<'a> {
             excess: vec![0; capacity.len()],
             lasting: vec![0; capacity.len()],
             wanted: vec![BTreeSet::new(); capacity.len()],
+            waiters: vec![BTreeSet::new(); capacity.len()],
+            claimants: context.claimants.clone(),
             reserved: vec![0; capacity.len()],
             holder: vec![None; capacity.len()],
             accounts: Vec::new(),
@@ -93,9 +99,10 @@ impl<'a> Ledger<'a> {
         ledger.enter_grants(view, context, &number)?;
         let queues = ledger.queues(view, &number)?;
         for queued in queues.iter().flatten() {
-            queued
-                .resources()
-                .for_each(|at| _ = ledger.wanted[at].insert((queued.amount[at], queued.account)));
+            for at in queued.resources() {
+                ledger.wanted[at].insert((queued.amount[at], queued.account));
+                ledger.waiters[at].insert(queued.account);
+            }
         }
         Ok((ledger, queues))
     }
@@ -257,13 +264,42 @@ impl<'a> Ledger<'a> {
         })
     }
 
+    /// Returns whether the guarantee of a tenant with usage `used` covers a request's amount of a resource.
+    pub(super) fn covers(&self, queued: &QueuedRequest<'_>, at: usize, used: &[u64]) -> bool {
+        queued.added_to(used, at) <= self.accounts[queued.account].guarantee[at].into()
+    }
+
+    /// Returns whether a request that its guarantee covers in some resource may also have this one, which it does not cover.
+    ///
+    /// Where others wait for the resource, the tenant gets no larger a share of it than of the guaranteed one. That is not
+    /// judged again once grants were revoked for the request, since their holders then wait too.
+    pub(super) fn may_accompany(
+        &self,
+        queued: &QueuedRequest<'_>,
+        at: usize,
+        used: &[u64],
+    ) -> bool {
+        if self.accounts[queued.account].exceeds_limit(queued, at, used[at]) {
+            return false;
+        }
+        let others = self.waiters[at].iter().filter(|it| **it != queued.account);
+        let others = || others.clone().map(|it| &self.accounts[*it]);
+        let share = |at: usize| Share::new(queued.added_to(used, at), self.capacity[at].into());
+        let mut covered = queued.resources().filter(|it| self.covers(queued, *it, used));
+
+        self.is_plentiful(queued, at)
+            || others().all(|it| it.used[at] >= it.guarantee[at])
+                && (others().next().is_none()
+                    || self.claimants.contains(&queued.request.id)
+                    || covered.any(|it| share(at) <= share(it)))
+    }
+
     /// Returns whether a request can have a resource without leaving another tenant's request short of it.
-    pub(super) fn is_plentiful(&self, queued: &QueuedRequest<'_>, at: usize, used: u64) -> bool {
+    fn is_plentiful(&self, queued: &QueuedRequest<'_>, at: usize) -> bool {
         let available = self.available(at);
         let Some(left) = available.checked_sub(queued.amount[at]) else { return false };
         let mut displaced = self.wanted[at].range((left + 1, 0)..=(available, usize::MAX));
-        !self.accounts[queued.account].exceeds_limit(queued, at, used)
-            && displaced.all(|(_, account)| *account == queued.account)
+        displaced.all(|(_, account)| *account == queued.account)
     }
 
     /// Blocks a request whose grant would push its tenant's promised requests beyond the guarantee.
@@ -298,10 +334,12 @@ impl<'a> Ledger<'a> {
     }
 
     /// Returns which resource is too scarce for a request. A resource that is in use is reported in
-    /// preference to one that is reserved.
+    /// preference to one that is reserved, and one that no preemption would free to one that is guaranteed.
     pub(super) fn shortage(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let lacks = |at: &usize| queued.amount[*at] > self.free[*at];
-        if let Some(at) = (0..self.names.len()).find(lacks) {
+        let used = &self.accounts[queued.account].used;
+        let lacking = queued.resources().filter(lacks);
+        if let Some(at) = lacking.min_by_key(|at| self.covers(queued, *at, used)) {
             return Some(WaitReason::PoolFull { resource: self.names[at].clone() });
         }
         let at = (0..self.names.len()).find(|at| queued.amount[*at] > self.available(*at))?;
@@ -347,6 +385,11 @@ impl QueuedRequest<'_> {
     /// Returns the resources that it asks for.
     pub(super) fn resources(&self) -> impl Iterator<Item = usize> {
         (0..self.amount.len()).filter(|at| self.amount[*at] > 0)
+    }
+
+    /// Returns a tenant's usage of a resource after the grant.
+    fn added_to(&self, used: &[u64], at: usize) -> u128 {
+        u128::from(used[at]) + u128::from(self.amount[at])
     }
 
     /// Returns the request's sort key in its tenant's queue.

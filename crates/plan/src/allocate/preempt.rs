@@ -4,6 +4,9 @@
 //! Enough can always be freed: the guarantees sum to at most the capacity, so what other tenants
 //! hold beyond their guarantees covers any shortfall of a request within a guarantee.
 //!
+//! A request may also lack a resource that its guarantee does not cover. Nothing is revoked for that alone, but what the
+//! victims free of it counts. If that is not enough, the request waits its turn.
+//!
 //! Invariants: a grant is revoked only for a resource in which its tenant exceeds its guarantee,
 //! not counting grants that are already being revoked. If the holder requests it again, that
 //! request is beyond the guarantee, so preemption cannot oscillate. The part of a revoked grant
@@ -56,6 +59,14 @@ struct Victim {
     reason: RevocationReason,
 }
 
+/// What a request still lacks, by resource.
+#[derive(Clone, Copy)]
+struct Lack<'a> {
+    missing: &'a [u64],
+    /// Whether the request's guarantee covers the resource. A victim must free one that it does.
+    covered: &'a [bool],
+}
+
 /// The working state of the preemption phase.
 struct Preemption<'a> {
     /// The preemptible grants by account, then lowest priority, smallest and newest first.
@@ -98,12 +109,18 @@ pub(super) fn preempt<'a>(
             back.push(queued);
             continue;
         }
-        add(&mut promised[queued.account], &queued.amount);
-        if preemption.serve(ledger, &queued) {
+        let promised = &mut promised[queued.account];
+        let covered: Vec<_> =
+            (0..promised.len()).map(|at| ledger.covers(&queued, at, promised)).collect();
+        if preemption.serve(ledger, &queued, &covered) {
+            add(promised, &queued.amount);
             let holds = ledger.reserve(&queued);
             ledger.promise(&queued);
             served.push((queued, holds));
-        } else if let Some(reason) = ledger.shortage(&queued) {
+        } else if queued.resources().all(|at| covered[at])
+            && let Some(reason) = ledger.shortage(&queued)
+        {
+            add(promised, &queued.amount);
             let mut holds = Resources::default();
             if view.starves(queued.request) {
                 holds = ledger.reserve(&queued);
@@ -179,8 +196,8 @@ impl<'a> Preemption<'a> {
 
     /// Tries to cover a request from available capacity and revocations, choosing victims as
     /// needed. On success, the capacity used is unavailable to later requests. On failure, nothing
-    /// changes.
-    fn serve(&mut self, ledger: &Ledger<'_>, queued: &QueuedRequest<'_>) -> bool {
+    /// changes. `covered` says in which resources the request is within its guarantee.
+    fn serve(&mut self, ledger: &Ledger<'_>, queued: &QueuedRequest<'_>, covered: &[bool]) -> bool {
         let lacks: Vec<u64> = (0..queued.amount.len())
             .map(|at| match queued.amount[at] {
                 0 => 0,
@@ -193,7 +210,9 @@ impl<'a> Preemption<'a> {
         subtract(&mut missing, &self.pending_free);
         let (victims_before, kept_before) = (self.victims.len(), self.kept.clone());
         for class in VictimClass::ALL {
-            while let Some((at, resource)) = self.choose(ledger, queued, class, &missing) {
+            while let Some((at, resource)) =
+                self.choose(ledger, queued, class, Lack { missing: &missing, covered })
+            {
                 let candidate = &mut self.candidates[at];
                 let before = self.kept[candidate.account].clone();
                 subtract(&mut self.kept[candidate.account], &candidate.amount);
@@ -236,9 +255,9 @@ impl<'a> Preemption<'a> {
         ledger: &Ledger<'_>,
         queued: &QueuedRequest<'_>,
         class: VictimClass,
-        missing: &[u64],
+        lack: Lack<'_>,
     ) -> Option<(usize, usize)> {
-        if missing.iter().all(|it| *it == 0) {
+        if lack.missing.iter().all(|it| *it == 0) {
             return None;
         }
         let tenants = self.by_account.iter().filter_map(|(range, newest)| {
@@ -255,7 +274,7 @@ impl<'a> Preemption<'a> {
         });
         let mut tenants: Vec<_> = tenants.collect();
         tenants.sort_by_key(|(order, _)| *order);
-        tenants.into_iter().find_map(|(_, range)| self.choose_among(ledger, range, class, missing))
+        tenants.into_iter().find_map(|(_, range)| self.choose_among(ledger, range, class, lack))
     }
 
     /// Of one tenant's grants with the lowest priority, returns the smallest that frees all that is missing, or else the largest.
@@ -264,7 +283,7 @@ impl<'a> Preemption<'a> {
         ledger: &Ledger<'_>,
         range: Range<usize>,
         class: VictimClass,
-        missing: &[u64],
+        Lack { missing, covered }: Lack<'_>,
     ) -> Option<(usize, usize)> {
         let mut largest: Option<(usize, usize)> = None;
         for at in range.filter(|at| self.candidates[*at].taken.is_none()) {
@@ -278,7 +297,10 @@ impl<'a> Preemption<'a> {
             let needed = || (0..amount.len()).filter(|at| amount[*at] > 0 && missing[*at] > 0);
             let qualifies = class == VictimClass::PartlyGuaranteed
                 || needed().all(|at| frees(at) == amount[at]);
-            let Some(resource) = needed().find(|at| qualifies && frees(*at) > 0) else { continue };
+            let Some(resource) = needed().find(|at| qualifies && covered[*at] && frees(*at) > 0)
+            else {
+                continue;
+            };
             if (0..amount.len()).all(|at| frees(at) >= missing[at]) {
                 return Some((at, resource));
             }

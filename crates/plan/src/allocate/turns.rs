@@ -25,6 +25,8 @@ pub(super) struct FairShare {
     contested: Vec<u64>,
     /// The share of it that one unit of weight is due.
     level: Share,
+    /// By resource: what the tenants that do not request it leave of it, and the weight of those that do.
+    by_resource: Vec<(u64, u128)>,
 }
 
 impl FairShare {
@@ -40,7 +42,27 @@ impl FairShare {
                 weights += u128::from(account.tenant.weight);
             }
         }
-        Self { contested, level: Share::new(1, weights) }
+        let of_resource = |at: usize| {
+            let mut left = ledger.capacity[at];
+            let mut weights = 0;
+            for (account, queue) in ledger.accounts.iter().zip(queues) {
+                match queue.iter().any(|it| it.amount[at] > 0) {
+                    true => weights += u128::from(account.tenant.weight),
+                    false => left = left.saturating_sub(account.used[at]),
+                }
+            }
+            (left, weights)
+        };
+        let by_resource = (0..contested.len()).map(of_resource).collect();
+        Self { contested, level: Share::new(1, weights), by_resource }
+    }
+
+    /// Like [`Self::is_below`], in one resource and among the tenants that request it.
+    pub(super) fn is_below_in(&self, ledger: &Ledger<'_>, account: usize, at: usize) -> bool {
+        let account = &ledger.accounts[account];
+        let (left, weights) = self.by_resource[at];
+        Share::dominant(&[account.used[at]], &[left], account.tenant.weight)
+            < Share::new(1, weights)
     }
 
     pub(super) fn is_below(&self, ledger: &Ledger<'_>, account: usize) -> bool {

@@ -4,7 +4,10 @@
 //! partitions have owners, and preempted as a whole. If it has lost part of its grant, as in a failover, that remainder goes
 //! before the fair round. A network that exceeds the capacity or its tenant's limit as a whole claims partition by partition.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use quorate_core::{
     Allocation, AllocationId, AllocationState, Holder, Name, PartitionState, Pool, Preemption,
@@ -114,6 +117,23 @@ impl<'a> Claims<'a> {
         }
     }
 
+    /// Notes the requests that grants were revoked for.
+    pub(super) fn mark_claimants(&mut self, ids: &BTreeSet<AllocationId>) {
+        let is_claimant =
+            |it: &RequestId| self.members(it.0).iter().any(|(id, _)| ids.contains(id));
+        self.context.claimants = self.requests.iter().map(|it| it.id).filter(is_claimant).collect();
+    }
+
+    /// Returns whether the request that a grant is being revoked for still waits, and still has its guarantee.
+    fn is_claimed(&self, why: &Preemption) -> bool {
+        let Some(claimant) = self.state.allocation(&why.request) else { return false };
+        let tenant = self.pool.tenants.iter().find(|it| it.name == claimant.tenant);
+        let guarantee = tenant.map_or(0, |it| it.guarantee.get(&why.resource));
+        // A network may also preempt to end a deadlock.
+        claimant.grant().is_none()
+            && (claimant.required || claimant.amount.get(&why.resource) <= guarantee)
+    }
+
     /// Returns the allocations of a grant or request.
     pub(super) fn members(&self, id: u64) -> &[Member<'a>] {
         usize::try_from(id).ok().and_then(|at| self.members.get(at)).map_or(&[], Vec::as_slice)
@@ -161,19 +181,18 @@ impl<'a> Claims<'a> {
         let (id, (_, first)) = (GrantId(self.members.len() as u64), members.first()?);
         let grant = first.grant()?;
         let revocation = |it: &'a Allocation| match &it.state {
-            AllocationState::Revoking { until_ms, why, .. } => Some((*until_ms, &why.request)),
+            AllocationState::Revoking { until_ms, why, .. } => Some((*until_ms, why)),
             _ => None,
         };
         let is_unclaimed = |(id, it): &Member<'a>| {
             let is_preempted = status_of(self.state, id)
                 .and_then(|it| it.cause)
                 .is_none_or(|it| it == RevocationCause::Preempted);
-            let waits =
-                |claimant| self.state.allocation(claimant).is_some_and(|it| it.grant().is_none());
-            is_preempted && revocation(it).is_some_and(|(_, claimant)| !waits(claimant))
+            is_preempted && revocation(it).is_some_and(|(_, why)| !self.is_claimed(why))
         };
         let grace_end_ms = members.iter().filter_map(|(_, it)| Some(revocation(it)?.0)).max();
-        self.context.unclaimed.extend(members.iter().all(is_unclaimed).then_some(id));
+        let is_unclaimed = members.iter().all(is_unclaimed);
+        self.context.unclaimed.extend(is_unclaimed.then_some(id));
         self.context.permanent.extend((first.required && grace_end_ms.is_none()).then_some(id));
         self.grants.push(StandingGrant {
             id,

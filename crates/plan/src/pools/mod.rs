@@ -40,6 +40,8 @@ pub struct PoolQueue {
     tenants: BTreeMap<Name, TenantQueue>,
     /// All other allocations: grants, and those of partitions.
     others: BTreeSet<AllocationId>,
+    /// The requests that grants were revoked for, until a pass finds them granted or gone.
+    claimants: BTreeSet<AllocationId>,
     service: Service,
 }
 
@@ -88,6 +90,9 @@ impl PoolQueue {
             it.state == AllocationState::Waiting && matches!(it.holder, Holder::Session(_))
         };
         self.others.remove(id);
+        if let Some(AllocationState::Revoking { why, .. }) = after.map(|it| &it.state) {
+            self.claimants.insert(why.request.clone());
+        }
         if let Some(it) = before.filter(|it| is_queued(it))
             && let Some(queue) = self.tenants.get_mut(&it.tenant)
         {
@@ -129,6 +134,7 @@ impl PoolQueue {
     ) -> Result<PoolDecision, AllocationError> {
         let Some(pool) = state.pool(name) else { return Ok(PoolDecision::default()) };
         self.service.advance(now_ms);
+        self.claimants.retain(|id| state.allocation(id).is_some_and(|it| it.grant().is_none()));
         let mut depth = DEPTH;
         loop {
             let mut claims = self.claims(state, (name, pool), depth);
@@ -156,7 +162,9 @@ impl PoolQueue {
         let queued = self.tenants.values().flat_map(|it| it.order.iter().take(depth));
         let ids =
             queued.map(|(_, number)| AllocationId { pool: name.clone(), number: *number, part: 0 });
-        Claims::of(state, pool, self.others.iter().cloned().chain(ids))
+        let mut claims = Claims::of(state, pool, self.others.iter().cloned().chain(ids));
+        claims.mark_claimants(&self.claimants);
+        claims
     }
 }
 
@@ -189,7 +197,7 @@ impl TenantQueue {
         };
         let is_guaranteed = |it: &(Name, u64)| after(it) <= entitled.guarantee.get(&it.0);
         self.shapes.keys().any(|shape| {
-            shape.iter().all(|it| fits(it) || is_guaranteed(it)) && !refused.contains(shape)
+            (shape.iter().all(fits) || shape.iter().any(is_guaranteed)) && !refused.contains(shape)
         })
     }
 }

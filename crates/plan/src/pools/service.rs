@@ -1,5 +1,5 @@
-//! The service that each tenant has had while the pool was contended: its dominant share beyond its guarantee over
-//! time, divided by its weight.
+//! The service that each tenant has had while the pool was contended: its dominant share of the contested resources
+//! beyond its guarantee over time, divided by its weight.
 //!
 //! A tenant that does not compete earns no credit: it is raised to the service of those that get their turn. So the totals
 //! stay within about one job of each other, and a new leader loses little by starting from zero.
@@ -56,6 +56,7 @@ impl Service {
             let floor = floors.entry(tenant.priority).or_insert(u128::MAX);
             *floor = total(&tenant.name).min(*floor);
         }
+        let contested = contested(plan);
         self.rates.clear();
         // Both are in name order.
         for (tenant, share) in pool.tenants.iter().zip(&plan.shares) {
@@ -70,7 +71,12 @@ impl Service {
                 let beyond = |(resource, used): (&Name, u64)| {
                     (resource.clone(), used.saturating_sub(tenant.guarantee.get(resource)))
                 };
-                let beyond: Resources = share.after.iter().map(beyond).collect();
+                let beyond: Resources = share
+                    .after
+                    .iter()
+                    .filter(|it| contested.is_empty() || contested.contains(it.0))
+                    .map(beyond)
+                    .collect();
                 self.rates.insert(
                     tenant.name.clone(),
                     u128::from(beyond.dominant_share_ppm(&pool.capacity)) * SCALE
@@ -79,4 +85,25 @@ impl Service {
             }
         }
     }
+}
+
+/// Returns the resources that one tenant waits for, and another has or waits for too.
+fn contested(plan: &AllocationPlan) -> BTreeSet<&Name> {
+    let mut tenants = BTreeMap::<&Name, BTreeSet<&Name>>::new();
+    for it in &plan.waiting {
+        if let WaitReason::PoolFull { resource } | WaitReason::Reserved { resource, .. } =
+            &it.reason
+        {
+            tenants.entry(resource).or_default().insert(&it.tenant);
+        }
+    }
+    for (resource, tenants) in &mut tenants {
+        let holders = plan.shares.iter().filter(|it| it.after.get(resource) > 0);
+        tenants.extend(holders.map(|it| &it.tenant));
+    }
+    tenants
+        .into_iter()
+        .filter(|(_, tenants)| tenants.len() > 1)
+        .map(|(resource, _)| resource)
+        .collect()
 }

@@ -175,7 +175,7 @@ impl Ledger {
         time_ms: u64,
     ) {
         match key.kind {
-            Kind::Pool => self.dirty.extend(key.id::<Pool>()),
+            Kind::Pool => self.pool(key, before, after, time_ms),
             Kind::Allocation => self.allocation(state, key, before, after, time_ms),
             Kind::Load => self.load(state, key, after, time_ms),
             // A partition's allocations become grantable once it has an owner.
@@ -190,6 +190,18 @@ impl Ledger {
             }
             _ => {}
         }
+    }
+
+    /// A new idle timeout restarts the timers: holders measure their use only as often as the old one needed, if at all.
+    fn pool(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>, time_ms: u64) {
+        let Some(name) = key.id::<Pool>() else { return };
+        let timeout = |it: Option<&Record>| Some(Pool::of(it?)?.policy.idle_timeout_ms);
+        if timeout(before) != timeout(after)
+            && let Some(idle) = self.idle.get_mut(&name)
+        {
+            std::mem::take(idle).since.into_keys().for_each(|number| idle.add(number, time_ms));
+        }
+        self.dirty.insert(name);
     }
 
     fn allocation(
@@ -213,8 +225,10 @@ impl Ledger {
         }
         match state_of(after) {
             Some(AllocationState::Granted(_)) => {
-                // A resized grant may have freed capacity.
-                if matches!(state_of(before), Some(AllocationState::Granted(_))) {
+                // A resized grant may have freed capacity, and a new one may have made a revocation needless.
+                if matches!(state_of(before), Some(AllocationState::Granted(_)))
+                    || self.revoking.iter().any(|(_, it)| it.pool == id.pool)
+                {
                     self.dirty.insert(id.pool.clone());
                 }
                 self.unused(state, &id, time_ms);

@@ -160,6 +160,22 @@ fn what_nobody_uses_ends_and_a_new_leader_counts_anew() {
 }
 
 #[test]
+fn a_new_idle_timeout_counts_from_the_change() {
+    let (mut state, session) = with(&pool(amount(0, 0), PoolPolicy::default()));
+    let id = ask(&mut state, session, "a", amount(1, 1));
+    run(&mut state, &Command::GrantAllocations { ids: vec![id] });
+    let mut ledger = Ledger::of(&state, NOW);
+
+    for (at_ms, idle_timeout_ms) in [(NOW + 60_000, 20_000), (NOW + 70_000, 5_000)] {
+        let policy = PoolPolicy { idle_timeout_ms, ..PoolPolicy::default() };
+        run_at(&mut state, at_ms, &pool(amount(0, 0), policy));
+        ledger.follow(&state, at_ms);
+        assert!(ledger.due(&state, at_ms + idle_timeout_ms - 1, 10).is_empty());
+        assert_eq!(ledger.due(&state, at_ms + idle_timeout_ms, 10).len(), 1);
+    }
+}
+
+#[test]
 fn only_pools_of_which_something_may_be_granted_are_looked_at_again() {
     let (mut state, session) = with(&pool(amount(0, 0), PoolPolicy::default()));
     let mut ledger = Ledger::of(&state, NOW);

@@ -83,14 +83,10 @@ impl<'a> Replay<'a> {
         !self.covered(request).contains(&false)
     }
 
-    /// Whether the guarantee covers some resource of a request, and the others are free.
-    fn may_use_guarantee(&self, request: &WaitingRequest, holds: &Resources) -> bool {
+    /// Whether the guarantee covers some resource of a request. That the others are free, or will be, is checked separately.
+    fn may_use_guarantee(&self, request: &WaitingRequest) -> bool {
         let covered = self.covered(request);
-        let is_there = |(name, amount): (&Name, u64)| {
-            holds.get(name) == amount || i128::from(amount) <= of(&self.free, name)
-        };
-        (covered.is_empty() || covered.contains(&true))
-            && request.amount.iter().zip(covered).all(|(it, covered)| covered || is_there(it))
+        covered.is_empty() || covered.contains(&true)
     }
 
     fn starves(&self, request: &WaitingRequest) -> bool {
@@ -137,7 +133,7 @@ pub(crate) fn check(case: &Case, plan: &AllocationPlan) {
         assert!(replay.within_limit(request), "{grant:?} is beyond the limit");
         assert!(fits(&request.amount, &replay.free), "{grant:?} is above the capacity");
         let guaranteed = grant.basis == GrantBasis::Guarantee;
-        let is_covered = replay.may_use_guarantee(request, &Resources::default());
+        let is_covered = replay.may_use_guarantee(request);
         assert!(!guaranteed || is_covered, "{grant:?} is not guaranteed");
         for other in replay.open.values().filter(|other| other.id != grant.request) {
             let may = if guaranteed {
@@ -266,7 +262,7 @@ fn check_waiting(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
                 assert!(first.amount.iter().any(|(name, _)| want(name) > 0), "{waiting:?}");
             }
             WaitReason::AwaitsRevocation { .. } => {
-                assert!(replay.may_use_guarantee(request, &waiting.holds), "{waiting:?}");
+                assert!(replay.may_use_guarantee(request), "{waiting:?}");
             }
             other => panic!("no rule for {other:?}"),
         }
@@ -319,10 +315,14 @@ fn check_revocations(replay: &Replay<'_>, plan: &AllocationPlan) {
         let names = grant.amount.iter().map(|(name, _)| name);
         let serves: Sums =
             names.map(|name| (name.clone(), beyond(name, &before) - beyond(name, used))).collect();
-        let RevocationReason::Preempted { resource, .. } = &revocation.reason else {
+        let RevocationReason::Preempted { resource, request, tenant } = &revocation.reason else {
             panic!("no rule for {revocation:?}");
         };
         assert!(of(&serves, resource) > 0, "{revocation:?} is within its guarantee");
+        let claimed = Replay::new(case).used(tenant, resource)
+            + i128::from(replay.open[request].amount.get(resource));
+        let guarantee = i128::from(replay.tenant(tenant).guarantee.get(resource));
+        assert!(claimed <= guarantee, "{revocation:?} is for a resource beyond a guarantee");
         for (name, amount) in &serves {
             *coming.entry(name.clone()).or_default() += amount;
         }

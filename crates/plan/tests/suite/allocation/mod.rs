@@ -3,6 +3,7 @@
 
 mod checker;
 mod leader;
+mod mixed;
 mod properties;
 mod script;
 mod stories;

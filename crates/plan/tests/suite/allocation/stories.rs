@@ -74,13 +74,36 @@ fn without_a_threshold_only_leases_are_protected_from_starvation() {
 }
 
 #[test]
-fn a_guarantee_holds_beside_a_plentiful_resource_but_wins_no_contested_one() {
+fn a_guarantee_counts_the_memory_of_its_victims_and_keeps_its_claim_when_they_queue_again() {
+    let (mut leader, session) = pool(4, 2);
+    let job = |gpus, memory| resources([("gpu", gpus), ("memory", memory)]);
+    let held = [10, 10, 490, 490].map(|it| ask(&mut leader, session, ("a", 0), job(1, it)));
+    leader.pass();
+    let greedy = ask(&mut leader, session, ("g", 0), job(2, 990));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    let wait = &describe_waits(&leader.state, &name("p"), leader.now_ms)[&greedy];
+    assert_eq!(wait.message, "it needs 990 memory, and 0 of 1000 are free");
+    leader.release(&greedy);
+
+    let claim = ask(&mut leader, session, ("g", 0), job(2, 900));
+    assert_eq!(leader.pass().1, [held[3].clone(), held[2].clone()]);
+    leader.release(&held[2]);
+    ask(&mut leader, session, ("a", 0), job(1, 490));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    leader.release(&held[3]);
+    assert_eq!(leader.pass().0, [claim]);
+}
+
+#[test]
+fn a_guarantee_holds_beside_a_plentiful_resource_but_wins_no_larger_share_of_a_contested_one() {
     let (mut leader, session) = pool(2, 1);
     let held = ask(&mut leader, session, ("a", 0), resources([("gpu", 2), ("memory", 400)]));
     leader.pass();
+    let other = ask(&mut leader, session, ("b", 0), resources([("memory", 700)]));
     let greedy = ask(&mut leader, session, ("g", 0), resources([("gpu", 1), ("memory", 601)]));
     assert_eq!(leader.pass(), (vec![], vec![]));
     leader.release(&greedy);
+    leader.release(&other);
     let claim = ask(&mut leader, session, ("g", 0), resources([("gpu", 1), ("memory", 600)]));
     assert_eq!(leader.pass(), (vec![], vec![held.clone()]));
     assert_eq!(reason(&leader, &claim), (1, "revoking"));

@@ -15,14 +15,14 @@ use super::leader::Leader;
 const JOBS: usize = 400;
 const BACKLOG: usize = 12;
 /// How long a job takes to stop when it is revoked.
-const STOP_MS: u64 = 500;
+pub(super) const STOP_MS: u64 = 500;
 
 /// SplitMix64.
 #[derive(Clone)]
-struct Random(u64);
+pub(super) struct Random(pub(super) u64);
 
 impl Random {
-    fn of<T: Copy>(&mut self, all: &[T]) -> T {
+    pub(super) fn of<T: Copy>(&mut self, all: &[T]) -> T {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -235,6 +235,11 @@ fn a_tenant_whose_first_request_is_always_new_gets_its_share() {
 #[test]
 #[ignore = "slow"]
 fn streams_of_jobs_are_served_by_weight_whatever_the_names_and_priorities() {
+    check_seeds("streams", findings);
+}
+
+/// Runs the seeds in `QUORATE_SEEDS`, and fails with the rules that they break.
+pub(super) fn check_seeds(title: &str, findings: fn(u64) -> Vec<(&'static str, String)>) {
     #[expect(clippy::disallowed_methods, reason = "it only selects the seeds")]
     let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..24".to_owned());
     let (from, to) = range.split_once("..").expect("QUORATE_SEEDS is FROM..TO");
@@ -248,6 +253,6 @@ fn streams_of_jobs_are_served_by_weight_whatever_the_names_and_priorities() {
         }
     }
     let counts: BTreeMap<_, _> = failed.iter().map(|(rule, seeds)| (rule, seeds.len())).collect();
-    println!("streams: seeds={} failed={counts:?}", seeds.count());
+    println!("{title}: seeds={} failed={counts:?}", seeds.count());
     assert!(failed.is_empty(), "{failed:?}");
 }
