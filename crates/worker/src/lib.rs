@@ -44,6 +44,10 @@ pub mod internal {
         components::hosted,
         failed::{DeadLetter, Overflow},
         files::read_lines,
+        guard::{
+            handle::supervisor_of,
+            tree::{Descendant, descendants, is_ignored},
+        },
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},
         source::{Lag, Rewind},

@@ -9,17 +9,21 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use quorate_client::session::{BootClock, Clock as _};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::{
     channel::Channel,
     message::{News, Request},
     process::Arguments,
+    tree::{descendants, marked},
 };
 
 /// The running binary, even if the file at its path has been replaced.
 const THIS: &str = "/proc/self/exe";
+/// The variable by which a command's descendants are found after their guard was killed.
+const MARK: &str = "_QUORATE_JOB";
 
 /// The specification of a supervised command and its deadline.
 #[derive(Debug)]
@@ -66,8 +70,10 @@ impl Pace {
 pub struct Guard {
     process: Child,
     channel: Channel,
-    /// The command's process group, for as long as the guard keeps its id from being reused.
+    /// The command's process group, while the job runs.
     group: Option<Pid>,
+    /// The value of [`MARK`].
+    mark: String,
     /// An event that was received but not yet returned. An inner `None` means that the guard is
     /// gone.
     pending_event: Option<Option<News>>,
@@ -84,6 +90,7 @@ impl Guard {
         channel.send_file(guarded.stdin)?;
         let Guarded { binary, command, environment, groups, until, grace, stdin: _, stdout } =
             guarded;
+        let mark = format!("{}.{}", std::process::id(), BootClock.now().as_nanos());
         let process = Command::new(binary.unwrap_or(Path::new(THIS)))
             .arg0("quorate")
             .args(
@@ -91,11 +98,12 @@ impl Guard {
                     .to_args(),
             )
             .envs(environment.iter().map(|(name, value)| (name, OsStr::new(value))))
+            .env(MARK, &mark)
             .stdin(Stdio::from(theirs))
             .stdout(stdout)
             .process_group(0)
             .spawn()?;
-        Ok(Self { process, channel, group: None, pending_event: None })
+        Ok(Self { process, channel, group: None, mark, pending_event: None })
     }
 
     /// Extends the command's deadline to `until`, on the boot clock.
@@ -103,12 +111,15 @@ impl Guard {
         self.send(Request::Until(until));
     }
 
-    /// Sends a signal to the command's process group.
+    /// Sends SIGINT, SIGTERM or SIGKILL to the command and all its descendants, and any other signal to its process group.
+    /// After the first three, the command has not ended until all its descendants have.
     pub fn signal(&self, signal: Signal) {
         self.send(Request::Signal(signal));
         // Send SIGKILL directly too, in case the guard itself is stopped.
-        if let (Signal::KILL, Some(group)) = (signal, self.group) {
-            let _ = kill_process_group(group, signal);
+        if let (Signal::KILL, Some(supervisor)) = (signal, supervisor_of(self)) {
+            for process in descendants(supervisor).unwrap_or_default() {
+                let _ = kill_process(process.pid, signal);
+            }
         }
     }
 
@@ -154,14 +165,26 @@ impl Guard {
     /// Kills a command whose guard has died, and waits until it is gone.
     async fn orphaned(&mut self) {
         let Some(group) = self.group else { return };
-        while kill_process_group(group, Signal::KILL).is_ok()
-            && test_kill_process_group(group).is_ok()
-        {
+        let variable = format!("{MARK}={}", self.mark);
+        loop {
+            let mut others = marked(&variable);
+            others.retain(|pid| kill_process(*pid, Signal::KILL).is_ok());
+            let has_members = kill_process_group(group, Signal::KILL).is_ok()
+                && test_kill_process_group(group).is_ok();
+            if !has_members && others.is_empty() {
+                break;
+            }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         self.group = None;
         let _ = self.process.wait().await;
     }
+}
+
+/// Returns the process id of a guard that has not been reaped.
+#[must_use]
+pub fn supervisor_of(guard: &Guard) -> Option<Pid> {
+    Pid::from_raw(guard.process.id()?.try_into().ok()?)
 }
 
 #[cfg(test)]
@@ -177,7 +200,8 @@ mod tests {
         let (channel, theirs) = Channel::pair().unwrap();
         let theirs = Channel::new(theirs).unwrap();
         let process = Command::new("sleep").arg("1000").kill_on_drop(true).spawn().unwrap();
-        let mut guard = Guard { process, channel, group: None, pending_event: None };
+        let mut guard =
+            Guard { process, channel, group: None, mark: String::new(), pending_event: None };
         let ended = || News::Ended(Ended { how: How::Exit(0), ran_out: false });
         theirs.send(&ended().to_string()).unwrap();
         drop(theirs);

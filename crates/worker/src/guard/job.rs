@@ -1,49 +1,76 @@
-//! A command and everything in its process group.
+//! A command with all its descendants, whichever process groups and sessions they are in.
 //!
-//! Invariant: the group id cannot be reused before [`Group::end`] has killed the whole group, since
-//! the leader is not reaped until then.
+//! | how the command ends | its descendants |
+//! | --- | --- |
+//! | after a stop signal | got that signal too, and are awaited until SIGKILL is sent |
+//! | by another signal | get SIGTERM, and SIGKILL after the grace period |
+//! | normally | are killed if they are in its process group; the others are daemons, and stay |
+//!
+//! This process is a subreaper, so it has a child for as long as any descendant lives.
+//!
+//! Invariant: the process group is not signalled long after its leader is reaped, since its id may then be reused.
 
 use std::{
     ffi::OsString,
     io,
+    ops::RangeInclusive,
     os::{fd::OwnedFd, unix::process::CommandExt as _},
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use quorate_platform::lifeline::Lifeline;
 use rustix::{
     io::Errno,
     process::{
-        Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process_group, wait, waitid, waitpgid,
+        Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
+        wait, waitid, waitpgid,
     },
 };
 
-use super::message::How;
+use super::{
+    message::How,
+    tree::{Descendant, descendants},
+};
 
-/// The process group of a running command.
+/// The exit codes with which a shell reports that a signal has ended its last command.
+const SIGNALLED: RangeInclusive<i32> = 129..=159;
+
+/// A running command.
 #[derive(Debug)]
-pub(super) struct Group {
-    /// The command's process id, which is also the group id.
+pub(super) struct Job {
+    /// The command's process id, which is also the id of its process group.
     leader: Pid,
+    grace: Duration,
+    /// The last stop signal. SIGKILL is final.
+    stop: Option<Signal>,
+    /// The command's exit status, once it is reaped.
+    exit: Option<How>,
+    /// When the descendants of a command that died unasked are killed.
+    kill_at: Option<Duration>,
     _lifeline: Lifeline,
 }
 
-impl Group {
+impl Job {
     /// Starts a command in a new process group, with the environment of this process.
     ///
     /// # Errors
     /// Fails if the program cannot be spawned.
-    pub(super) fn start(command: &[OsString], stdin: Option<OwnedFd>) -> io::Result<Self> {
+    pub(super) fn start(
+        command: &[OsString],
+        stdin: Option<OwnedFd>,
+        grace: Duration,
+    ) -> io::Result<Self> {
         let missing = || io::Error::new(io::ErrorKind::InvalidInput, "a command is missing");
         let (program, arguments) = command.split_first().ok_or_else(missing)?;
         let stdin = stdin.map_or_else(Stdio::null, Stdio::from);
         let lifeline = Lifeline::new()?;
         let child = Command::new(program).args(arguments).stdin(stdin).process_group(0).spawn()?;
-        // Dropping `child` neither kills nor reaps it: `Group` does both.
+        // Dropping `child` neither kills nor reaps it: `Job` does both.
         let leader = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let leader = leader.expect("process ids are positive and fit");
         lifeline.attach(leader);
-        Ok(Self { leader, _lifeline: lifeline })
+        Ok(Self { leader, grace, stop: None, exit: None, kill_at: None, _lifeline: lifeline })
     }
 
     /// Returns the process group id.
@@ -51,14 +78,25 @@ impl Group {
         self.leader
     }
 
-    /// Sends a signal to the whole group.
-    pub(super) fn signal(&self, signal: Signal) {
-        // The leader exists, at least as a zombie, so the group exists.
-        let _ = kill_process_group(self.leader, signal);
-        if matches!(signal, Signal::INT | Signal::TERM) {
-            // A stopped process would not act on the signal.
-            let _ = kill_process_group(self.leader, Signal::CONT);
+    /// Returns when [`Self::poll`] must be called although no child has exited.
+    pub(super) fn next(&self) -> Option<Duration> {
+        self.kill_at
+    }
+
+    /// Sends SIGINT, SIGTERM and SIGKILL to all descendants, and other signals to the process group.
+    pub(super) fn signal(&mut self, signal: Signal) {
+        let is_stop = matches!(signal, Signal::INT | Signal::TERM | Signal::KILL);
+        if is_stop && self.stop != Some(Signal::KILL) {
+            self.stop = Some(signal);
+            self.kill_at = None;
         }
+        // Listed first, so that what a handler starts in order to save is not signalled.
+        let mut others = descendants(getpid()).unwrap_or_default();
+        if self.exit.is_none() {
+            send(kill_process_group, self.leader, signal);
+            others.retain(|it| is_stop && !self.is_in_group(it));
+        }
+        others.iter().for_each(|it| send(kill_process, it.pid, signal));
     }
 
     /// Returns the signal that has stopped the command since the last call, if any.
@@ -68,43 +106,76 @@ impl Group {
         status.stopping_signal().and_then(Signal::from_named_raw)
     }
 
-    /// Returns the command's exit status without reaping it. Other members of its group may still
-    /// run.
-    pub(super) fn ended(&self) -> Option<How> {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let status = waitid(WaitId::Pid(self.leader), options).ok()??;
-        let signal = status.terminating_signal().map(How::Signal);
-        signal.or(status.exit_status().map(How::Exit))
+    /// Reaps what has exited. Returns the command's exit status once the job is over.
+    pub(super) fn poll(&mut self, now: Duration) -> Option<How> {
+        let was_running = self.exit.is_none();
+        let has_children = self.reap();
+        let how = self.exit?;
+        if !has_children {
+            return Some(how);
+        }
+
+        if was_running {
+            let is_normal =
+                self.stop.is_none() && matches!(how, How::Exit(code) if !SIGNALLED.contains(&code));
+            let rest = if is_normal { None } else { descendants(getpid()) };
+            let Some(rest) = rest else {
+                self.kill_group();
+                return Some(how);
+            };
+            let unasked = rest.iter().filter(|it| !self.was_asked(it, how));
+            unasked.for_each(|it| send(kill_process, it.pid, Signal::TERM));
+            self.kill_at = self.stop.is_none().then_some(now + self.grace);
+        }
+        // SIGKILL is repeated, since a process may have forked just before it.
+        if self.stop == Some(Signal::KILL) || self.kill_at.is_some_and(|at| at <= now) {
+            self.signal(Signal::KILL);
+        }
+        None
     }
 
-    /// Kills the rest of the group and reaps all of it. Orphaned descendants are reparented to this
-    /// process (a subreaper), so none is missed.
-    pub(super) fn end(self) {
-        self.signal(Signal::KILL);
+    /// Returns whether any child is left.
+    fn reap(&mut self) -> bool {
         loop {
-            match waitpgid(self.leader, WaitOptions::empty()) {
-                Ok(_) | Err(Errno::INTR) => {}
-                // No member is left.
-                Err(_) => return,
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if pid == self.leader && self.exit.is_none() => {
+                    let signal = status.terminating_signal().map(How::Signal);
+                    self.exit = signal.or(status.exit_status().map(How::Exit));
+                }
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Ok(None) => return true,
+                Err(_) => return false,
             }
         }
+    }
+
+    /// Returns whether a stop signal has reached a process. Shells start background processes with SIGINT ignored.
+    fn was_asked(&self, process: &Descendant, how: How) -> bool {
+        let got_interrupt = match self.stop {
+            Some(Signal::INT) => true,
+            Some(_) => return true,
+            // A terminal sends Ctrl-C to the whole group.
+            None => how == How::Signal(Signal::INT.as_raw()) && self.is_in_group(process),
+        };
+        got_interrupt && !process.ignores(Signal::INT)
+    }
+
+    fn is_in_group(&self, process: &Descendant) -> bool {
+        process.group == self.leader.as_raw_nonzero().get()
+    }
+
+    /// Kills and reaps the rest of the group. Its leader was reaped just now, and ids are assigned cyclically.
+    fn kill_group(&self) {
+        send(kill_process_group, self.leader, Signal::KILL);
+        while let Ok(_) | Err(Errno::INTR) = waitpgid(self.leader, WaitOptions::empty()) {}
     }
 }
 
-/// Reaps exited orphans that were reparented to this process, so that zombies do not fill the
-/// process table. Call it only after [`Group::ended`] has returned `None`. Returns the command's
-/// exit status if it has exited since.
-pub(super) fn reap_orphans(group: &Group) -> Option<How> {
-    loop {
-        match wait(WaitOptions::NOHANG) {
-            // The leader exited just now. Its id is not reused this soon, since ids are assigned
-            // cyclically.
-            Ok(Some((pid, status))) if pid == group.leader => {
-                let signal = status.terminating_signal().map(How::Signal);
-                return signal.or(status.exit_status().map(How::Exit));
-            }
-            Ok(Some(_)) | Err(Errno::INTR) => {}
-            Ok(None) | Err(_) => return None,
-        }
+/// Signals a process or a group that may have exited.
+fn send(kill: fn(Pid, Signal) -> Result<(), Errno>, target: Pid, signal: Signal) {
+    let _ = kill(target, signal);
+    if matches!(signal, Signal::INT | Signal::TERM) {
+        // A stopped process would not act on the signal.
+        let _ = kill(target, Signal::CONT);
     }
 }

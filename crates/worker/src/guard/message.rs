@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal};
 pub(super) enum Request {
     /// The command may run until this time on the boot clock.
     Until(Duration),
-    /// Send this signal to the command's process group.
+    /// Send this signal to the command.
     Signal(Signal),
 }
 
@@ -26,7 +26,7 @@ pub enum News {
     Late,
     /// The command could not be started, for this reason.
     Failed(String),
-    /// The command has exited, and so has its whole process group.
+    /// The command has exited, and so have its descendants, except for the daemons of one that ended normally.
     Ended(Ended),
 }
 

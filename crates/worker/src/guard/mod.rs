@@ -12,19 +12,20 @@
 //! with [`serve_if_guard`]; a program that does not do so gives the path of one that does, such as
 //! `quorate` ([`Guarded::binary`]).
 //!
-//! Invariants: as long as the guard runs, no member of the command's process group runs after the
-//! owner's last deadline; and none is left when the guard reports that the command has ended. A
-//! guard that is killed takes the group with it. A
-//! process that deliberately leaves the group (`setsid`) is not supervised.
+//! Invariants: as long as the guard runs, no descendant of the command runs after the owner's last
+//! deadline. None is left when the guard reports that the command has ended, except for the daemons
+//! of a command that ended normally. A guard that is killed takes the command's process group with
+//! it, and its owner kills the other descendants.
 //!
 //! This module must not know what the lease is for, such as a lock or a partition.
 
 mod channel;
 mod deadline;
-mod group;
-mod handle;
+pub(crate) mod handle;
+mod job;
 mod message;
 mod process;
+pub(crate) mod tree;
 
 pub use self::{
     handle::{Guard, Guarded, Pace},

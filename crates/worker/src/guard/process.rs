@@ -32,7 +32,7 @@ use tokio::{
 use super::{
     channel::Channel,
     deadline::Deadline,
-    group::{Group, reap_orphans},
+    job::Job,
     message::{Ended, How, News, Request},
 };
 
@@ -101,6 +101,8 @@ async fn run(arguments: Arguments) -> io::Result<()> {
         signal(SignalKind::terminate()),
         signal(SignalKind::hangup()),
         signal(SignalKind::quit()),
+        signal(SignalKind::user_defined1()),
+        signal(SignalKind::user_defined2()),
     ];
     let mut children = signal(SignalKind::child())?;
     let owner = Channel::new(io::stdin().as_fd().try_clone_to_owned()?)?;
@@ -116,24 +118,23 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     // The guard joins the control groups itself, and the command inherits them.
     let join = |group: &PathBuf| fs::write(group.join("cgroup.procs"), "0");
     let joined = arguments.groups.iter().try_for_each(join);
-    let started = joined.and_then(|()| Group::start(&arguments.command, stdin));
-    let group = match started {
-        Ok(group) => group,
+    let started = joined.and_then(|()| Job::start(&arguments.command, stdin, arguments.grace));
+    let mut job = match started {
+        Ok(job) => job,
         Err(error) => {
             notify(&owner, &News::Failed(error.to_string()));
             return Ok(());
         }
     };
-    notify(&owner, &News::Started(group.id()));
-    let how = guard(&group, &mut deadline, &owner, &mut children, &mut timer).await;
-    group.end();
+    notify(&owner, &News::Started(job.id()));
+    let how = guard(&mut job, &mut deadline, &owner, &mut children, &mut timer).await;
     notify(&owner, &News::Ended(Ended { how, ran_out: deadline.ran_out() }));
     Ok(())
 }
 
-/// Enforces the deadline and the owner's orders until the command exits.
+/// Enforces the deadline and the owner's orders until the job is over.
 async fn guard(
-    group: &Group,
+    job: &mut Job,
     deadline: &mut Deadline,
     owner: &Channel,
     children: &mut Signal,
@@ -141,25 +142,25 @@ async fn guard(
 ) -> How {
     let mut owned = true;
     loop {
-        if let Some(how) = group.ended().or_else(|| reap_orphans(group)) {
+        if let Some(how) = job.poll(BootClock.now()) {
             return how;
         }
         if let Some(signal) = deadline.due(BootClock.now()) {
-            group.signal(signal);
+            job.signal(signal);
         }
-        timer.set(deadline.next());
+        timer.set(deadline.next().into_iter().chain(job.next()).min());
         tokio::select! {
             biased;
             () = timer.fired() => {}
             _ = children.recv() => {
-                if let Some(signal) = group.stopped() {
+                if let Some(signal) = job.stopped() {
                     notify(owner, &News::Stopped(signal));
                 }
             }
             request = owner.receive(), if owned => {
                 match request.as_deref().and_then(Request::parse) {
                     Some(Request::Until(until)) => deadline.extend(until),
-                    Some(Request::Signal(signal)) => group.signal(signal),
+                    Some(Request::Signal(signal)) => job.signal(signal),
                     None => {
                         owned = false;
                         deadline.abandon(BootClock.now());

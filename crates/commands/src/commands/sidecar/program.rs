@@ -29,7 +29,7 @@ const EXTENSION_MIN: Duration = Duration::from_millis(10);
 pub(super) enum Activity {
     /// It wrote a line, which is cut off just above [`LINE_BYTES_MAX`].
     Line(Vec<u8>),
-    /// Its whole process group has exited.
+    /// It has exited, and so have the processes that it started.
     Exited(How),
     /// Nothing that needs a response, such as reading input.
     Other,
@@ -154,7 +154,7 @@ impl Program {
         Ok(())
     }
 
-    /// Signals the process group, and returns whether it is gone within `limit`.
+    /// Signals the program and its descendants, and returns whether they are gone within `limit`.
     pub(super) async fn end(&mut self, signal: Signal, limit: Duration) -> bool {
         self.guard.signal(signal);
         self.unsent.clear();
