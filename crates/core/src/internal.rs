@@ -81,9 +81,11 @@ pub mod status {
 /// Leases and named units of pools.
 pub mod lease {
     pub use crate::lease::{
-        ALLOWANCE_MS, Acquire, DEFAULT_TENANT, PoolCommand, USES_MAX, Units, Use, covers, is_lease,
-        status_of, tenant_of, union, unit_variables, units_of, waits_for_grant,
+        ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
+        Use, covers, is_lease, status_of, tenant_of, union, unit_variables, units_of,
+        waits_for_grant,
     };
+    pub use crate::level::WITH_JOBS;
 }
 
 /// Links between workers.

@@ -13,7 +13,7 @@ use crate::{
     extensible::{Since, extensible},
     id::{Epoch, Revision, SessionId},
     key::{AllocationId, Key},
-    level::WITH_LEASES,
+    level::{WITH_JOBS, WITH_LEASES},
     name::Name,
     network::options_key,
     pool::{Pool, Tenant},
@@ -28,6 +28,9 @@ pub const DEFAULT_TENANT: &str = "default";
 pub const ALLOWANCE_MS: u64 = 3_000;
 /// The maximum number of reports in one command.
 pub const USES_MAX: usize = 1_000;
+
+/// The longest field of a [`Job`].
+pub const JOB_FIELD_BYTES_MAX: usize = crate::apply::validate::LABEL_BYTES_MAX;
 
 /// The names of units, by resource.
 pub type Units = BTreeMap<Name, Vec<String>>;
@@ -60,6 +63,20 @@ extensible! {
         2 => units: Units, since WITH_LEASES;
         /// Why the lease is being revoked.
         3 => cause: Option<RevocationCause>, since WITH_LEASES;
+        /// The job that has requested the lease, if it said so.
+        4 => job: Option<Job>, since WITH_JOBS;
+    }
+}
+
+extensible! {
+    /// What runs under a lease, as its holder describes it. Nothing here is authenticated.
+    pub struct Job {
+        /// The user of the operating system.
+        1 => user: String, since WITH_JOBS;
+        /// The name of the machine.
+        2 => host: String, since WITH_JOBS;
+        /// The name of the program, without its arguments.
+        3 => program: String, since WITH_JOBS;
     }
 }
 
@@ -121,6 +138,8 @@ pub enum PoolCommand {
     Restore(Vec<(AllocationId, Epoch)>),
     /// Evicts the holder of this lease, if it is overdue.
     Enforce(AllocationId),
+    /// Like `Acquire`, and records the job.
+    AcquireFor(Acquire, Box<Job>),
 }
 
 /// A request for a lease.

@@ -133,7 +133,7 @@ pub use id::{
 pub use invariant::Violation;
 pub use key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
 pub use kind::{Kind, Record, RecordId, RecordValue, TypedRecord};
-pub use lease::{AllocationStatus, PoolChange, PoolUnits, RevocationCause, TenantChange};
+pub use lease::{AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange};
 pub use level::Level;
 pub use link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
 pub use name::Name;

@@ -176,7 +176,8 @@ pub(crate) fn allocation(allocation: &Allocation) -> u64 {
 }
 
 pub(crate) fn allocation_status(status: &AllocationStatus) -> u64 {
-    resources(&status.leased) + units(&status.units)
+    let job = status.job.as_ref().map_or(0, |it| it.user.len() + it.host.len() + it.program.len());
+    resources(&status.leased) + units(&status.units) + job as u64
 }
 
 pub(crate) fn units(units: &Units) -> u64 {

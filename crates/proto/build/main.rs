@@ -58,6 +58,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // In a file whose other messages were released without it.
     for message in [
         "AllocationStatus",
+        "Job",
         "Link",
         "LinkEnd",
         "PartitionStatus",

@@ -71,7 +71,7 @@ pub(super) fn authorize_targets(
 ) -> Result<(), Rejection> {
     match command {
         Command::RequestAllocation(it) => may_use_tenant(state, account, &it.pool, &it.tenant),
-        Command::Pool(PoolCommand::Acquire(it)) => {
+        Command::Pool(PoolCommand::Acquire(it) | PoolCommand::AcquireFor(it, _)) => {
             may_use_tenant(state, account, &it.pool, &it.tenant)
         }
         Command::ReleaseAllocation { id, epoch: _ } => may_release(state, account, id),

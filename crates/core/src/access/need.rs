@@ -230,7 +230,9 @@ impl PoolCommand {
             Self::Create(name, _) | Self::Set(name, _) => {
                 (vec![Need::of(Right::Admin, Key::pool(name))], vec![])
             }
-            Self::Acquire(it) => Holder::Session(it.session).needs(Key::pool(&it.pool)),
+            Self::Acquire(it) | Self::AcquireFor(it, _) => {
+                Holder::Session(it.session).needs(Key::pool(&it.pool))
+            }
             // It affects only the grants of that session.
             Self::Report(session, _) => (vec![], vec![*session]),
             Self::Restore(_) | Self::Enforce(_) => {

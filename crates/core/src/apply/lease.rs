@@ -14,7 +14,7 @@ use super::{
     allocation::{self, allocation},
     draft::Draft,
     eviction::{self, Eviction},
-    pool, session,
+    pool, session, validate,
 };
 use crate::{
     command::RequestAllocation,
@@ -22,7 +22,7 @@ use crate::{
     key::{AllocationId, Key},
     kind::RecordValue as _,
     lease::{
-        ALLOWANCE_MS, Acquire, AllocationStatus, DEFAULT_TENANT, PoolCommand, RevocationCause,
+        ALLOWANCE_MS, Acquire, AllocationStatus, DEFAULT_TENANT, Job, PoolCommand, RevocationCause,
         USES_MAX, Use, covers, is_lease, tenant_of,
     },
     pool::{Allocation, AllocationState, Holder, Pool, Preemption, validate_amount},
@@ -35,7 +35,8 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply,
     match command {
         PoolCommand::Create(name, change) => pool::create(draft, name, change),
         PoolCommand::Set(name, change) => pool::set(draft, name, change),
-        PoolCommand::Acquire(request) => acquire(draft, request),
+        PoolCommand::Acquire(request) => acquire(draft, request, None),
+        PoolCommand::AcquireFor(request, job) => acquire(draft, request, Some(job)),
         PoolCommand::Report(session, uses) => report(draft, *session, uses),
         PoolCommand::Restore(grants) => {
             let restored = grants.iter().map(|(id, epoch)| u32::from(restore(draft, id, *epoch)));
@@ -45,7 +46,11 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply,
     }
 }
 
-fn acquire(draft: &mut Draft<'_>, request: &Acquire) -> Result<Reply, Rejection> {
+fn acquire(
+    draft: &mut Draft<'_>,
+    request: &Acquire,
+    job: Option<&Job>,
+) -> Result<Reply, Rejection> {
     let Acquire { pool, tenant, amount, priority, session } = request.clone();
     let state = draft.state();
     let mut held = state.bound_to(session).into_iter().flatten().filter_map(Key::as_allocation);
@@ -58,11 +63,19 @@ fn acquire(draft: &mut Draft<'_>, request: &Acquire) -> Result<Reply, Rejection>
         return Ok(Reply::RequestAllocation { id });
     }
     validate_amount(&amount)?;
+    if let Some(Job { user, host, program }) = job {
+        validate::label("job.user", user)?;
+        validate::label("job.host", host)?;
+        validate::label("job.program", program)?;
+    }
     check_satisfiable(state.pool(&pool).ok_or_else(|| pool::unknown(&pool))?, request)?;
     let (holder, leased) = (Holder::Session(session), amount.clone());
     let request = RequestAllocation { pool, tenant, amount, priority, holder, epoch: None };
     let id = allocation::enqueue(draft, &request)?;
-    update(draft, &id, |it| it.leased = leased);
+    update(draft, &id, |it| {
+        it.leased = leased;
+        it.job = job.cloned();
+    });
     Ok(Reply::RequestAllocation { id })
 }
 

@@ -89,7 +89,7 @@ pub const LEVELS: &[(Level, &str)] = &[
         Level(11),
         "the state records the last write of data, which decides between rival clusters; a failed save postpones a \
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
-         splits pass a gate",
+         splits pass a gate; a lease can name its job",
     ),
 ];
 
@@ -160,6 +160,8 @@ pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
 pub(crate) const WITH_KEPT_LINEAGE: Level = Level(11);
 /// From this level, planned moves and drains wait for the scheduler's gate, and only its own operation splits a shard.
 pub(crate) const WITH_GATE: Level = Level(11);
+/// The feature level from which a lease can name its job.
+pub const WITH_JOBS: Level = Level(11);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

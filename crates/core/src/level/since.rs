@@ -4,8 +4,8 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
-    WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS,
-    WITH_REPORTS, WITH_THROUGHPUT,
+    WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS, WITH_POLICIES,
+    WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -14,6 +14,7 @@ use crate::{
     expiry::ExpiryCommand,
     extensible::Since as _,
     key::{Key, Kind, LoadId},
+    lease::PoolCommand,
     plan::Basis,
     policy::PolicyCommand,
     pool::Holder,
@@ -84,7 +85,7 @@ impl Command {
             Self::Policy(command) => command.since(),
             Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
-            Self::Pool(_) => WITH_LEASES,
+            Self::Pool(command) => command.since(),
             Self::Link(_) => WITH_LINKS,
         }
     }
@@ -93,6 +94,20 @@ impl Command {
 /// Returns the highest of `levels`, or the first release's level if there are none.
 fn newest(levels: impl Iterator<Item = Level>) -> Level {
     levels.fold(RELEASED, Level::max)
+}
+
+impl PoolCommand {
+    fn since(&self) -> Level {
+        match self {
+            Self::Create(..)
+            | Self::Set(..)
+            | Self::Acquire(_)
+            | Self::Report(..)
+            | Self::Restore(_)
+            | Self::Enforce(_) => WITH_LEASES,
+            Self::AcquireFor(..) => WITH_JOBS,
+        }
+    }
 }
 
 impl PolicyCommand {

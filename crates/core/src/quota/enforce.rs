@@ -200,7 +200,12 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)
-        | Command::Pool(PoolCommand::Create(..) | PoolCommand::Set(..) | PoolCommand::Acquire(_))
+        | Command::Pool(
+            PoolCommand::Create(..)
+            | PoolCommand::Set(..)
+            | PoolCommand::Acquire(_)
+            | PoolCommand::AcquireFor(..),
+        )
         | Command::Etcd(_)
         | Command::Expiry(ExpiryCommand::Write(..))
         | Command::SetAccess(_) => true,

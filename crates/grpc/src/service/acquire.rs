@@ -10,7 +10,7 @@ use quorate_core::{
     AllocationId, AllocationState, Command, Key, KeyRange, Need, Reason, Rejection, Reply,
     Revision, SessionId,
     internal::{
-        lease::{PoolCommand, is_lease, status_of},
+        lease::{is_lease, status_of},
         watch::Topic,
     },
 };
@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 
 use super::{
     caller::{Caller, owns_sessions},
-    pools::{Leases, WAITS_AGE_MAX, lease_request},
+    pools::{Leases, WAITS_AGE_MAX},
     write::{Sender, wrong_reply},
 };
 use crate::watch::{Permit, Ticks, WatchesExt as _};
@@ -144,11 +144,8 @@ impl Stream {
         let reply = self.commit(Command::OpenSession { ttl_ms, label: first.label }).await?.1;
         let Reply::OpenSession { id: session, .. } = reply else { return Err(wrong_reply(&reply)) };
         (self.unused, self.acknowledged) = (Some(session), 1);
-        match self
-            .commit(Command::Pool(PoolCommand::Acquire(lease_request(first.request, session)?)))
-            .await?
-            .1
-        {
+        let command = self.service.lease_command(first.request, session)?;
+        match self.commit(Command::Pool(command)).await?.1 {
             Reply::RequestAllocation { id } => Ok((session, id)),
             reply => Err(wrong_reply(&reply)),
         }

@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     AllocationId, Command, KeyRange, Name, Need, PoolChange, Reply, Revision, SessionId,
-    internal::lease::{Acquire, DEFAULT_TENANT, PoolCommand, Use},
+    internal::lease::{Acquire, DEFAULT_TENANT, PoolCommand, Use, WITH_JOBS},
 };
 use quorate_plan::internal::{Wait, describe_waits};
 use quorate_proto::{
@@ -61,8 +61,8 @@ impl PoolService for Leases {
 
     async fn enqueue(&self, request: Request<v1::EnqueueRequest>) -> Applied {
         let (request, caller) = self.sessions.writer.open(request);
-        let lease = lease_request(request.request, required_session(request.session, "session")?)?;
-        self.commit(PoolCommand::Acquire(lease), request.context, caller).await
+        let session = required_session(request.session, "session")?;
+        self.commit(self.lease_command(request.request, session)?, request.context, caller).await
     }
 
     async fn report_use(&self, request: Request<v1::ReportUseRequest>) -> Applied {
@@ -164,23 +164,30 @@ impl Leases {
         Ok(waits)
     }
 
+    /// Returns the command that requests a lease. The job is only a description, so a lower feature level drops it.
+    pub(super) fn lease_command(
+        &self,
+        message: Option<v1::LeaseRequest>,
+        session: SessionId,
+    ) -> Result<PoolCommand, ConvertError> {
+        let message = message.ok_or_else(|| ConvertError::new("request", "required"))?;
+        let tenant = if message.tenant.is_empty() { DEFAULT_TENANT } else { &message.tenant };
+        let lease = Acquire {
+            pool: convert::name(&message.pool, "request.pool")?,
+            tenant: convert::name(tenant, "request.tenant")?,
+            amount: resources(Some(v1::Resources { amounts: message.amount }), "request.amount")?,
+            priority: message.priority,
+            session,
+        };
+        let has_jobs = || self.context.coordinator.view().state.level() >= WITH_JOBS;
+        Ok(match message.job.filter(|_| has_jobs()) {
+            Some(job) => PoolCommand::AcquireFor(lease, Box::new(job.into())),
+            None => PoolCommand::Acquire(lease),
+        })
+    }
+
     pub(super) fn now_ms(&self) -> u64 {
         let coordinator = &self.context.coordinator;
         coordinator.now_ms().max(coordinator.view().state.time_ms())
     }
-}
-
-pub(super) fn lease_request(
-    message: Option<v1::LeaseRequest>,
-    session: SessionId,
-) -> Result<Acquire, ConvertError> {
-    let message = message.ok_or_else(|| ConvertError::new("request", "required"))?;
-    let tenant = if message.tenant.is_empty() { DEFAULT_TENANT } else { &message.tenant };
-    Ok(Acquire {
-        pool: convert::name(&message.pool, "request.pool")?,
-        tenant: convert::name(tenant, "request.tenant")?,
-        amount: resources(Some(v1::Resources { amounts: message.amount }), "request.amount")?,
-        priority: message.priority,
-        session,
-    })
 }

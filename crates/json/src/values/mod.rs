@@ -57,6 +57,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "leased": amounts(&status.leased),
             "units": status.units,
             "cause": status.cause.map(|it| it.as_str()),
+            "job": status.job.as_ref().map(|it| json!({ "user": it.user, "host": it.host, "program": it.program })),
         }),
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
         TypedRecord::Replicas(_, it) => replicas::value(&text, it),

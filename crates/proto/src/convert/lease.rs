@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    AllocationStatus, Name, PoolChange, PoolUnits, RevocationCause, TenantChange,
+    AllocationStatus, Job, Name, PoolChange, PoolUnits, RevocationCause, TenantChange,
     internal::lease::Units,
 };
 
@@ -29,7 +29,28 @@ fn unit_names(units: &Units) -> BTreeMap<String, v1::UnitNames> {
 impl From<&AllocationStatus> for v1::AllocationStatus {
     fn from(status: &AllocationStatus) -> Self {
         let cause = status.cause.map_or(0, RevocationCause::number);
-        Self { leased: Some((&status.leased).into()), units: unit_names(&status.units), cause }
+        Self {
+            leased: Some((&status.leased).into()),
+            units: unit_names(&status.units),
+            cause,
+            job: status.job.clone().map(Into::into),
+        }
+    }
+}
+
+impl From<Job> for v1::Job {
+    fn from(Job { user, host, program, .. }: Job) -> Self {
+        Self { user, host, program }
+    }
+}
+
+impl From<v1::Job> for Job {
+    fn from(message: v1::Job) -> Self {
+        let mut job = Self::default();
+        job.user = message.user;
+        job.host = message.host;
+        job.program = message.program;
+        job
     }
 }
 
@@ -40,6 +61,7 @@ impl TryFrom<v1::AllocationStatus> for AllocationStatus {
         let mut status = Self::default();
         status.leased = resources(message.leased, "leased")?;
         status.units = by_name(message.units, "units", |it| it.names)?;
+        status.job = message.job.map(Into::into);
         if message.cause != 0 {
             status.cause =
                 Some(decode_enum(message.cause, RevocationCause::from_number).within("cause")?);

@@ -1,8 +1,8 @@
 //! Leases and named units: their commands and records.
 
 use quorate_core::{
-    AllocationId, AllocationStatus, Command, Epoch, PoolChange, PoolUnits, Record, RestoreEpoch,
-    Revision, RevocationCause, SessionId, TenantChange,
+    AllocationId, AllocationStatus, Command, Epoch, Job, PoolChange, PoolUnits, Record,
+    RestoreEpoch, Revision, RevocationCause, SessionId, TenantChange,
     fixtures::{name, resources},
     internal::lease::{Acquire, PoolCommand, Use},
 };
@@ -49,4 +49,14 @@ pub(super) fn add(golden: &mut Golden) {
         Record::AllocationStatus(status.into())
     });
     golden.add("leases.records", &(statuses, Record::PoolUnits(pool.into())));
+
+    let mut job = Job::default();
+    job.user = "u".into();
+    job.host = "h".into();
+    job.program = "p".into();
+    let request = Acquire { pool: name("p"), tenant: name("a"), amount, priority: 12, session };
+    let command = Command::Pool(PoolCommand::AcquireFor(request, job.clone().into()));
+    let mut status = AllocationStatus::default();
+    status.job = Some(job);
+    golden.add("leases.job", &(command, Record::AllocationStatus(status.into())));
 }
