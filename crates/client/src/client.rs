@@ -11,6 +11,7 @@ use crate::{
     error::Error,
     exactly_once::Writes,
     internal::Embedding,
+    leases::feed::Feeds,
     security::Security,
     session::{Keeper, Link},
     watermark::Watermark,
@@ -54,6 +55,7 @@ struct Shared {
     security: Security,
     keeper: Keeper,
     writes: Writes,
+    feeds: Feeds,
 }
 
 impl Drop for Shared {
@@ -90,7 +92,8 @@ impl Client {
         let endpoints = pool.endpoints().cloned().collect();
         let link = Arc::new(Link { config, pool, watermark, embedding });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
-        let shared = Arc::new(Shared { link, endpoints, security, keeper, writes });
+        let shared =
+            Arc::new(Shared { link, endpoints, security, keeper, writes, feeds: Feeds::default() });
         let stripe = || Arc::new(Stripe(shared.clone()));
         let is_direct = shared.link.embedding.direct.is_some();
         let stripes = is_direct.then(|| Arc::new(std::array::from_fn(|_| stripe())));
@@ -146,6 +149,10 @@ impl Client {
 
     pub(crate) fn keeper(&self) -> &Keeper {
         &self.shared().keeper
+    }
+
+    pub(crate) fn feeds(&self) -> &Feeds {
+        &self.shared().feeds
     }
 
     pub(crate) fn writes(&self) -> &Writes {

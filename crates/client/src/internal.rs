@@ -16,12 +16,14 @@ pub use crate::{
     endpoint_pool::delay,
     export::{Export, ExportEntries, export},
     leases::{
+        acquire::for_job,
         calls::report_use,
         view::{GrantView, Observed},
     },
     left_behind::state_warnings,
     links::LinkKeeper,
     loads::{Observations, partition_loads, worker_loads},
+    locks::own_session::{lock_in_new_session, lock_in_own_session},
     log_limit::LogLimit,
     mirror::{Mirror, Records, Update},
     ownership::{

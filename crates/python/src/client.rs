@@ -198,12 +198,15 @@ impl Client {
         queue: String,
         value: Option<Text>,
         within: Option<f64>,
+        is_own_session: bool,
     ) -> PyResult<Py<PyAny>> {
         let (client, face) = (self.client.clone(), self.face);
         let session = session.get().session.checked()?.clone();
         let within = within.map(seconds).transpose()?;
         self.face.run(py, async move {
-            let turn = Held::take(&client, &session, &queue, value.map(|it| it.0), within).await?;
+            let turn =
+                Held::take(&client, &session, &queue, value.map(|it| it.0), within, is_own_session)
+                    .await?;
             Ok(HeldLock::new(turn, face))
         })
     }

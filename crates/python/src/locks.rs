@@ -5,7 +5,7 @@ use std::{future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pyo3::{prelude::*, types::PyString};
-use quorate_client::{Client, Leadership, Lock, LockError, Session};
+use quorate_client::{Client, Leadership, Lock, LockError, Session, internal::lock_in_own_session};
 use quorate_core::{Epoch, Key};
 use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -36,8 +36,12 @@ impl Held {
         queue: &str,
         value: Option<Bytes>,
         within: Option<Duration>,
+        is_own_session: bool,
     ) -> Result<Self, LockError> {
         Ok(match (value, within) {
+            (None, _) if is_own_session => {
+                Self::Lock(lock_in_own_session(session, queue, within).await?)
+            }
             (Some(value), None) => Self::Leadership(session.campaign(queue, value).await?),
             (Some(_), Some(Duration::ZERO)) if client.leader(queue).await?.is_some() => {
                 return Err(LockError::Timeout);

@@ -75,6 +75,16 @@ def test_a_task_that_ignores_a_revocation_is_cancelled_before_the_next_holder_st
     run(work)
 
 
+def test_the_loop_of_the_guide_ends_when_the_grant_is_lost(client):
+    client.create_pool("lost", {"gpu": 1})
+    causes = []
+    with pytest.raises(quorate.GrantLost, match="was lost"), client.acquire("lost", gpu=1) as grant:
+        # As the end of its session does.
+        grant._grant.release()
+        causes.append(grant.revocation.cause)
+    assert (causes, grant.revocation) == (["lost"], None)
+
+
 def test_cancelled_requests_leak_nothing(run):
     async def work(client):
         await client.create_pool("cancel", {"slot": 1})

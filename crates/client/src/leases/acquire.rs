@@ -6,27 +6,26 @@
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_core::AllocationId;
+use quorate_core::{AllocationId, Job};
 use quorate_proto::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     PoolHandle, Waiting,
     calls::{Enqueue, wait_of},
-    grant::{Follower, PoolGrant},
+    feed::Follower,
+    grant::PoolGrant,
 };
 use crate::{
     call::Call,
-    error::{Error, ErrorKind},
+    error::Error,
     internal::when_some,
-    session::{Session, SessionLoss, SessionOptions},
+    session::{Retries, Session, SessionLoss, SessionOptions},
 };
 
 /// The first and the longest pause before asking why the request waits.
 const EXPLAIN_MIN: Duration = Duration::from_secs(1);
 const EXPLAIN_MAX: Duration = Duration::from_secs(30);
-/// The pause before queueing again after an outage.
-const RETRY: Duration = Duration::from_millis(500);
 
 type Listener = Arc<dyn Fn(&Waiting) + Send + Sync>;
 
@@ -75,7 +74,7 @@ impl Acquire {
         self
     }
 
-    /// Limits the time in the queue. A request that fits is granted even with a limit of zero.
+    /// Limits the wait, also for an unavailable cluster. A request that fits is granted even with a limit of zero.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
@@ -92,11 +91,17 @@ impl Acquire {
 
     /// A request keeps its place through an outage of the cluster. One whose session has expired queues again.
     async fn run(self) -> Result<PoolGrant, AcquireError> {
-        let deadline = self.timeout.and_then(|it| Instant::now().checked_add(it));
-        let mut queued = self.enqueue().await;
+        let mut retries = Retries::new(self.timeout);
         loop {
-            let (session, id) = queued?;
-            match self.wait(&session, id, deadline).await {
+            let (session, id) = match self.enqueue().await {
+                Err(AcquireError::Call(error)) => {
+                    retries.pause(error).await?;
+                    continue;
+                }
+                queued => queued?,
+            };
+            retries.has_queued = true;
+            match self.wait(&session, id, retries.deadline).await {
                 Ok(Some(grant)) => return Ok(grant),
                 Ok(None) => tracing::warn!(
                     pool = self.pool.name,
@@ -104,18 +109,6 @@ impl Acquire {
                 ),
                 Err(error) => return Err(abandon(&session, error).await),
             }
-            queued = loop {
-                match self.enqueue().await {
-                    Err(AcquireError::Call(error))
-                        if error.kind() != ErrorKind::Rejected
-                            && deadline.is_none_or(|it| Instant::now() < it) =>
-                    {
-                        tracing::warn!(pool = self.pool.name, %error, "cannot queue yet");
-                        sleep(RETRY).await;
-                    }
-                    queued => break queued,
-                }
-            };
         }
     }
 
@@ -135,37 +128,33 @@ impl Acquire {
         deadline: Option<Instant>,
     ) -> Result<Option<PoolGrant>, AcquireError> {
         let mut follower = Follower::new(&self.pool.client, id.clone());
-        let lease = session.lease();
-        lease.allow_suspension(true);
-        let resume = async {
+        let granted = session.await_turn(async {
             loop {
-                lease.confirmed(Duration::ZERO).await;
-                lease.resume();
-            }
-        };
-        let granted = async {
-            loop {
-                let seen = follower.next().await?.ok_or(AcquireError::Withdrawn)?;
+                let Some(seen) = follower.next().await? else {
+                    // The request is also deleted when the session expires, and a keep-alive may not have said so yet.
+                    return if session.is_valid() {
+                        Err(AcquireError::Withdrawn)
+                    } else {
+                        Ok(None)
+                    };
+                };
                 if let Some(epoch) = seen.allocation.grant().map(|it| it.epoch) {
-                    lease.valid().await;
-                    return Ok((epoch, seen));
+                    return Ok(Some((epoch, seen)));
                 }
             }
-        };
-        let granted: Result<_, AcquireError> = tokio::select! {
+        });
+        let granted = tokio::select! {
             biased;
-            lost = session.lost() => return if lost == SessionLoss::Unheard { Ok(None) } else { Err(AcquireError::Withdrawn) },
-            never = resume => never,
             granted = granted => granted,
             () = when_some(self.listener.as_ref().map(|it| self.explain(&id, it))) => return Ok(None),
             reason = when_some(deadline.map(|at| self.time_out(&id, at))) => return Err(AcquireError::Timeout(reason)),
         };
-        lease.allow_suspension(false);
-        if lease.loss() == Some(SessionLoss::Unheard) {
-            return Ok(None);
-        }
-        let (epoch, seen) = granted?;
-        Ok(Some(PoolGrant::new(session.clone(), epoch, &seen, follower)))
+        let granted = match granted {
+            Ok(granted) => granted?,
+            Err(SessionLoss::Unheard) => None,
+            Err(_) => return Err(AcquireError::Withdrawn),
+        };
+        Ok(granted.map(|(epoch, seen)| PoolGrant::new(session.clone(), epoch, &seen, follower)))
     }
 
     /// Never returns.
@@ -190,6 +179,12 @@ impl Acquire {
         }
         found
     }
+}
+
+/// Describes the job that a request is for.
+pub fn for_job(mut acquire: Acquire, job: Job) -> Acquire {
+    acquire.request.job = Some(job.into());
+    acquire
 }
 
 /// Closes the session of a request that has failed.

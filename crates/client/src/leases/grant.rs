@@ -2,37 +2,25 @@
 
 use std::time::Duration;
 
-use quorate_core::{
-    AllocationId, Epoch, LoadId, Revision, RevocationCause, internal::lease::Units,
-};
-use quorate_platform::task;
-use quorate_proto::convert::Start;
-use tokio::{
-    sync::watch,
-    task::JoinHandle,
-    time::{Instant, sleep},
-};
+use quorate_core::{AllocationId, Epoch, LoadId, RevocationCause, internal::lease::Units};
+use tokio::{sync::watch, time::Instant};
 
-use super::view::{GrantView, Observed};
+use super::{feed::Follower, view::Observed};
 use crate::{
-    client::Client,
     error::Error,
-    session::{Session, SessionLoss},
-    watch::{Watch, WatchOptions},
+    locks::LockLoss,
+    log_limit::LogLimit,
+    session::{Holding, Session, SessionLoss},
 };
-
-/// The pause before watching again after the cluster has refused.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// Resources of a pool. Dropping it releases them in the background.
 #[derive(Debug)]
 pub struct PoolGrant {
-    session: Session,
+    holding: Holding,
     id: AllocationId,
     epoch: Epoch,
     units: Units,
     notice: watch::Receiver<Option<RevocationNotice>>,
-    listener: JoinHandle<()>,
 }
 
 /// The request to release a grant. A holder that keeps it past the deadline loses its session.
@@ -63,16 +51,14 @@ impl RevocationNotice {
 impl PoolGrant {
     pub(super) fn new(session: Session, epoch: Epoch, seen: &Observed, follower: Follower) -> Self {
         let (sender, notice) = watch::channel(RevocationNotice::of(seen));
-        let (id, lease) = (follower.id.clone(), session.lease().clone());
-        let listener = task::spawn(async move {
-            tokio::select! {
-                biased;
-                _ = lease.lost() => {}
-                // Only the end of its session deletes a lease.
-                () = follower.listen(&sender) => lease.end(SessionLoss::Ended),
-            }
+        let id = follower.id.clone();
+        let lease = session.lease().clone();
+        let holding = Holding::new(session, async move {
+            listen(follower, sender).await;
+            // Only the end of its session deletes a lease.
+            lease.end(SessionLoss::Ended);
         });
-        Self { session, id, epoch, units: seen.status.units.clone(), notice, listener }
+        Self { holding, id, epoch, units: seen.status.units.clone(), notice }
     }
 
     /// Returns the id of the allocation.
@@ -102,21 +88,25 @@ impl PoolGrant {
     /// Returns the session, which ends with the grant. A transaction that it guards is fenced.
     #[must_use]
     pub fn session(&self) -> &Session {
-        &self.session
+        self.holding.session()
     }
 
     /// Returns whether the resources may still be used. Once false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.session.is_valid()
+        self.holding.is_held()
     }
 
     /// Waits until the resources may no longer be used. That is before anybody else is granted them.
     pub async fn lost(&self) -> SessionLoss {
-        self.session.lost().await
+        match self.holding.lost().await {
+            LockLoss::Session(lost) => lost,
+            LockLoss::Removed => SessionLoss::Ended,
+        }
     }
 
-    /// Returns the notice, while the grant is being revoked. A preemption is cancelled if it is no longer needed.
+    /// Returns the notice, while the grant is being revoked. A preemption is cancelled if it is no longer needed. A lost grant
+    /// may have no notice, so a job that never awaits checks [`Self::is_held`] too.
     #[must_use]
     pub fn revocation(&self) -> Option<RevocationNotice> {
         *self.notice.borrow()
@@ -149,7 +139,7 @@ impl PoolGrant {
     /// Fails if the cluster is unavailable.
     pub async fn report_use(&self, is_used: bool) -> Result<(), Error> {
         let load = (LoadId::Allocation(self.id.clone()), if is_used { 1_000_000 } else { 0 });
-        self.session.client().report_loads(&self.session, vec![load]).await.map(drop)
+        self.session().client().report_loads(self.session(), vec![load]).await.map(drop)
     }
 
     /// Releases the resources. Stop using them first.
@@ -157,66 +147,31 @@ impl PoolGrant {
     /// # Errors
     /// Fails if the cluster is unavailable. They are then released when the session expires.
     pub async fn release(&self) -> Result<(), Error> {
-        self.session.close().await
+        self.session().close().await
     }
 }
 
 impl Drop for PoolGrant {
     fn drop(&mut self) {
-        self.listener.abort();
         // A clone of the session must not keep the grant.
-        self.session.close_in_background();
+        self.session().close_in_background();
     }
 }
 
-/// Follows one allocation from its creation.
-pub(super) struct Follower {
-    client: Client,
-    id: AllocationId,
-    watch: Watch,
-    view: GrantView,
-}
-
-impl Follower {
-    pub(super) fn new(client: &Client, id: AllocationId) -> Self {
-        let watch = Self::watch(client, &id, Start::From(Revision(id.number)));
-        Self { client: client.clone(), id, watch, view: GrantView::default() }
-    }
-
-    fn watch(client: &Client, id: &AllocationId, start: Start) -> Watch {
-        client.watch(WatchOptions {
-            start,
-            filter: GrantView::filter(id.to_string()),
-            resync: true,
-            ..WatchOptions::default()
-        })
-    }
-
-    /// Returns the allocation after the next update, or `None` if it is gone.
-    pub(super) async fn next(&mut self) -> Result<Option<Observed>, Error> {
-        loop {
-            if self.view.apply(self.watch.next().await?, Instant::now()).is_some() {
-                return Ok(self.view.get(&self.id));
+/// Publishes the notices of a grant until it is gone.
+async fn listen(mut follower: Follower, notice: watch::Sender<Option<RevocationNotice>>) {
+    let mut log = LogLimit::default();
+    loop {
+        match follower.next().await {
+            Ok(Some(seen)) => {
+                let new = RevocationNotice::of(&seen);
+                notice.send_if_modified(|it| std::mem::replace(it, new) != new);
             }
-        }
-    }
-
-    /// Publishes the notices of a grant until it is gone.
-    async fn listen(mut self, notice: &watch::Sender<Option<RevocationNotice>>) {
-        loop {
-            match self.next().await {
-                Ok(Some(seen)) => {
-                    let new = RevocationNotice::of(&seen);
-                    notice.send_if_modified(|it| std::mem::replace(it, new) != new);
-                }
-                Ok(None) => return,
-                Err(error) => {
-                    tracing::warn!(allocation = %self.id, %error, "cannot listen for a revocation");
-                    sleep(RETRY).await;
-                    self.watch = Self::watch(&self.client, &self.id, Start::Snapshot);
-                    self.view.reset_snapshot();
-                }
+            Ok(None) => return,
+            Err(error) if log.is_due() => {
+                tracing::warn!(allocation = %follower.id, %error, "cannot listen for a revocation");
             }
+            Err(_) => {}
         }
     }
 }

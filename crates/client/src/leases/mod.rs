@@ -17,8 +17,9 @@
 //! A grant is a lease with a session of its own. Nobody else gets its resources until it is released or dropped, or
 //! [`PoolGrant::is_held`] has turned false.
 
-mod acquire;
+pub(crate) mod acquire;
 pub(crate) mod calls;
+pub(crate) mod feed;
 mod grant;
 pub(crate) mod view;
 

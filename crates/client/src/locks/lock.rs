@@ -17,7 +17,7 @@ use crate::{error::Error, session::Session};
 ///
 /// See [`crate::locks`] for what a lock protects, and when fencing is needed.
 #[derive(Debug)]
-pub struct Lock(HeldEntry);
+pub struct Lock(pub(super) HeldEntry);
 
 impl Session {
     /// Acquires a lock, waiting for earlier requesters to release it. `name` is a key prefix, such

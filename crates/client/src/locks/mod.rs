@@ -13,6 +13,7 @@
 
 mod election;
 mod lock;
+pub(crate) mod own_session;
 mod queue;
 
 use quorate_core::Kind;

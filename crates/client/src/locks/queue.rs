@@ -12,19 +12,14 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::TryFutureExt as _;
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
-use quorate_platform::{
-    backoff::Backoff,
-    task::{self, inherit},
-};
+use quorate_platform::{backoff::Backoff, task::inherit};
 use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent},
 };
-use tokio::{sync::watch, task::JoinHandle};
 
 use super::{KIND, LockError, LockLoss};
 use crate::{
@@ -32,7 +27,7 @@ use crate::{
     client::Client,
     error::{Error, ErrorKind},
     exactly_once::Issued,
-    session::{Lease, Session},
+    session::{Holding, Lease, Session},
     transaction::entries,
     watch::WatchOptions,
 };
@@ -167,17 +162,10 @@ impl QueueEntry {
     /// Converts an entry that was at the head as of `revision` into a holder, and starts watching
     /// for its loss.
     pub(super) fn hold(self, revision: Revision) -> HeldEntry {
-        let (state, gone) = watch::channel(None);
-        let (client, key) = (self.client().clone(), self.key.clone());
-        let session = self.session.clone();
-        let watching = task::spawn(async move {
-            tokio::select! {
-                biased;
-                lost = session.lost() => state.send_replace(Some(LockLoss::Session(lost))),
-                () = removed(&client, &key, revision) => state.send_replace(Some(LockLoss::Removed)),
-            }
-        });
-        HeldEntry { entry: self, gone, watching }
+        let client = self.client().clone();
+        let key = self.key.clone();
+        let deleted = async move { removed(&client, &key, revision).await };
+        HeldEntry { holding: Holding::new(self.session.clone(), deleted), entry: self }
     }
 }
 
@@ -261,9 +249,8 @@ const RETRY: Duration = Duration::from_millis(200);
 /// The entry at the head of a queue. Dropping it leaves the queue.
 #[derive(Debug)]
 pub(super) struct HeldEntry {
+    holding: Holding,
     entry: QueueEntry,
-    gone: watch::Receiver<Option<LockLoss>>,
-    watching: JoinHandle<Option<LockLoss>>,
 }
 
 impl HeldEntry {
@@ -280,21 +267,15 @@ impl HeldEntry {
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.gone.borrow().is_none() && self.entry.session.is_valid()
+        self.holding.is_held()
     }
 
     pub(super) async fn lost(&self) -> LockLoss {
-        let mut gone = self.gone.clone();
-        tokio::select! {
-            biased;
-            Ok(Some(gone)) = gone.wait_for(Option::is_some).map_ok(|it| *it) => gone,
-            lost = self.entry.session.lost() => LockLoss::Session(lost),
-        }
+        self.holding.lost().await
     }
 
     pub(super) async fn release(self) -> Result<(), Error> {
-        self.watching.abort();
-        let Self { entry, .. } = self;
-        entry.leave().await
+        drop(self.holding);
+        self.entry.leave().await
     }
 }

@@ -10,9 +10,11 @@
 //! reassigns what the session holds.
 
 mod clock;
+mod holding;
 mod keeper;
 mod lease;
 mod remote;
+mod waiting;
 
 use std::{
     sync::{
@@ -29,9 +31,11 @@ pub use self::{
     lease::SessionLoss,
 };
 pub(crate) use self::{
+    holding::Holding,
     keeper::Keeper,
     lease::{Lease, validity},
     remote::{OpenSession, close, close_in_background},
+    waiting::Retries,
 };
 use crate::{
     call::Call,

@@ -47,7 +47,7 @@ class Allocation:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Revocation:
-    """The request to release a grant within `remaining` seconds. The `cause` is `preempted`, `idle` or `released`."""
+    """The request to release a grant within `remaining` seconds. The `cause` is `preempted`, `idle`, `released` or `lost`."""
 
     cause: str
     remaining: float

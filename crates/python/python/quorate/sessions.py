@@ -88,7 +88,7 @@ class _Turn:
         self._is_used = True
         try:
             session = self._session or await self._open()
-            held = await self._client.take(session.native, self._queue, self._value, self._wait)
+            held = await self._client.take(session.native, self._queue, self._value, self._wait, self._own is not None)
             self._held, self._scope = held, Scope(held)
             await self._scope.begin()
         except BaseException:

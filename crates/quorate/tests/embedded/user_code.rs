@@ -7,7 +7,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate::{Node, Shard};
-use quorate_testkit::internal::{soon, until};
+use quorate_testkit::internal::{soon, until, until_blocking};
 use serde::{Deserialize, Deserializer};
 use tokio::{
     sync::{Mutex, mpsc},
@@ -102,4 +102,48 @@ async fn the_last_write_of_a_singleton_has_a_quorum_if_the_other_copies_stop_fir
     join_all(nodes.into_iter().map(Node::shutdown)).await;
     leader.shutdown().await;
     assert_eq!(events.try_recv(), Ok(true));
+}
+
+async fn create_slots(client: &quorate::Client) {
+    let mut pool = quorate_core::PoolChange::default();
+    pool.capacity.insert(quorate_core::fixtures::name("slot"), 1);
+    client.pool("slots").create(&pool).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_job_that_blocks_its_runtime_sees_its_revocation() {
+    let (_rig, node) = single().await;
+    let client = remote(&node);
+    create_slots(&client).await;
+    let grant = client.pool("slots").acquire([("slot", 1)]).await.unwrap();
+
+    let (operator, id, epoch) = (remote(&node), grant.id().clone(), grant.epoch());
+    let revoke = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async { operator.release_allocation(&id, Some(epoch)).await.unwrap() });
+    });
+    until_blocking("the revocation", || grant.revocation().is_some());
+    assert!(grant.is_held());
+    revoke.join().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_thousand_waiters_of_one_client_are_all_served() {
+    let (_rig, node) = single().await;
+    let client = remote(&node);
+    create_slots(&client).await;
+    let first = client.pool("slots").acquire([("slot", 1)]).await.unwrap();
+
+    let waiters = (0..1_000).map(|_| {
+        let acquire = client.pool("slots").acquire([("slot", 1)]);
+        tokio::spawn(async move { acquire.await.unwrap().release().await.unwrap() })
+    });
+    let waiters: Vec<_> = waiters.collect();
+    until("all are queued", async || client.list_pools().await.unwrap().value[0].waiting == 1_000)
+        .await;
+    drop(first);
+    for waiter in join_all(waiters).await {
+        waiter.unwrap();
+    }
 }

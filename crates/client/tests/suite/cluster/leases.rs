@@ -1,12 +1,15 @@
 //! Grants of pools: exclusive use under faults, revocation, cancellation and waiting.
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use parking_lot::Mutex;
-use quorate_client::{AcquireError, Client, PoolGrant, Reason, SessionOptions};
+use quorate_client::{
+    AcquireError, Client, PoolGrant, Reason, SessionOptions, internal::lock_in_new_session,
+};
 use quorate_core::{Epoch, MemberId, PoolChange, RevocationCause, TenantChange, fixtures::name};
 use quorate_testkit::{
     SimCluster,
@@ -232,4 +235,128 @@ async fn a_request_says_why_it_waits_and_outlives_an_outage() {
     drop(first);
     assert!(soon("the grant", second).await.unwrap().unwrap().is_held());
     cluster.shutdown().await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn waiters_for_grants_and_locks_keep_their_order_through_an_outage() {
+    let mut cluster = SimCluster::serving(1).await;
+    let client = cluster.client();
+    create(&client, 1).await;
+    let long = || SessionOptions::new(Duration::from_secs(600));
+    let grant = gpu(&client, "borrower").session(long()).await.unwrap();
+    let lock = lock_in_new_session(&client, long(), "l", None).await.unwrap();
+
+    let served = Arc::new(Mutex::new([Vec::new(), Vec::new()]));
+    let mut waiters = Vec::new();
+    for number in 0..10 {
+        // The last ones arrive during the outage, and wait for the cluster.
+        if number == 8 {
+            cluster.crash(MemberId(1));
+        }
+        let limit = (number >= 8).then_some(Duration::from_secs(600));
+        let (client, served) = (cluster.program().client(), served.clone());
+        waiters.push(tokio::spawn(async move {
+            let for_grant = async {
+                let acquire = gpu(&client, "borrower").timeout(limit.unwrap_or(Duration::MAX));
+                let grant = acquire.await.unwrap();
+                served.lock()[0].push(number);
+                grant.release().await.unwrap();
+            };
+            let for_lock = async {
+                let options = SessionOptions::default();
+                let lock = lock_in_new_session(&client, options, "l", limit).await.unwrap();
+                served.lock()[1].push(number);
+                lock.release().await.unwrap();
+            };
+            tokio::join!(for_grant, for_lock);
+        }));
+        sleep(Duration::from_millis(200)).await;
+    }
+    sleep(Duration::from_secs(60)).await;
+    cluster.start_stopped().await.unwrap();
+    sleep(Duration::from_secs(20)).await;
+
+    grant.release().await.unwrap();
+    lock.release().await.unwrap();
+    for waiter in waiters {
+        soon("its turn", waiter).await.unwrap();
+    }
+    for order in served.lock().iter() {
+        assert_eq!((&order[..8], order.len()), (&[0, 1, 2, 3, 4, 5, 6, 7][..], 10));
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_waiter_for_a_lock_queues_again_if_its_session_has_expired() {
+    let cluster = SimCluster::serving(1).await;
+    let options = SessionOptions::default;
+    let first = lock_in_new_session(&cluster.client(), options(), "l", None).await.unwrap();
+    let program = cluster.program();
+    let client = program.client();
+    let second =
+        program.spawn(async move { lock_in_new_session(&client, options(), "l", None).await });
+    sleep(Duration::from_secs(1)).await;
+
+    program.isolate();
+    sleep(Duration::from_secs(30)).await;
+    program.heal();
+    sleep(Duration::from_secs(10)).await;
+    assert!(!second.is_finished());
+    drop(first);
+    assert!(soon("the lock", second).await.unwrap().unwrap().is_held());
+    cluster.shutdown().await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn waiters_that_share_a_watch_are_granted_revoked_and_withdrawn_one_by_one() {
+    let mut cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    create(&client, 1).await;
+    let first = gpu(&client, "borrower").await.unwrap();
+    let mut waiters = VecDeque::new();
+    for _ in 0..40 {
+        waiters.push_back(tokio::spawn(gpu(&client, "borrower").into_future()));
+        sleep(Duration::from_millis(100)).await;
+    }
+    let last = client.pool("gpus").waits().await.unwrap().pop().unwrap();
+    client.release_allocation(&last.id, None).await.unwrap();
+    let withdrawn = soon("the withdrawal", waiters.pop_back().unwrap()).await.unwrap();
+    assert!(matches!(withdrawn, Err(AcquireError::Withdrawn)), "{withdrawn:?}");
+
+    let leader = cluster.leader(GRACE).await.unwrap();
+    cluster.crash(leader);
+    let mut holder = first;
+    for waiter in waiters {
+        client.release_allocation(holder.id(), Some(holder.epoch())).await.unwrap();
+        assert!(soon("a revocation", holder.revoked()).await.remaining() > GRACE / 2);
+        drop(holder);
+        holder = soon("the grant", waiter).await.unwrap().unwrap();
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_preemption_is_cancelled_if_a_change_of_the_pool_makes_it_needless() {
+    let mut more_units = PoolChange::default();
+    more_units.units.insert(name("gpu"), vec!["0".into(), "1".into()]);
+    let mut owner = TenantChange::default();
+    owner.guarantee.insert(name("gpu"), 0);
+    let mut no_guarantee = PoolChange::default();
+    no_guarantee.tenants.insert(name("owner"), owner);
+
+    for change in [more_units, no_guarantee] {
+        let cluster = SimCluster::serving(1).await;
+        let client = cluster.client();
+        create(&client, 1).await;
+        let borrowed = gpu(&client, "borrower").await.unwrap();
+        let claim = tokio::spawn(gpu(&client, "owner").into_future());
+        soon("a revocation", borrowed.revoked()).await;
+
+        client.pool("gpus").set(&change).await.unwrap();
+        sleep(20 * GRACE).await;
+        assert_eq!((borrowed.is_held(), borrowed.revocation()), (true, None), "{change:?}");
+        claim.abort();
+        cluster.shutdown().await;
+    }
 }

@@ -16,7 +16,7 @@ class Grant:
     """Resources of a pool, which nobody else is granted until the `with` ends or `is_held` turns false.
 
     A grant that is revoked should be released within the pool's grace period. At its end, or when the cluster was unreachable
-    for too long, a task is cancelled and `GrantLost` is raised. Code that never awaits checks `revocation` and `is_held`.
+    for too long, a task is cancelled and `GrantLost` is raised. Code that never awaits checks `revocation`.
 
     >>> client.create_pool("cards", {"gpu": [0, 1, 2]})
     >>> with client.acquire("cards", gpu=2) as grant:
@@ -47,13 +47,13 @@ class Grant:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        is_lost, revocation = self._scope.end(kind), self.revocation
+        is_lost, revocation = self._scope.end(kind), self._grant.revocation
         self._is_used = False
         # If the cluster is unreachable, the grant ends with its session.
         with contextlib.suppress(QuorateError):
             self._grant.release()
         if is_lost:
-            how = f"revoked ({revocation.cause})" if revocation else "lost"
+            how = f"revoked ({revocation[0]})" if revocation else "lost"
             raise GrantLost(f"grant {self.id} was {how} before the work was done", None) from error
 
     @property
@@ -84,8 +84,10 @@ class Grant:
 
     @property
     def revocation(self) -> Revocation | None:
-        """The notice, while the grant is being revoked. A preemption is cancelled if it is no longer needed."""
+        """The notice, while the grant is being revoked or after it was lost. A preemption is cancelled if it is no longer needed."""
         notice = self._grant.revocation
+        if notice is None and self._is_used and not self.is_held:
+            return Revocation(cause="lost", remaining=0.0)
         return notice and Revocation(cause=notice[0], remaining=notice[1])
 
     def revoked(self, timeout: float | None = None) -> bool:

@@ -89,7 +89,7 @@ class _Turn:
         self._is_used = True
         try:
             session = self._session or self._open()
-            held = self._client.take(session.native, self._queue, self._value, self._wait)
+            held = self._client.take(session.native, self._queue, self._value, self._wait, self._own is not None)
             self._held, self._scope = held, Scope(held)
             self._scope.begin()
         except BaseException:
