@@ -178,6 +178,8 @@ fn a_command_under_a_lock_can_use_the_terminal() {
     keys.write_all(b"typed\n").unwrap();
     shown(&terminal, "got typed");
     shown(&terminal, "waits");
+    keys.write_all(b"\x1a").unwrap();
+    shown(&terminal, "not suspended");
     keys.write_all(b"\x03").unwrap();
     shown(&terminal, "interrupted");
     shown(&terminal, "code 9");

@@ -39,5 +39,6 @@ mod settings;
 mod sidecar;
 mod state;
 mod status;
+mod trees;
 mod watch;
 mod worker;

@@ -145,6 +145,13 @@ fn pool_run<'a>(tenant: &'a str, amount: &'a str, script: &'a str) -> Vec<&'a st
 }
 
 #[test]
+fn a_unit_that_looks_like_a_range_causes_a_warning() {
+    let cluster = Cluster::start();
+    let ran = cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=[0..3]"]);
+    assert!(ran.code == Some(0) && ran.stderr.contains("0..3 is one unit of gpu"), "{ran:?}");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_revoked_command_is_asked_to_stop_and_killed_before_the_next_one_starts() {
     let cluster = Cluster::start();

@@ -17,7 +17,8 @@ pub(crate) struct Lock {
     /// Lease duration: how long the lock stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Maximum time to wait for the lock, in seconds; 0 does not wait [default: no limit]
+    /// Maximum time to wait for the lock and for the cluster, in seconds or as 10m; 0 does not wait
+    /// [default: no limit]
     #[arg(long, value_name = "SECONDS", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
     /// Command to run, with its arguments
@@ -27,20 +28,21 @@ pub(crate) struct Lock {
 
 const EXAMPLES: &str = "\
 Waits for the lock, runs the command in its own process group, and releases the lock when the
-command ends. Processes of the group that are still running then are killed first.
+command ends. Processes of the group that are still running then are killed first. A daemon that
+it has detached keeps running, if the command has ended normally.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if the lock was not free within
 --wait; 6 if the lock was lost while the command ran, because the cluster was unreachable for
 too long or somebody deleted the lock's key.
 
 When the lock is lost, the command is stopped before another client can get the lock: a supervisor
-process sends SIGTERM to the process group when a quarter of the TTL is left, and SIGKILL at its
-end. The supervisor also does this if `lock` itself hangs. If `lock` is killed, the supervisor
-sends SIGTERM immediately and SIGKILL a quarter of the TTL later. A process that leaves the group
-(setsid, daemons) is not stopped.
+process sends SIGTERM to it and all its descendants when a quarter of the TTL is left, and SIGKILL
+at its end. The supervisor also does this if `lock` itself hangs. If `lock` is killed, the
+supervisor sends SIGTERM immediately and SIGKILL a quarter of the TTL later.
 
-Ctrl-C and SIGTERM are passed on to the command; the second one kills it. If the command reads
-from the terminal, Ctrl-C and Ctrl-Z go to it directly.
+Ctrl-C and SIGTERM are passed on to the command and its descendants; the second one kills them.
+SIGHUP, SIGUSR1 and SIGUSR2 are passed on to its process group. Ctrl-Z is refused. If the command
+reads from the terminal, Ctrl-C goes to it directly.
 
 Environment variables of the command:
   QUORATE_LOCK_NAME     name of the lock

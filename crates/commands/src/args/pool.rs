@@ -112,8 +112,8 @@ pub(crate) struct PoolRun {
     /// Lease duration: how long the grant stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Maximum time to wait for the grant; with 0, it is granted only if it fits now. Within a
-    /// guarantee, even such a request starts a preemption [default: no limit]
+    /// Maximum time to wait for the grant and for the cluster; with 0, it is granted only if it
+    /// fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
     /// Command to run, with its arguments
@@ -347,10 +347,10 @@ const RUN_EXAMPLES: &str = "\
 Waits for the grant and says why, runs the command in its own process group, and releases the
 grant when the command ends. A request that can never be granted fails immediately.
 
-If the grant is revoked, the command gets SIGTERM, and SIGKILL at the end of the pool's grace
-period. If the cluster is unreachable or this process dies, the command is stopped as under
-the command `lock`. Nobody else is granted its resources while it runs. In a pool with an idle timeout,
-a command is idle while it consumes no CPU time.
+If the grant is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the end of
+the pool's grace period. Nobody else is granted its resources until they have all exited. Signals,
+an unreachable cluster and the death of this process act as under the command `lock`. In a pool
+with an idle timeout, a job is idle while none of its processes consumes CPU time.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
 command cannot be started; 3 if the pool or tenant is unknown; 6 if the grant was revoked or lost

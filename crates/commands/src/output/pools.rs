@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use quorate_client::{FoundAllocation, FoundPool, leases::Waiting};
-use quorate_core::{Allocation, AllocationStatus, PoolUnits, internal::lease::Units};
+use quorate_core::{Allocation, AllocationStatus, Job, PoolUnits, internal::lease::Units};
 use quorate_json::values::{AllocationRow, PoolRow, PoolUse, TenantUse, amounts};
 use serde::Serialize;
 
@@ -139,6 +139,17 @@ pub(crate) struct ExplainedAllocationRow {
     status: Option<StatusFields>,
     #[serde(flatten)]
     wait: Option<WaitFields>,
+    #[serde(flatten)]
+    job: Option<JobFields>,
+}
+
+#[derive(Debug, Serialize)]
+struct JobFields {
+    user: String,
+    host: String,
+    program: String,
+    /// When it was granted. `None` while it waits.
+    started_ms: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -163,6 +174,13 @@ impl ExplainedAllocationRow {
         wait: Option<Waiting>,
     ) -> Self {
         let allocation = &found.allocation.value;
+        let job = status.as_ref().and_then(|it| it.job.clone());
+        let job = job.map(|Job { user, host, program, .. }| JobFields {
+            user,
+            host,
+            program,
+            started_ms: allocation.grant().map(|it| it.at_ms),
+        });
         let status = status.map(|it| StatusFields {
             lease: it.is_lease(),
             cause: it.cause.map(|it| it.as_str()),
@@ -174,7 +192,7 @@ impl ExplainedAllocationRow {
             reason: it.reason,
             message: it.message,
         });
-        Self { row: AllocationRow::new(&found.id, allocation), status, wait }
+        Self { row: AllocationRow::new(&found.id, allocation), status, wait, job }
     }
 }
 
@@ -186,21 +204,33 @@ impl Row for ExplainedAllocationRow {
     fn cells(&self) -> Vec<String> {
         let details = match (&self.wait, &self.status) {
             (Some(wait), _) => {
-                let since = SystemTime::UNIX_EPOCH + Duration::from_millis(wait.waiting_since_ms);
                 let place = wait.position.map(|it| format!("#{it}, ")).unwrap_or_default();
-                format!(
-                    "{place}{} s: {}",
-                    since.elapsed().unwrap_or_default().as_secs(),
-                    wait.message
-                )
+                format!("{place}{} s: {}", seconds_since(wait.waiting_since_ms), wait.message)
             }
             (None, Some(it)) => {
                 format!("{} {}", units(&it.units), it.cause.unwrap_or_default()).trim().to_owned()
             }
             (None, None) => String::new(),
         };
-        [self.row.cells(), vec![details]].concat()
+        let job = self.job.as_ref().map(JobFields::describe).unwrap_or_default();
+        [self.row.cells(), vec![format!("{job} {details}").trim().to_owned()]].concat()
     }
+}
+
+impl JobFields {
+    /// Formats it as `USER@HOST PROGRAM H:MM:SS`.
+    fn describe(&self) -> String {
+        let time = self.started_ms.map(seconds_since);
+        let time = time.map(|it| format!(" {}:{:02}:{:02}", it / 3_600, it / 60 % 60, it % 60));
+        let job =
+            format!("{}@{} {}{}", self.user, self.host, self.program, time.unwrap_or_default());
+        text::cell(job.as_bytes())
+    }
+}
+
+fn seconds_since(unix_ms: u64) -> u64 {
+    let since = SystemTime::UNIX_EPOCH + Duration::from_millis(unix_ms);
+    since.elapsed().unwrap_or_default().as_secs()
 }
 
 /// Appends a column of text.

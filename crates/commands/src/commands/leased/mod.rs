@@ -6,12 +6,14 @@
 //!     | session ended, lock broken: SIGKILL
 //!     | grant revoked: SIGTERM, then SIGKILL at the end of the grace period
 //!     | SIGINT, SIGTERM: forwarded; a second signal: SIGKILL
+//!     | SIGHUP, SIGUSR1, SIGUSR2: forwarded
 //! ```
 //!
-//! Invariants: no process of the command's group runs once what it holds may have passed to another
+//! Invariants: no descendant of the command runs once what it holds may have passed to another
 //! client, unless that was forced manually. The [guard](quorate_worker::guard), a supervisor
-//! process, enforces this even if this process hangs or dies. It returns only after the whole group has exited.
+//! process, enforces this even if this process hangs or dies. It returns only after they have all exited.
 
+mod signals;
 mod terminal;
 
 use std::{
@@ -29,19 +31,26 @@ use quorate_client::{
     internal::when_some,
     session::{BootClock, Clock as _},
 };
-use quorate_worker::guard::{Ended, Guard, Guarded, How, News, Pace};
-use rustix::process::{Pid, Signal};
+use quorate_core::PoolPolicy;
+use quorate_worker::{
+    guard::{Ended, Guard, Guarded, How, News, Pace},
+    internal::{descendants, supervisor_of},
+};
+use rustix::process::{Pid, Signal, test_kill_process};
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval, sleep_until},
+    time::{Instant, MissedTickBehavior, interval, sleep_until},
 };
 
+pub(super) use self::signals::Signals;
 use self::terminal::Terminal;
 use crate::{
     failure::{Exit, Failure},
-    output::note,
-    signals::StopSignal,
+    output::{note, text},
 };
+
+/// How long the descendants of a stopped command may outlive it, unless its pool's grace period is longer.
+const LINGER: Duration = Duration::from_secs(30);
 
 /// A command, and what it holds.
 pub(super) struct Leased<'a> {
@@ -52,8 +61,31 @@ pub(super) struct Leased<'a> {
     pub(super) session: &'a Session,
     /// The grant, if that is what is held.
     pub(super) grant: Option<&'a PoolGrant>,
-    /// Told the command's process group.
-    pub(super) group: watch::Sender<Option<Pid>>,
+    /// The policy of the grant's pool. The default for a lock.
+    pub(super) policy: watch::Receiver<PoolPolicy>,
+    /// Receives the id of the supervisor process.
+    pub(super) supervisor: watch::Sender<Option<Pid>>,
+}
+
+/// What has happened to a command so far.
+#[derive(Debug, Default)]
+struct Course {
+    /// Whether SIGINT or SIGTERM was forwarded.
+    is_asked: bool,
+    loss: Option<LockLoss>,
+    /// The revocation in progress.
+    notice: Option<RevocationNotice>,
+    /// The last revocation, even if it was cancelled.
+    revoked: Option<RevocationNotice>,
+    /// When the grace period of the revocation ends.
+    kill_at: Option<Instant>,
+    /// When the command was first found to have exited before its descendants.
+    exited_at: Option<Instant>,
+    is_lingering_reported: bool,
+    /// When this process last ran, on the boot clock.
+    ran_at: Duration,
+    /// The last time that it did not run for long: when that ended, and its length.
+    pause: Option<(Duration, Duration)>,
 }
 
 impl Leased<'_> {
@@ -61,18 +93,21 @@ impl Leased<'_> {
     pub(super) async fn run(
         self,
         lost: impl Future<Output = LockLoss>,
-        stop: &mut StopSignal,
+        signals: &mut Signals,
     ) -> Result<ExitCode> {
         let mut guard =
             self.start().context("cannot start the supervisor process for the command")?;
-        let (mut terminal, mut lost) = (Terminal::open()?, pin!(lost));
-        let mut tick = interval(Pace::of(self.session.ttl()).told_every);
+        self.supervisor.send_replace(supervisor_of(&guard));
+        let mut terminal = Terminal::open()?;
+        let mut lost = pin!(lost);
+        let pace = Pace::of(self.session.ttl());
+        let mut tick = interval(pace.told_every);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut asked, mut gone) = (false, None);
-        let (mut notice, mut revoked, mut kill_at) = (None, None, None);
+        let mut course = Course { ran_at: BootClock.now(), ..Course::default() };
+
         loop {
+            course.note_pause(pace.grace);
             let group = guard.group();
-            self.group.send_replace(group);
             tokio::select! {
                 biased;
                 news = guard.news() => {
@@ -82,37 +117,64 @@ impl Leased<'_> {
                         None => terminal.command_ended(group, None),
                         Some(_) => {}
                     }
-                    if let Some(ended) = self.handle_event(news, gone)? {
-                        return revoked.map_or(Ok(ended.how.exit_code()), |it| Err(self.revoked(it, ended.how).into()));
+                    course.note_pause(pace.grace);
+                    if let Some(ended) = self.handle_event(news, &course)? {
+                        return match course.revoked {
+                            Some(notice) => Err(self.revoked(notice, ended.how).into()),
+                            None => Ok(ended.how.exit_code()),
+                        };
                     }
                 }
-                () = terminal.continued() => terminal.resume(&guard),
-                why = &mut lost, if gone.is_none() => {
-                    gone = Some(why);
+                () = terminal.refuse_suspension() => {}
+                why = &mut lost, if course.loss.is_none() => {
+                    course.loss = Some(why);
                     guard.signal(Signal::KILL);
                 }
-                new = when_some(self.grant.map(|it| it.revocation_after(notice))) => {
+                new = when_some(self.grant.map(|it| it.revocation_after(course.notice))) => {
                     self.announce(new);
-                    if new.is_some() && notice.is_none() {
+                    if new.is_some() && course.notice.is_none() {
                         guard.signal(Signal::TERM);
                     }
-                    (notice, revoked, kill_at) = (new, new.or(revoked), new.map(|it| it.deadline));
+                    course.notice = new;
+                    course.revoked = new.or(course.revoked);
+                    course.kill_at = new.map(|it| it.deadline);
                 }
-                () = when_some(kill_at.map(sleep_until)) => {
-                    kill_at = None;
+                () = when_some(course.kill_at.map(sleep_until)) => {
+                    course.kill_at = None;
                     guard.signal(Signal::KILL);
                 }
-                signal = stop.requested() => {
-                    let signal = match (asked, signal) {
-                        (true, _) => Signal::KILL,
-                        (false, "SIGINT") => Signal::INT,
-                        (false, _) => Signal::TERM,
-                    };
-                    asked = true;
-                    guard.signal(signal);
+                received = signals.next() => {
+                    let is_second = received.is_stop() && std::mem::replace(&mut course.is_asked, true);
+                    guard.signal(if is_second { Signal::KILL } else { received.signal });
                 }
-                _ = tick.tick(), if gone.is_none() => guard.extend(valid_until(self.session)),
+                _ = tick.tick(), if course.loss.is_none() => {
+                    guard.extend(valid_until(self.session));
+                    terminal.offer(&guard);
+                    self.check_lingering(&guard, &mut course);
+                }
             }
+        }
+    }
+
+    /// Reports the descendants that outlive the command, and kills them in the end.
+    fn check_lingering(&self, guard: &Guard, course: &mut Course) {
+        if guard.group().is_none_or(|leader| test_kill_process(leader).is_ok()) {
+            return;
+        }
+        let lingered = course.exited_at.get_or_insert_with(Instant::now).elapsed();
+        let limit = LINGER.max(Duration::from_millis(self.policy.borrow().grace_ms));
+        if lingered >= limit && course.notice.is_none() {
+            guard.signal(Signal::KILL);
+        } else if lingered >= Duration::from_secs(1) && !course.is_lingering_reported {
+            course.is_lingering_reported = true;
+            let rest = supervisor_of(guard).and_then(descendants).unwrap_or_default();
+            let Some(first) = rest.first() else { return };
+            note(&format!(
+                "the command has exited; waiting for {} that it started, such as {} (pid {})",
+                text::count(rest.len() as u64, "process"),
+                text::cell(first.name.as_bytes()),
+                first.pid.as_raw_nonzero(),
+            ));
         }
     }
 
@@ -143,19 +205,18 @@ impl Leased<'_> {
 
     /// Interprets an event from the supervisor. Returns the command's result, or `None` while it
     /// runs.
-    fn handle_event(&self, news: Option<News>, gone: Option<LockLoss>) -> Result<Option<Ended>> {
-        let failure = match (news, gone) {
+    fn handle_event(&self, news: Option<News>, course: &Course) -> Result<Option<Ended>> {
+        let failure = match (news, course.loss) {
             (Some(News::Started(_) | News::Stopped(_)), _) => return Ok(None),
             (Some(News::Failed(why)), _) => {
                 let program = self.command.first().map(|program| program.to_string_lossy());
                 Failure::usage(format!("cannot run {}: {why}", program.unwrap_or_default()))
             }
-            (_, Some(gone)) => self.lost(gone),
+            (_, Some(gone)) => self.lost(gone, course),
             (Some(News::Ended(ended)), None) if !ended.ran_out => return Ok(Some(ended)),
-            // The lease ran out. Some of the command's child processes may have missed the stop
-            // signal.
+            // The lease ran out.
             (Some(News::Ended(_) | News::Late), None) => {
-                self.lost(LockLoss::Session(SessionLoss::Unheard))
+                self.lost(LockLoss::Session(SessionLoss::Unheard), course)
             }
             (None, None) => {
                 let message = "the supervisor process was killed, so the command was killed, too";
@@ -165,11 +226,18 @@ impl Leased<'_> {
         Err(failure.into())
     }
 
-    fn lost(&self, gone: LockLoss) -> Failure {
-        let why = match gone {
-            LockLoss::Session(SessionLoss::Unheard) => "the cluster was unreachable for too long",
-            LockLoss::Removed => "its key was deleted",
-            _ => "its session has ended",
+    fn lost(&self, gone: LockLoss, course: &Course) -> Failure {
+        let pause = course.pause.filter(|(end, _)| course.ran_at < *end + self.session.ttl());
+        let why = match (gone, pause) {
+            (LockLoss::Session(SessionLoss::Unheard), Some((_, length))) => format!(
+                "this process was suspended or starved of CPU for {:.1} s, and could not renew its lease",
+                length.as_secs_f64()
+            ),
+            (LockLoss::Session(SessionLoss::Unheard), None) => {
+                "the cluster was unreachable for too long".to_owned()
+            }
+            (LockLoss::Removed, _) => "its key was deleted".to_owned(),
+            _ => "its session has ended".to_owned(),
         };
         Failure::new(
             Exit::LockLost,
@@ -187,6 +255,17 @@ impl Leased<'_> {
             Exit::LockLost,
             format!("the command {end} after {} was revoked ({})", self.what, notice.cause),
         )
+    }
+}
+
+impl Course {
+    /// Records a pause of this process, if it has not run for longer than `min`.
+    fn note_pause(&mut self, min: Duration) {
+        let now = BootClock.now();
+        let length = now.saturating_sub(std::mem::replace(&mut self.ran_at, now));
+        if length > min {
+            self.pause = Some((now, length));
+        }
     }
 }
 

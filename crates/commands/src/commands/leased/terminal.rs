@@ -3,9 +3,10 @@
 //!
 //! ```text
 //!   command reads -> is stopped by the terminal -> gets the terminal, resumes
-//!   Ctrl-Z        -> is stopped                 -> this job takes the terminal back, and stops too
-//!   fg            -> this job resumes           -> the command gets the terminal, resumes
+//!   Ctrl-Z        -> is stopped                 -> resumes
 //! ```
+//!
+//! A shell regains the terminal only when this process stops, and a stopped process cannot renew its lease. So Ctrl-Z is refused.
 //!
 //! The command runs in its own process group, and is moved to the foreground when it first uses the
 //! terminal, as a shell does with its jobs. Until then this process receives Ctrl-C and forwards
@@ -22,55 +23,59 @@ use rustix::{
 };
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 
+use crate::output::note;
+
+const NOT_SUSPENDED: &str =
+    "not suspended, since its lease would expire: stop the command with Ctrl-C, or start it with &";
+
 /// The controlling terminal, which is passed between this job and the command.
 #[derive(Debug)]
 pub(super) struct Terminal {
     /// `None` if this process has no controlling terminal.
     device: Option<File>,
-    continued: Signals,
-    /// Whether this job was stopped because the command was.
-    stopped: bool,
+    suspensions: Signals,
+    /// Whether the command is stopped until it gets the terminal.
+    is_wanted: bool,
 }
 
 impl Terminal {
     /// Opens this process's controlling terminal, if it has one.
     ///
     /// # Errors
-    /// Fails if the SIGCONT handler cannot be installed.
+    /// Fails if the SIGTSTP handler cannot be installed.
     pub(super) fn open() -> Result<Self> {
         let device = File::options().read(true).write(true).open("/dev/tty").ok();
-        let continued = SignalKind::from_raw(Signal::CONT.as_raw());
-        let continued = signal(continued).context("cannot handle signals")?;
-        Ok(Self { device, continued, stopped: false })
+        let suspensions = SignalKind::from_raw(Signal::TSTP.as_raw());
+        let suspensions = signal(suspensions).context("cannot handle signals")?;
+        Ok(Self { device, suspensions, is_wanted: false })
     }
 
-    /// Handles a stop of the command by the signal `by`: gives it the terminal, or stops this job
-    /// too.
+    /// Handles a stop of the command by the signal `by`.
     pub(super) fn command_stopped(&mut self, guard: &Guard, by: Signal) {
-        let Some(group) = guard.group() else { return };
-        let wanted = matches!(by, Signal::TTIN | Signal::TTOU);
-        let foreground_group = self.foreground_group();
-        if wanted && (foreground_group == Some(group) || self.give(group)) {
+        if matches!(by, Signal::TTIN | Signal::TTOU) {
+            self.is_wanted = true;
+            self.offer(guard);
+            if self.is_wanted {
+                note("the command waits for the terminal: bring this job to the foreground");
+            }
+        } else if by == Signal::TSTP && self.foreground_group() == guard.group() {
+            note(NOT_SUSPENDED);
             guard.signal(Signal::CONT);
-        } else if wanted && foreground_group.is_some() || foreground_group == Some(group) {
-            self.take_from(group);
-            self.stopped = true;
-            // Stop the whole job, including any script that started this process.
-            let _ = kill_current_process_group(Signal::TSTP);
         }
         // Otherwise another process stopped the command, and is left to resume it.
     }
 
-    /// Waits until this job is resumed by SIGCONT.
-    pub(super) async fn continued(&mut self) {
-        self.continued.recv().await;
+    /// Refuses the next request to suspend this job.
+    pub(super) async fn refuse_suspension(&mut self) {
+        self.suspensions.recv().await;
+        note(NOT_SUSPENDED);
     }
 
-    /// Resumes the command if this job was stopped together with it.
-    pub(super) fn resume(&mut self, guard: &Guard) {
-        if let (true, Some(group)) = (std::mem::take(&mut self.stopped), guard.group()) {
-            // If this job is in the background, the command resumes without the terminal.
-            self.give(group);
+    /// Resumes a command that waits for the terminal, if this job has it now. A shell's `fg` sends no signal to a job that runs.
+    pub(super) fn offer(&mut self, guard: &Guard) {
+        let Some(group) = guard.group().filter(|_| self.is_wanted) else { return };
+        if self.foreground_group() == Some(group) || self.give(group) {
+            self.is_wanted = false;
             guard.signal(Signal::CONT);
         }
     }

@@ -1,6 +1,7 @@
 //! `pool` and `allocation`: resource pools and the allocations from them.
 
 mod run;
+mod usage;
 
 use std::{collections::BTreeMap, process::ExitCode};
 
@@ -15,7 +16,10 @@ use serde::Serialize;
 use super::{Context, follow};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
-    output::pools::{ExplainedAllocationRow, UnitsPoolRow},
+    output::{
+        note,
+        pools::{ExplainedAllocationRow, UnitsPoolRow},
+    },
 };
 
 #[derive(Serialize)]
@@ -50,6 +54,7 @@ pub(super) async fn run_allocation(context: &Context, command: AllocationCommand
 }
 
 async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result<()> {
+    warn_of_ranges(settings);
     let client = context.client()?;
     let created = match client.pool(name.as_str()).create(settings).await {
         Err(error) if is_too_old(&error) && settings.units.is_empty() => {
@@ -58,6 +63,21 @@ async fn create(context: &Context, name: &Name, settings: &PoolChange) -> Result
         created => created,
     };
     saved(context, name, created.map_err(|error| context.explain(&error))?.revision().get())
+}
+
+/// Warns of units that look like ranges. They are valid names, so releases have accepted them.
+fn warn_of_ranges(change: &PoolChange) {
+    let is_range = |unit: &&String| {
+        let ends = unit.split_once("..").or_else(|| unit.split_once('-'));
+        ends.is_some_and(|(from, to)| from.parse::<u16>().and(to.parse::<u16>()).is_ok())
+    };
+    for (resource, units) in &change.units {
+        if let Some(unit) = units.iter().find(is_range) {
+            note(&format!(
+                "warning: {unit} is one unit of {resource}, not a range; list each unit, such as [0,1,2,3]"
+            ));
+        }
+    }
 }
 
 /// Returns whether the cluster is below feature level 10.
@@ -82,6 +102,7 @@ fn whole(settings: &PoolChange) -> Pool {
 }
 
 async fn set(context: &Context, name: &Name, change: &PoolChange) -> Result<()> {
+    warn_of_ranges(change);
     let call = context.client()?.pool(name.as_str()).set(change);
     saved(context, name, call.await.map_err(|error| context.explain(&error))?.revision().get())
 }

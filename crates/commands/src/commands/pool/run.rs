@@ -1,46 +1,48 @@
 //! `pool run`: runs a command while it holds a grant.
 
-use std::{fs, process::ExitCode, time::Duration};
+use std::{env, fs, path::Path, process::ExitCode};
 
 use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
 use quorate_client::{
-    AcquireError, Client, LockLoss, PoolGrant, SessionOptions, internal::close_sessions,
-    leases::Waiting, pools::pool_of,
+    AcquireError, LockLoss, SessionOptions,
+    internal::{close_sessions, for_job},
+    leases::Waiting,
 };
-use quorate_core::{Key, KeyRange, internal::lease::unit_variables};
-use rustix::process::Pid;
-use tokio::{sync::watch, time::sleep};
+use quorate_core::{
+    Job,
+    internal::lease::{JOB_FIELD_BYTES_MAX, unit_variables},
+};
+use tokio::sync::watch;
 
+use super::usage::{follow_policy, report_use};
 use crate::{
     args::PoolRun,
-    commands::{Context, leased::Leased},
+    commands::{
+        Context,
+        leased::{Leased, Signals},
+    },
     failure::Failure,
     output::note,
-    signals::StopSignal,
 };
-
-/// The bounds of the interval at which the command's use is measured.
-const MEASURE_MIN: Duration = Duration::from_millis(100);
-const MEASURE_MAX: Duration = Duration::from_secs(10);
 
 /// Acquires the grant, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
-    let mut stop = StopSignal::install().context("cannot handle signals")?;
+    let mut signals = Signals::install().context("cannot handle signals")?;
     let client = context.client()?;
     let label = Some(format!("pool run {}", args.pool));
     let amount = args.amount.iter().map(|(name, amount)| (name.as_str(), amount));
     let mut acquire = client.pool(args.pool.as_str()).acquire(amount).priority(args.priority);
-    acquire = acquire
+    acquire = for_job(acquire, job(&args))
         .session(SessionOptions { label, ..SessionOptions::new(args.ttl) })
         .on_wait(|it| note(&waiting(it)));
     acquire = args.tenant.iter().fold(acquire, |all, it| all.tenant(it.as_str()));
     let mut acquire = args.wait.into_iter().fold(acquire, |all, it| all.timeout(it)).into_future();
     let grant = tokio::select! {
         grant = &mut acquire => grant.map_err(|error| not_granted(context, &error))?,
-        signal = stop.requested() => {
+        signal = signals.next() => {
             close_sessions(&client).await;
-            return Err(Failure::rejected(format!("stopped by {signal} while waiting for the grant")).into());
+            return Err(Failure::rejected(format!("stopped by {} while waiting for the grant", signal.name)).into());
         }
     };
     let units = unit_variables(grant.all_units());
@@ -50,23 +52,45 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
         ("QUORATE_GRANT_SESSION", grant.session().id().to_string()),
     ];
     environment.extend(units.iter().map(|(name, value)| (name.as_str(), value.clone())));
-    let (what, (group, started)) = (format!("grant {}", grant.id()), watch::channel(None));
+    let policy = watch::Sender::default();
+    let (supervisor, started) = watch::channel(None);
     let leased = Leased {
-        what,
+        what: format!("grant {}", grant.id()),
         command: &args.command,
         environment: &environment,
         session: grant.session(),
         grant: Some(&grant),
-        group,
+        policy: policy.subscribe(),
+        supervisor,
     };
     let result = tokio::select! {
-        result = leased.run(grant.lost().map(LockLoss::Session), &mut stop) => result,
-        never = report_use(&client, &grant, started) => match never {},
+        result = leased.run(grant.lost().map(LockLoss::Session), &mut signals) => result,
+        never = follow_policy(&client, &grant, &policy) => match never {},
+        never = report_use(&grant, policy.subscribe(), started) => match never {},
     };
     if let Err(error) = grant.release().await {
         note(&format!("warning: grant {} ends only when its session expires: {error}", grant.id()));
     }
     result
+}
+
+/// Describes the job. Its arguments are left out, since they may hold secrets.
+fn job(args: &PoolRun) -> Job {
+    let field = |text: &str| {
+        let mut field = text.replace(char::is_control, "");
+        while field.len() > JOB_FIELD_BYTES_MAX {
+            field.pop();
+        }
+        field
+    };
+    let user = ["USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok());
+    let program = args.command.first().and_then(|it| Path::new(it).file_name());
+
+    let mut job = Job::default();
+    job.user = field(&user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string()));
+    job.host = field(&fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default());
+    job.program = field(&program.unwrap_or_default().to_string_lossy());
+    job
 }
 
 fn waiting(wait: &Waiting) -> String {
@@ -78,49 +102,4 @@ fn not_granted(context: &Context, error: &AcquireError) -> anyhow::Error {
         AcquireError::Call(error) => context.explain(error),
         other => Failure::rejected(other.to_string()).into(),
     }
-}
-
-/// In a pool with an idle timeout, reports whether the command consumes CPU time.
-async fn report_use(
-    client: &Client,
-    grant: &PoolGrant,
-    group: watch::Receiver<Option<Pid>>,
-) -> std::convert::Infallible {
-    let (key, mut ticks, mut reported) = (Key::pool(&grant.id().pool), Some(0), None);
-    loop {
-        let page = client
-            .range(KeyRange::Single(key.clone()))
-            .await
-            .map(|it| it.value.records)
-            .unwrap_or_default();
-        let timeout_ms = page
-            .first()
-            .and_then(|(key, it)| pool_of(key, it))
-            .map_or(0, |(_, it)| it.value.policy.idle_timeout_ms);
-        if timeout_ms == 0 {
-            sleep(MEASURE_MAX).await;
-            continue;
-        }
-        sleep((Duration::from_millis(timeout_ms) / 4).clamp(MEASURE_MIN, MEASURE_MAX)).await;
-        let now = (*group.borrow()).and_then(cpu_ticks);
-        let is_used = now.is_none() || std::mem::replace(&mut ticks, now) != now;
-        if reported != Some(is_used) {
-            reported = grant.report_use(is_used).await.ok().map(|()| is_used);
-        }
-    }
-}
-
-/// Returns the CPU time of a process group, in clock ticks, where there is a `/proc`.
-fn cpu_ticks(group: Pid) -> Option<u64> {
-    let ticks = |stat: String| {
-        // After the command's name: its state, parent and group, and from the twelfth on its own and its children's times.
-        let fields: Vec<_> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let times =
-            fields.get(11..15).filter(|_| fields[2].parse() == Ok(group.as_raw_nonzero().get()))?;
-        times.iter().map(|it| it.parse::<u64>().ok()).sum::<Option<u64>>()
-    };
-    let stats = fs::read_dir("/proc")
-        .ok()?
-        .filter_map(|it| fs::read_to_string(it.ok()?.path().join("stat")).ok());
-    Some(stats.filter_map(ticks).sum())
 }
