@@ -45,7 +45,7 @@ pub mod internal {
         failed::{DeadLetter, Overflow},
         files::read_lines,
         guard::{
-            handle::supervisor_of,
+            handle::{supervisor_of, survivors_of},
             tree::{Descendant, descendants, is_ignored},
         },
         problems::{ReportedProblem, reported_lag, reported_problems},

@@ -238,3 +238,39 @@ fn other_signals_are_forwarded_and_a_suspension_is_refused() {
         assert_eq!((running.line(), running.ended().code()), (None, Some(3)), "{line}");
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_command_under_a_nested_lock_gets_one_sigterm_and_ends_with_the_outer_job() {
+    let cluster = Cluster::start();
+    cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=1"]).text(0);
+    // A second SIGTERM would end the save.
+    let trainer = "trap 'trap - TERM; echo saving; sleep 1 && echo saved; exit' TERM; echo $$; while :; do sleep 0.1; done 2>/dev/null";
+    for (number, scenario) in
+        [Scenario::Stop, Scenario::SupervisorKilled, Scenario::NormalEnd].into_iter().enumerate()
+    {
+        let script = format!("echo $PPID; $0 lock l{number} --ttl 1m -- sh -c \"$1\" & read end");
+        let mut command = command();
+        command
+            .env("QUORATE_ENDPOINTS", &cluster.endpoints)
+            .args(["pool", "run", "gpus", "--amount", "gpu=1"]);
+        command.args(["--", "sh", "-c", &script, env!("CARGO_BIN_EXE_quorate"), trainer]);
+        let (mut running, input) = Running::with_input(&mut command);
+        let [supervisor, trainer] = [(); 2].map(|()| running.line().unwrap().parse().unwrap());
+
+        match scenario {
+            Scenario::Stop => {
+                let id = cluster.json(&["allocation", "list"]).remove(0)["id"].clone();
+                cluster.run(&["allocation", "release", id.as_str().unwrap()]).text(0);
+                assert_eq!(running.line().as_deref(), Some("saving"));
+                // It may have exited already on a slow machine, but it is not reaped yet.
+                signal(running.child.id(), Signal::TERM);
+                assert_eq!(running.line().as_deref(), Some("saved"));
+            }
+            Scenario::SupervisorKilled => signal(supervisor, Signal::KILL),
+            _ => drop(input),
+        }
+        running.ended();
+        assert!(!runs(trainer), "{scenario:?}");
+    }
+}

@@ -38,10 +38,11 @@ pub async fn lock_in_new_session(
             Err(error) => error,
         };
 
-        if let Err(error) = session.close().await {
-            tracing::debug!(%error, "the queue entry is deleted when its session expires");
-        }
+        // If that fails, the queue entry is deleted when the session expires.
+        let closed = session.close().await;
         match error {
+            // Nothing shows that the lock is still held.
+            LockError::Timeout => return Err(closed.err().map_or(error, LockError::Call)),
             LockError::Gone(LockLoss::Session(SessionLoss::Unheard)) => {
                 tracing::warn!(name, "the waiter lost its session, and queues again");
                 retries.has_queued = true;

@@ -8,7 +8,6 @@ use quorate_client::{
     internal::{close_sessions, lock_in_new_session},
 };
 use quorate_core::internal::LOCKS;
-use quorate_replica::log;
 use tokio::sync::watch;
 
 use super::{
@@ -18,6 +17,7 @@ use super::{
 use crate::{
     args::Lock as Args,
     failure::{Exit, Failure},
+    output::note,
 };
 
 /// Acquires the lock, runs the command, and returns the command's exit code.
@@ -52,9 +52,11 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         supervisor: watch::Sender::default(),
     };
     let result = leased.run(lock.lost(), &mut signals).await;
-    // That releases the lock. If it fails, the session expires after its TTL.
     if let Err(error) = session.close().await {
-        log::debug!(%error, "cannot close the session");
+        note(&format!(
+            "warning: lock {} is released only when its session expires: {error}",
+            args.name
+        ));
     }
     result
 }

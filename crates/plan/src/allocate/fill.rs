@@ -209,8 +209,33 @@ fn serve_starving(
         if competes && !head.resources().any(|it| claimed.contains(&it)) {
             let head = queues[account].remove(at);
             ledger.hold_back_others(&head);
+            let is_granted = ledger.obstacle(&head).is_none();
             serve_first(ledger, &head, true, decisions);
+            if is_granted {
+                reserve_for_overtaken(ledger, &mut queues[account], &head, view, decisions);
+            }
         }
     }
     starving
+}
+
+/// Keeps the reservation of a starving request that `granted` has overtaken by its priority.
+fn reserve_for_overtaken(
+    ledger: &mut Ledger<'_>,
+    queue: &mut Vec<QueuedRequest<'_>>,
+    granted: &QueuedRequest<'_>,
+    view: &PoolView<'_>,
+    decisions: &mut Decisions,
+) {
+    let Some(at) = queue.iter().position(|it| ledger.can_ever_fit(it)) else { return };
+    let next = &queue[at];
+    let is_overtaken = next.request.arrival < granted.request.arrival && view.starves(next.request);
+    if is_overtaken
+        && ledger.shortage(next).is_some()
+        && !is_limited(ledger.obstacle(next).as_ref())
+    {
+        let next = queue.remove(at);
+        ledger.hold_back_others(&next);
+        serve_first(ledger, &next, false, decisions);
+    }
 }

@@ -22,8 +22,6 @@ use super::{
 
 /// The running binary, even if the file at its path has been replaced.
 const THIS: &str = "/proc/self/exe";
-/// The variable by which a command's descendants are found after their guard was killed.
-const MARK: &str = "_QUORATE_JOB";
 
 /// The specification of a supervised command and its deadline.
 #[derive(Debug)]
@@ -72,7 +70,8 @@ pub struct Guard {
     channel: Channel,
     /// The command's process group, while the job runs.
     group: Option<Pid>,
-    /// The value of [`MARK`].
+    /// The name of an environment variable by which the command's descendants are found without their guard. It is
+    /// unique, so that a nested guard adds its own.
     mark: String,
     /// An event that was received but not yet returned. An inner `None` means that the guard is
     /// gone.
@@ -90,7 +89,7 @@ impl Guard {
         channel.send_file(guarded.stdin)?;
         let Guarded { binary, command, environment, groups, until, grace, stdin: _, stdout } =
             guarded;
-        let mark = format!("{}.{}", std::process::id(), BootClock.now().as_nanos());
+        let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), BootClock.now().as_nanos());
         let process = Command::new(binary.unwrap_or(Path::new(THIS)))
             .arg0("quorate")
             .args(
@@ -98,7 +97,7 @@ impl Guard {
                     .to_args(),
             )
             .envs(environment.iter().map(|(name, value)| (name, OsStr::new(value))))
-            .env(MARK, &mark)
+            .env(&mark, "1")
             .stdin(Stdio::from(theirs))
             .stdout(stdout)
             .process_group(0)
@@ -165,9 +164,8 @@ impl Guard {
     /// Kills a command whose guard has died, and waits until it is gone.
     async fn orphaned(&mut self) {
         let Some(group) = self.group else { return };
-        let variable = format!("{MARK}={}", self.mark);
         loop {
-            let mut others = marked(&variable);
+            let mut others = survivors_of(self);
             others.retain(|pid| kill_process(*pid, Signal::KILL).is_ok());
             let has_members = kill_process_group(group, Signal::KILL).is_ok()
                 && test_kill_process_group(group).is_ok();
@@ -179,6 +177,12 @@ impl Guard {
         self.group = None;
         let _ = self.process.wait().await;
     }
+}
+
+/// Returns the descendants of a command that have outlived its guard.
+#[must_use]
+pub fn survivors_of(guard: &Guard) -> Vec<Pid> {
+    marked(&format!("{}=1", guard.mark))
 }
 
 /// Returns the process id of a guard that has not been reaped.

@@ -4,7 +4,9 @@
 //! | --- | --- |
 //! | after a stop signal | got that signal too, and are awaited until SIGKILL is sent |
 //! | by another signal | get SIGTERM, and SIGKILL after the grace period |
-//! | normally | are killed if they are in its process group; the others are daemons, and stay |
+//! | normally | are killed if they are in its process group, or below a process that is; the others are daemons, and stay |
+//!
+//! Only SIGKILL goes past a nested guard. Its owner forwards the other signals, and a second SIGTERM may abort a save.
 //!
 //! This process is a subreaper, so it has a child for as long as any descendant lives.
 //!
@@ -24,13 +26,13 @@ use rustix::{
     io::Errno,
     process::{
         Pid, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, kill_process, kill_process_group,
-        wait, waitid, waitpgid,
+        wait, waitid, waitpgid, waitpid,
     },
 };
 
 use super::{
     message::How,
-    tree::{Descendant, descendants},
+    tree::{Descendant, descendants, extract_subtrees},
 };
 
 /// The exit codes with which a shell reports that a signal has ended its last command.
@@ -92,6 +94,9 @@ impl Job {
         }
         // Listed first, so that what a handler starts in order to save is not signalled.
         let mut others = descendants(getpid()).unwrap_or_default();
+        if signal != Signal::KILL {
+            extract_subtrees(&mut others, Descendant::is_guard);
+        }
         if self.exit.is_none() {
             send(kill_process_group, self.leader, signal);
             others.retain(|it| is_stop && !self.is_in_group(it));
@@ -118,11 +123,14 @@ impl Job {
         if was_running {
             let is_normal =
                 self.stop.is_none() && matches!(how, How::Exit(code) if !SIGNALLED.contains(&code));
-            let rest = if is_normal { None } else { descendants(getpid()) };
-            let Some(rest) = rest else {
-                self.kill_group();
-                return Some(how);
+            let mut rest = match descendants(getpid()) {
+                Some(rest) if !is_normal => rest,
+                rest => {
+                    self.kill_attached(rest.unwrap_or_default());
+                    return Some(how);
+                }
             };
+            extract_subtrees(&mut rest, Descendant::is_guard);
             let unasked = rest.iter().filter(|it| !self.was_asked(it, how));
             unasked.for_each(|it| send(kill_process, it.pid, Signal::TERM));
             self.kill_at = self.stop.is_none().then_some(now + self.grace);
@@ -164,9 +172,17 @@ impl Job {
         process.group == self.leader.as_raw_nonzero().get()
     }
 
-    /// Kills and reaps the rest of the group. Its leader was reaped just now, and ids are assigned cyclically.
-    fn kill_group(&self) {
+    /// Kills and reaps the rest of the group, and what its members have started. Its leader was reaped just now, and ids
+    /// are assigned cyclically.
+    fn kill_attached(&self, mut rest: Vec<Descendant>) {
+        let mut attached = extract_subtrees(&mut rest, |it| self.is_in_group(it));
+        attached.retain(|it| kill_process(it.pid, Signal::KILL).is_ok());
         send(kill_process_group, self.leader, Signal::KILL);
+
+        // Each becomes a child of this process when its parent, which comes first, has died.
+        for process in attached {
+            while matches!(waitpid(Some(process.pid), WaitOptions::empty()), Err(Errno::INTR)) {}
+        }
         while let Ok(_) | Err(Errno::INTR) = waitpgid(self.leader, WaitOptions::empty()) {}
     }
 }

@@ -37,7 +37,7 @@ use super::{
 };
 
 /// The internal first argument that makes a program run as a guard.
-const GUARD: &str = "__guard";
+pub(super) const GUARD: &str = "__guard";
 
 /// The command-line arguments of a guard.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,8 +1,13 @@
 //! Finds processes in `/proc`: the descendants of a process, and those that carry a mark in their environment.
 
-use std::{collections::BTreeMap, fs};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
 
 use rustix::process::{Pid, Signal, getpid};
+
+use super::process::GUARD;
 
 /// A process, as `/proc/PID/stat` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,7 +19,7 @@ pub struct Descendant {
     pub name: String,
     /// The CPU time of it and of the children that it has reaped, in clock ticks.
     pub cpu_ticks: u64,
-    pub(super) parent: i32,
+    parent: i32,
     pub(super) group: i32,
     /// Bit N - 1 is set if it ignores signal N.
     ignored: u64,
@@ -24,6 +29,12 @@ impl Descendant {
     /// Returns whether its disposition of a standard signal is to ignore it.
     pub(super) fn ignores(&self, signal: Signal) -> bool {
         self.ignored & (1 << (signal.as_raw() - 1)) != 0
+    }
+
+    /// Returns whether it is a guard too, as under a nested `quorate lock`.
+    pub(super) fn is_guard(&self) -> bool {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid.as_raw_nonzero()));
+        line.is_ok_and(|it| it.split(|it| *it == 0).nth(1) == Some(GUARD.as_bytes()))
     }
 
     fn read(pid: Pid) -> Option<Self> {
@@ -64,6 +75,19 @@ pub fn descendants(root: Pid) -> Option<Vec<Descendant>> {
         next += 1;
     }
     Some(found)
+}
+
+/// Removes the processes that pass `is_root`, with their descendants, and returns them. Parents must come first.
+pub(super) fn extract_subtrees(
+    all: &mut Vec<Descendant>,
+    is_root: impl Fn(&Descendant) -> bool,
+) -> Vec<Descendant> {
+    let mut parents = BTreeSet::new();
+    let is_inside = |it: &mut Descendant| {
+        (parents.contains(&it.parent) || is_root(it))
+            && parents.insert(it.pid.as_raw_nonzero().get())
+    };
+    all.extract_if(.., is_inside).collect()
 }
 
 /// Returns whether this process ignores a signal, as under `nohup`.

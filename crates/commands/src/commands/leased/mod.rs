@@ -34,7 +34,7 @@ use quorate_client::{
 use quorate_core::PoolPolicy;
 use quorate_worker::{
     guard::{Ended, Guard, Guarded, How, News, Pace},
-    internal::{descendants, supervisor_of},
+    internal::{descendants, supervisor_of, survivors_of},
 };
 use rustix::process::{Pid, Signal, test_kill_process};
 use tokio::{
@@ -119,6 +119,7 @@ impl Leased<'_> {
                     }
                     course.note_pause(pace.grace);
                     if let Some(ended) = self.handle_event(news, &course)? {
+                        self.report_survivors(&guard);
                         return match course.revoked {
                             Some(notice) => Err(self.revoked(notice, ended.how).into()),
                             None => Ok(ended.how.exit_code()),
@@ -132,7 +133,7 @@ impl Leased<'_> {
                 }
                 new = when_some(self.grant.map(|it| it.revocation_after(course.notice))) => {
                     self.announce(new);
-                    if new.is_some() && course.notice.is_none() {
+                    if new.is_some() && !course.is_stopping() {
                         guard.signal(Signal::TERM);
                     }
                     course.notice = new;
@@ -144,8 +145,12 @@ impl Leased<'_> {
                     guard.signal(Signal::KILL);
                 }
                 received = signals.next() => {
-                    let is_second = received.is_stop() && std::mem::replace(&mut course.is_asked, true);
-                    guard.signal(if is_second { Signal::KILL } else { received.signal });
+                    if received.is_stop() && course.is_asked {
+                        guard.signal(Signal::KILL);
+                    } else if received.signal != Signal::TERM || !course.is_stopping() {
+                        guard.signal(received.signal);
+                    }
+                    course.is_asked |= received.is_stop();
                 }
                 _ = tick.tick(), if course.loss.is_none() => {
                     guard.extend(valid_until(self.session));
@@ -154,6 +159,17 @@ impl Leased<'_> {
                 }
             }
         }
+    }
+
+    fn report_survivors(&self, guard: &Guard) {
+        let survivors = survivors_of(guard);
+        let Some(first) = survivors.first() else { return };
+        note(&format!(
+            "the command has left {} running without {}, such as pid {}",
+            text::count(survivors.len() as u64, "detached process"),
+            self.what,
+            first.as_raw_nonzero(),
+        ));
     }
 
     /// Reports the descendants that outlive the command, and kills them in the end.
@@ -259,6 +275,11 @@ impl Leased<'_> {
 }
 
 impl Course {
+    /// Returns whether the command may be saving its work. Another SIGTERM could abort that.
+    fn is_stopping(&self) -> bool {
+        self.is_asked || self.revoked.is_some_and(|it| !it.remaining().is_zero())
+    }
+
     /// Records a pause of this process, if it has not run for longer than `min`.
     fn note_pause(&mut self, min: Duration) {
         let now = BootClock.now();

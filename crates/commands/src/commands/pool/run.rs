@@ -100,6 +100,9 @@ fn waiting(wait: &Waiting) -> String {
 fn not_granted(context: &Context, error: &AcquireError) -> anyhow::Error {
     match error {
         AcquireError::Call(error) => context.explain(error),
+        AcquireError::Timeout(None) => Failure::rejected(error.to_string())
+            .hint("the cluster gave no reason, and may be unreachable")
+            .into(),
         other => Failure::rejected(other.to_string()).into(),
     }
 }

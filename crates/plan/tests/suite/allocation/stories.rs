@@ -186,6 +186,20 @@ fn a_starving_request_reserves_unless_a_network_holds_what_it_needs() {
     }
 }
 
+#[test]
+fn a_request_of_higher_priority_lets_no_other_through_a_reservation() {
+    let (mut leader, session) = pool(4, 0);
+    ask(&mut leader, session, ("g", 0), gpus(1));
+    leader.pass();
+    ask(&mut leader, session, ("a", 0), gpus(4));
+    leader.now_ms += 30_000;
+    ask(&mut leader, session, ("a", 0), gpus(1));
+    ask(&mut leader, session, ("b", 0), gpus(1));
+    assert_eq!(leader.pass().0, []);
+    let urgent = ask(&mut leader, session, ("a", 5), gpus(1));
+    assert_eq!(leader.pass().0, [urgent]);
+}
+
 /// Applies a network of two partitions that wait for one GPU each, and gives the first `owned` of them an owner.
 fn network(
     leader: &mut Leader,
