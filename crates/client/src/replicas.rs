@@ -65,6 +65,10 @@ async fn progress(client: &Client, set: &Name) -> Result<Option<String>, Error> 
             .filter(|it| !it.error.is_empty())
             .map(|it| format!("; {}: {}", key.text(), it.error))
     });
+    let loading = open.clone().find_map(|(key, _)| {
+        let worker = status(key).filter(|it| it.state == OwnerState::Loading)?.worker.as_ref()?;
+        Some(format!("; worker {worker} is loading {}", key.text()))
+    });
     // A shard that has split may move again, so only the splits measure the progress.
     let records = || shards.iter().filter_map(|(_, record)| Replicas::of(&record.value));
     let unsplit = records().filter(|it| it.splits_into.or(it.parent).is_some()).count();
@@ -72,9 +76,9 @@ async fn progress(client: &Client, set: &Name) -> Result<Option<String>, Error> 
     let all = shards.len();
     let progress = match open.saturating_sub(unsplit) {
         0 => format!("{} of {all} shards are split", all - unsplit),
-        loading => format!("{} of {all} shards are split, {loading} not served yet", all - unsplit),
+        more => format!("{} of {all} shards are split, {more} not served yet", all - unsplit),
     };
-    Ok((open > 0).then(|| progress + &failure.unwrap_or_default()))
+    Ok((open > 0).then(|| progress + &failure.or(loading).unwrap_or_default()))
 }
 
 /// Returns the moves after the loss of workers, and the partitions at risk with the reasons.

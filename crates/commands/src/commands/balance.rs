@@ -1,6 +1,7 @@
 //! `balance`: rebalances partitions across workers, or shows the plan for it.
 
 use anyhow::Result;
+use quorate_client::Client;
 use serde_json::json;
 
 use super::Context;
@@ -14,6 +15,8 @@ use crate::{
 
 const GATE_NOTE: &str = "\nMoves are in progress, and count at their targets here. New ones are cancelled while \
     the gate is closed: see `quorate partition holds`.\n";
+const FAILED_NOTE: &str =
+    "\nFailed loads keep some partitions where they are: see `quorate partition holds`.\n";
 
 pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
     let client = context.client()?;
@@ -22,7 +25,7 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
         if context.output.is_json() {
             return context.output.one("", &plan_json(&plan));
         }
-        return context.output.text(&plan_text(&plan));
+        return context.output.text(&(plan_text(&plan) + gate_note(&client).await));
     }
     let done = client.balance().await.map_err(|error| context.explain(&error))?.value;
     if context.output.is_json() {
@@ -35,11 +38,18 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
         0 => "No move was started.\n\n".to_owned(),
         changed => format!("Started to move {}.\n\n", text::count(changed.into(), "partition")),
     };
-    // The balancing has succeeded even if this fails, as it does on an older cluster.
+    context.output.text(&format!("{started}{}{}", plan_text(&done.plan), gate_note(&client).await))
+}
+
+/// Returns a remark on what the plan does not show. It is empty if that cannot be read, as on an older cluster.
+async fn gate_note(client: &Client) -> &'static str {
     let holds = client.list_holds(None).await.map(|it| it.value).unwrap_or_default();
-    let note = match holds.iter().any(|it| ["gate", "handoff"].contains(&it.policy.as_str())) {
-        true => GATE_NOTE,
-        false => "",
-    };
-    context.output.text(&format!("{started}{}{note}", plan_text(&done.plan)))
+    let has = |policy: &str| holds.iter().any(|it| it.policy == policy);
+    if has("gate") || has("handoff") {
+        GATE_NOTE
+    } else if has("failed") {
+        FAILED_NOTE
+    } else {
+        ""
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Key, LinkId, Name, Partition, PartitionId, PartitionState, Replicas, State, Worker,
+    Key, LinkId, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
     definition::OwnershipOptions,
     internal::{
         link::Trust,
@@ -12,6 +12,7 @@ use quorate_core::{
             PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
         },
         replicas::{is_replicated, promotable},
+        status,
         timing::{AVOID_MS, MEMORY_MS, WAIT_MS_MAX},
     },
 };
@@ -220,6 +221,8 @@ fn operation<'a>(
         (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
         (Purpose::Move, None) => "its move".to_owned(),
     };
+    let status = status::of_partition(state, &operation.partition);
+    let is_loading = status.is_some_and(|it| it.state == OwnerState::Loading);
     let in_gate = |worker, step: String| {
         let text = format!("{what} {step}, and has a place in the gate until it is served");
         Some(("handoff", worker, None, text))
@@ -243,6 +246,9 @@ fn operation<'a>(
             Some(("gate", target, None, text))
         }
         Step::Cancel | Step::Release => None,
+        Step::Save if is_loading => {
+            in_gate(owner, format!("waits for worker {} to finish or give up its load", owner?))
+        }
         Step::Save => in_gate(owner, format!("waits for worker {} to save it", owner?)),
         Step::Grant => in_gate(target, "waits for the next owner".to_owned()),
         Step::Load => in_gate(owner, format!("waits for worker {} to load it", owner?)),
