@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, PartitionId, PartitionState, Replicas, State,
+    Name, PartitionId, PartitionState, Replicas, State, WorkerState,
     internal::{
         policy::{
             Handoff, Motion, Purpose, active, failing_workers, has_gate, is_served, needs_gate,
@@ -23,7 +23,7 @@ use quorate_core::{
     plan::{EvacuationCause, Move, MoveReason},
 };
 
-use super::{fleets::Fleets, splits, usage::Usage, view::ClusterView};
+use super::{fleets::Fleets, holds::first_loaders, splits, usage::Usage, view::ClusterView};
 
 const WINDOW_PERCENT_MIN: u64 = 5;
 const WINDOW_PERCENT_MAX: u64 = 25;
@@ -39,7 +39,7 @@ pub struct Gate<'a> {
     fleets: Fleets<'a>,
     /// By fleet, and by the purpose of the operations that ask.
     windows: BTreeMap<(usize, Purpose), Window>,
-    /// The workers that cannot load, and are not due for a retry.
+    /// The workers whose first loads hang, or that cannot load and are not due for a retry.
     failing: BTreeSet<Name>,
     /// The fleets with a resize that can proceed. Balancing waits for it.
     resizing: BTreeSet<usize>,
@@ -94,13 +94,15 @@ impl<'a> Gate<'a> {
     pub fn of(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
         let now_ms = now_ms.max(state.time_ms());
         let paused = failing_workers(state).filter(|(_, it)| Some(now_ms) < it.retry_at_ms());
+        let hung = first_loaders(state).into_iter().filter(|(_, at_ms)| *at_ms <= now_ms);
+        let hung = hung.map(|(name, _)| name.clone());
         let mut gate = Self {
             view,
             state,
             now_ms,
             fleets: Fleets::new(&view.workers, view.requirements.keys()),
             windows: BTreeMap::new(),
-            failing: paused.map(|(name, _)| name).collect(),
+            failing: paused.map(|(name, _)| name).chain(hung).collect(),
             resizing: BTreeSet::new(),
             splits: Vec::new(),
             motion: Motion::of(state),
@@ -129,6 +131,7 @@ impl<'a> Gate<'a> {
             && standbys_of(self.state, id).iter().all(|it| it.worker != *to);
 
         let must_wait = kills_target
+            || self.is_obsolete(id)
             || is_for_balance && is_resizing
             || !is_drain && needs_gate(self.state, id, Some(to)) && self.is_futile(id, to);
         !must_wait && self.motion.admit(self.state, id, self.now_ms)
@@ -139,6 +142,17 @@ impl<'a> Gate<'a> {
         let closed =
             self.windows.iter().filter(|(key, it)| key.1 == Purpose::Move && it.is_closed());
         closed.map(|(_, it)| it.failed.partitions.iter().map(|(_, id)| id).collect())
+    }
+
+    /// Returns whether a queued move is about to be cancelled, since its target has gone. Plans count it there until then.
+    fn is_obsolete(&self, id: &PartitionId) -> bool {
+        let is_active =
+            |name| self.state.worker(name).is_some_and(|it| it.state == WorkerState::Active);
+        self.state.partition(id).is_some_and(|it| {
+            it.state == PartitionState::Assigned
+                && it.owner.as_ref().is_some_and(|it| is_active(&it.worker))
+                && it.target.as_ref().is_some_and(|it| !is_active(it))
+        })
     }
 
     /// Returns whether an optional move should be planned again later, instead of waiting here.

@@ -6,15 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, Partition, PartitionId, State,
+    Name, OwnerState, Partition, PartitionId, State,
     internal::{
+        owned_by,
         policy::{
             PROBATION_CRASHES, PartitionFacts, active, failing_workers, is_cordoned, is_enabled,
             is_stopping, of_partition, ownership_options,
         },
         replicas::promotable,
-        setting_table,
-        timing::{RETRY_MS, TICK_MS, backoff_ms},
+        setting_table, status,
+        timing::{PATIENCE_MS, RETRY_MS, TICK_MS, backoff_ms},
         unsettled,
     },
 };
@@ -79,9 +80,9 @@ pub struct Holds {
     pub(super) orphans: BTreeSet<PartitionId>,
     /// The partitions on probation, with the worker that each has to itself or is to move to.
     pub probation: BTreeMap<PartitionId, Name>,
-    /// The workers that get other partitions only if no other worker can: those kept for probation, and those that cannot load.
+    /// The workers that get other partitions only if no other worker can: those kept for probation, and those whose loads fail or hang.
     pub closed: BTreeSet<Name>,
-    /// Those of them that cannot load.
+    /// Those of them whose loads fail.
     pub(super) failing: BTreeSet<Name>,
     /// The links that connections are kept off.
     pub(super) links: AvoidedLinks,
@@ -168,7 +169,40 @@ impl Holds {
                 self.expect(at_ms);
             }
         }
+        for (name, hangs_ms) in first_loaders(state) {
+            if now_ms < hangs_ms {
+                self.expect(hangs_ms);
+            } else {
+                self.closed.insert(name.clone());
+            }
+        }
     }
+}
+
+/// Returns the workers that serve nothing and are loading what a move has brought them, with the time from which each is
+/// taken to hang. Its loads continue.
+pub(super) fn first_loaders(state: &State) -> BTreeMap<&Name, u64> {
+    let mut loaders = BTreeMap::<&Name, u64>::new();
+    for (id, facts) in active(state) {
+        if let Some(handoff) = facts.handoff_in_progress()
+            && let Some(status) = status::of_partition(state, id)
+            && let Some(worker) =
+                status.worker.as_ref().filter(|_| status.state == OwnerState::Loading)
+        {
+            let hangs_ms = loaders.entry(worker).or_insert(u64::MAX);
+            *hangs_ms = (handoff.began_ms + PATIENCE_MS).min(*hangs_ms);
+        }
+    }
+    loaders.retain(|worker, _| !serves_any(state, worker));
+    loaders
+}
+
+/// Returns whether a worker has loaded any of its partitions.
+pub(super) fn serves_any(state: &State, worker: &Name) -> bool {
+    let is_loaded = |id: PartitionId| {
+        status::of_partition(state, &id).is_none_or(|it| it.state == OwnerState::Serving)
+    };
+    owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()).any(is_loaded)
 }
 
 /// Returns the unowned partitions that have had an owner.

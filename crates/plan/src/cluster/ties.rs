@@ -6,7 +6,6 @@ use quorate_core::{
     Key, Name, OwnerState, PartitionId, Replicas, SessionId, State, Worker,
     definition::Spread,
     internal::{
-        owned_by,
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
             Standing, active, is_served, lifetime, of_partition, of_partitions, ownership_options,
@@ -17,7 +16,7 @@ use quorate_core::{
 };
 
 use super::{
-    holds::{Cause, Holds},
+    holds::{Cause, Holds, serves_any},
     links::Avoided,
     rebalance::{Draft, mul_ppm},
     view::ClusterView,
@@ -283,10 +282,7 @@ impl ClusterView {
 }
 
 fn loader(state: &State, worker: &Name) -> Option<Loader> {
-    let is_served = |id: PartitionId| {
-        status::of_partition(state, &id).is_none_or(|it| it.state == OwnerState::Serving)
-    };
-    let serves = owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()).any(is_served);
+    let serves = serves_any(state, worker);
     let (session, registered_ms) =
         (state.worker(worker)?.session?, lifetime(state, worker).registered_ms);
     Some(Loader { session, registered_ms, serves })

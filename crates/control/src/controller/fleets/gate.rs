@@ -168,6 +168,35 @@ fn successes_of_another_worker_send_nothing_more_to_one_that_hangs() {
 }
 
 #[test]
+fn a_worker_whose_first_loads_hang_gets_nothing_from_a_drain() {
+    let mut world = set(3, 40, 0);
+    world.add("hung", Agent { loads_ms: Some(NEVER_MS), ..copy(0, 40) });
+    world.run(35_000);
+    let loading = world.owned_by("hung");
+    drain(&mut world, "w0", true);
+    assert!(worst(&mut world, 60_000) <= 10);
+    assert_eq!((world.owned_by("w0"), world.owned_by("hung")), (vec![], loading));
+}
+
+#[test]
+fn a_worker_whose_loads_take_a_minute_keeps_them_and_gets_its_share() {
+    let mut world = set(3, 40, 0);
+    world.add("slow", Agent { loads_ms: Some(60_000), ..copy(0, 40) });
+    assert_eq!((world.run(600_000), spread(&world), world.unserved()), (10, vec![10; 4], 0));
+}
+
+#[test]
+fn the_queued_moves_to_a_worker_that_drains_are_cancelled_and_not_redirected() {
+    let mut world = fleet(4, 40, |_| {});
+    world.agents.values_mut().for_each(|it| it.loads_ms = Some(2_000));
+    world.add("new", loader(2_000));
+    world.run(1_500);
+    let brought = world.owned_by("new").len();
+    drain(&mut world, "new", true);
+    assert_eq!((brought, world.run(60_000)), (2, 2));
+}
+
+#[test]
 fn a_resize_frees_no_place_of_a_drain() {
     let mut world = set(3, 40, 0);
     world.agents.values_mut().for_each(|it| it.loads_ms = Some(NEVER_MS));
