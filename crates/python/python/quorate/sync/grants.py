@@ -84,7 +84,7 @@ class Grant:
 
     @property
     def revocation(self) -> Revocation | None:
-        """The notice, while the grant is being revoked or after it was lost. A preemption is cancelled if it is no longer needed."""
+        """The notice, during a revocation or after the loss of the grant. A needless preemption is cancelled."""
         notice = self._grant.revocation
         if notice is None and self._is_used and not self.is_held:
             return Revocation(cause="lost", remaining=0.0)
