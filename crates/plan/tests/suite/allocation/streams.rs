@@ -239,6 +239,7 @@ fn streams_of_jobs_are_served_by_weight_whatever_the_names_and_priorities() {
 }
 
 /// Runs the seeds in `QUORATE_SEEDS`, and fails with the rules that they break.
+#[expect(clippy::print_stdout, reason = "a run of many seeds reports its findings")]
 pub(super) fn check_seeds(title: &str, findings: fn(u64) -> Vec<(&'static str, String)>) {
     #[expect(clippy::disallowed_methods, reason = "it only selects the seeds")]
     let range = std::env::var("QUORATE_SEEDS").unwrap_or_else(|_| "0..24".to_owned());
