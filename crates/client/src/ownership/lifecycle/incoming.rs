@@ -63,14 +63,15 @@ impl Lifecycle {
         self.directives.push_back(Directive::Prepare(partition));
     }
 
-    /// Ends the warm-up of a partition that was granted.
-    pub(super) fn promote(&mut self, partition: &OwnedPartition) {
+    /// Ends the warm-up of a partition that was granted. Returns it, if the load can use it.
+    pub(super) fn promote(&mut self, partition: &OwnedPartition) -> Option<IncomingPartition> {
         let splits = |counts: &[u32]| counts.len().saturating_sub(1);
-        let outdated = self
-            .incoming
-            .remove(partition.id())
-            .filter(|it| splits(&it.counts) != splits(&partition.counts));
-        self.directives.extend(outdated.map(Directive::Cancel));
+        let incoming = self.incoming.remove(partition.id())?;
+        if splits(&incoming.counts) == splits(&partition.counts) {
+            return Some(incoming);
+        }
+        self.directives.push_back(Directive::Cancel(incoming));
+        None
     }
 
     pub(super) fn cancel_warm_up(&mut self, id: &PartitionId) {

@@ -121,6 +121,8 @@ struct Entry {
     unsaved_at: Option<Instant>,
     /// The directive that waits for the end of a suspension.
     deferred: Option<Step>,
+    /// The warm-up or standby that a deferred load will consume. The host still has it, so a discard must cancel it.
+    prepared: Option<IncomingPartition>,
 }
 
 /// Why the host wants a partition gone.
@@ -258,6 +260,7 @@ impl Lifecycle {
         for entry in self.entries.values_mut() {
             entry.since = entry.since.map(|_| now);
             entry.loading = entry.loading.map(|(_, is_reported)| (now, is_reported));
+            entry.prepared = None;
             let deferred = entry.deferred.take();
             self.directives.extend(deferred.map(|it| entry.directive(it)));
         }
@@ -291,9 +294,9 @@ impl Lifecycle {
             }
             // A stop frees it by the drain, or by leaving.
             OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if self.stop.is_none() => {
-                self.promote(&it);
+                let prepared = self.promote(&it).filter(|_| self.is_suspended);
                 let id = it.id().clone();
-                self.entries.insert(id.clone(), Entry::new(it));
+                self.entries.insert(id.clone(), Entry { prepared, ..Entry::new(it) });
                 self.load(&id, now);
             }
             OwnershipEvent::ReleaseRequested(it) if holds(&it) => self.changed(it, true, now),
@@ -438,6 +441,7 @@ impl Lifecycle {
         if self.is_suspended && phase != Phase::Lost {
             entry.deferred = Some(step);
         } else {
+            self.directives.extend(entry.prepared.take().map(Directive::Cancel));
             self.directives.push_back(entry.directive(step));
         }
         if let Some(since) = since {
@@ -479,6 +483,7 @@ impl Entry {
             departure: None,
             unsaved_at: None,
             deferred: None,
+            prepared: None,
         }
     }
 

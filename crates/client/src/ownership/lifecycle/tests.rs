@@ -158,6 +158,34 @@ impl Model {
     }
 }
 
+#[test]
+fn a_grant_during_a_suspension_either_uses_what_was_prepared_or_cancels_it() {
+    for survives in [true, false] {
+        let options =
+            HolderOptions { reports_loads: true, keeps_state: true, ..HolderOptions::default() };
+        let (mut lifecycle, now, granted) =
+            (Lifecycle::new(&options), Instant::now(), partition(1));
+        let incoming = IncomingPartition {
+            id: granted.id().clone(),
+            processes: Arc::default(),
+            counts: Arc::default(),
+            following: None,
+        };
+        lifecycle.apply(OwnershipEvent::WarmUp(incoming), now);
+        lifecycle.suspend();
+        lifecycle.apply(OwnershipEvent::Assigned(granted), now);
+        if survives {
+            lifecycle.resume(now);
+        }
+        lifecycle.apply(OwnershipEvent::SessionLost(SessionLoss::Closed), now);
+
+        let directives = &lifecycle.directives;
+        let loads = directives.iter().any(|it| matches!(it, Directive::Own(.., Step::Load)));
+        let cancels = directives.iter().any(|it| matches!(it, Directive::Cancel(_)));
+        assert_eq!((loads, cancels), (survives, !survives));
+    }
+}
+
 proptest! {
     #[test]
     fn nothing_is_released_before_it_has_stopped_and_every_stop_ends(inputs in vec(input(), 0..80), keeps_state: bool) {
