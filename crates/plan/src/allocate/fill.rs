@@ -149,27 +149,38 @@ pub(super) fn serve_fairly(
         let mut queues: Queues<'_> = all.iter_mut().enumerate().map(of_next).collect();
         let fair = FairShare::of(ledger, &queues);
         let starving = serve_starving(ledger, &mut queues, (view, &fair), decisions);
-        let mut turns = Turns::new(ledger, queues, Some(fair));
-        while let Some(queued) = turns.next(ledger) {
-            match ledger.obstacle(&queued) {
-                None => decisions.grant(ledger, &queued, GrantBasis::FairShare),
-                Some(reason) => {
-                    if starving.contains(&queued.request.id) {
-                        ledger.hold_back_others(&queued);
-                    }
-                    decisions.wait(&queued, reason, Resources::default());
+        take_turns(ledger, queues, &fair, &starving, decisions);
+    }
+}
+
+/// Decides on all requests in `queues`, in fair-share order.
+fn take_turns(
+    ledger: &mut Ledger<'_>,
+    queues: Queues<'_>,
+    fair: &FairShare,
+    starving: &BTreeSet<RequestId>,
+    decisions: &mut Decisions,
+) {
+    let mut turns = Turns::new(ledger, queues, Some(fair));
+    while let Some(queued) = turns.next(ledger) {
+        match ledger.obstacle(&queued) {
+            None => decisions.grant(ledger, &queued, GrantBasis::FairShare),
+            Some(reason) => {
+                if starving.contains(&queued.request.id) {
+                    ledger.hold_back_others(&queued);
                 }
+                decisions.wait(&queued, reason, Resources::default());
             }
-            turns.requeue(ledger, queued.account);
         }
+        turns.requeue(ledger, queued.account);
     }
 }
 
 /// Serves each tenant's next request first if it starves, and it is that tenant's turn. Returns all that starve.
 ///
 /// Age alone must not decide: in a long queue every request is old, and the weights would count for nothing. It is a tenant's
-/// turn if it is below its fair share, and no such tenant with less service waits for the same resources without starving.
-/// Both are judged only in the contested resources: those that do not suffice for all these requests.
+/// turn if it is below its fair share in the contested resources: those that do not suffice for all these requests. Only
+/// other such tenants with less service go before it.
 fn serve_starving(
     ledger: &mut Ledger<'_>,
     queues: &mut Queues<'_>,
@@ -191,7 +202,7 @@ fn serve_starving(
     let is_contested: Vec<_> =
         (0..demand.len()).map(|at| demand[at] > ledger.available(at)).collect();
 
-    let mut claimed = BTreeSet::new();
+    let mut ahead = Vec::new();
     let mut starving = BTreeSet::new();
     for (_, account, at) in heads {
         let head = &queues[account][at];
@@ -202,18 +213,29 @@ fn serve_starving(
         };
         let competes = is_below && !is_limited(ledger.obstacle(head).as_ref());
         if !view.starves(head.request) {
-            claimed.extend(contested.into_iter().filter(|_| competes));
+            if competes && !contested.is_empty() {
+                ahead.push(account);
+            }
             continue;
         }
         starving.insert(head.request.id);
-        if competes && !head.resources().any(|it| claimed.contains(&it)) {
-            let head = queues[account].remove(at);
-            ledger.hold_back_others(&head);
-            let is_granted = ledger.obstacle(&head).is_none();
-            serve_first(ledger, &head, true, decisions);
-            if is_granted {
-                reserve_for_overtaken(ledger, &mut queues[account], &head, view, decisions);
+        if !competes {
+            continue;
+        }
+
+        if !ahead.is_empty() {
+            let mut first: Queues<'_> = queues.iter().map(|_| Vec::new()).collect();
+            for other in ahead.drain(..) {
+                first[other] = take(&mut queues[other]);
             }
+            take_turns(ledger, first, fair, &starving, decisions);
+        }
+        let head = queues[account].remove(at);
+        ledger.hold_back_others(&head);
+        let is_granted = ledger.obstacle(&head).is_none();
+        serve_first(ledger, &head, true, decisions);
+        if is_granted {
+            reserve_for_overtaken(ledger, &mut queues[account], &head, view, decisions);
         }
     }
     starving

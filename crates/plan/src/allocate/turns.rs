@@ -82,17 +82,21 @@ impl FairShare {
 type Turn = (Reverse<u32>, Share, u128, (Revision, RequestId), usize);
 
 /// The tenants that have requests left, each with its own queue.
-pub(super) struct Turns<'a> {
+pub(super) struct Turns<'a, 'f> {
     by_share: BTreeSet<Turn>,
     /// Those below their fair shares.
     by_service: BTreeSet<(u128, Turn)>,
-    fair: Option<FairShare>,
+    fair: Option<&'f FairShare>,
     queues: Vec<VecDeque<QueuedRequest<'a>>>,
 }
 
-impl<'a> Turns<'a> {
+impl<'a, 'f> Turns<'a, 'f> {
     /// With a fair share, all tenants must have one priority.
-    pub(super) fn new(ledger: &Ledger<'_>, queues: Queues<'a>, fair: Option<FairShare>) -> Self {
+    pub(super) fn new(
+        ledger: &Ledger<'_>,
+        queues: Queues<'a>,
+        fair: Option<&'f FairShare>,
+    ) -> Self {
         let queues = queues.into_iter().map(VecDeque::from).collect();
         let mut turns =
             Self { by_share: BTreeSet::new(), by_service: BTreeSet::new(), fair, queues };
@@ -106,7 +110,6 @@ impl<'a> Turns<'a> {
         let head = self.queues[first.4].front()?;
         let is_split = self
             .fair
-            .as_ref()
             .is_some_and(|it| it.is_below(ledger, head.account) && it.is_passed_by(ledger, head));
         let turn = self.by_service.first().filter(|_| is_split).map_or(first, |(_, turn)| *turn);
         self.by_share.remove(&turn);
@@ -127,7 +130,7 @@ impl<'a> Turns<'a> {
             account,
         );
         self.by_share.insert(turn);
-        if self.fair.as_ref().is_some_and(|it| it.is_below(ledger, account)) {
+        if self.fair.is_some_and(|it| it.is_below(ledger, account)) {
             self.by_service.insert((of.service, turn));
         }
     }

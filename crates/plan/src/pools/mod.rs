@@ -142,7 +142,7 @@ impl PoolQueue {
             if !self.tenants.iter().any(|(tenant, queue)| {
                 queue.order.len() > depth && queue.has_more(tenant, pool, &claims, &plan)
             }) {
-                self.service.record(&claims.pool, &plan);
+                self.service.record(&claims.pool, claims.requests(), &plan);
                 return Ok(PoolDecision {
                     justification: justification(&plan),
                     ..claims.decision(&plan, &restored)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Name, Resources};
 
-use crate::allocate::{AllocationPlan, GrantBasis, Pool, WaitReason};
+use crate::allocate::{AllocationPlan, GrantBasis, Pool, WaitReason, WaitingRequest};
 
 /// Keeps a share of one part per million from being rounded away by a large weight.
 const SCALE: u128 = 1 << 32;
@@ -36,7 +36,12 @@ impl Service {
     }
 
     /// Notes what the tenants hold after a pass.
-    pub(super) fn record(&mut self, pool: &Pool, plan: &AllocationPlan) {
+    pub(super) fn record(
+        &mut self,
+        pool: &Pool,
+        requests: &[WaitingRequest],
+        plan: &AllocationPlan,
+    ) {
         let competes = |reason: &WaitReason| {
             !matches!(
                 reason,
@@ -45,8 +50,10 @@ impl Service {
                     | WaitReason::LargerThanPool { .. }
             )
         };
-        let competing: BTreeSet<_> =
-            plan.waiting.iter().filter(|it| competes(&it.reason)).map(|it| &it.tenant).collect();
+        let waiting: BTreeSet<_> =
+            plan.waiting.iter().filter(|it| competes(&it.reason)).map(|it| it.request).collect();
+        let waiting: Vec<_> = requests.iter().filter(|it| waiting.contains(&it.id)).collect();
+        let competing: BTreeSet<_> = waiting.iter().map(|it| &it.tenant).collect();
         let in_turn = plan.grants.iter().filter(|it| it.basis == GrantBasis::FairShare);
         let granted: BTreeSet<_> = in_turn.map(|it| &it.tenant).collect();
         let known = std::mem::take(&mut self.totals);
@@ -56,7 +63,7 @@ impl Service {
             let floor = floors.entry(tenant.priority).or_insert(u128::MAX);
             *floor = total(&tenant.name).min(*floor);
         }
-        let contested = contested(plan);
+        let contested = contested(&waiting, plan);
         self.rates.clear();
         // Both are in name order.
         for (tenant, share) in pool.tenants.iter().zip(&plan.shares) {
@@ -87,16 +94,18 @@ impl Service {
     }
 }
 
-/// Returns the resources that one tenant waits for, and another has or waits for too.
-fn contested(plan: &AllocationPlan) -> BTreeSet<&Name> {
+/// Returns the resources that do not suffice for the waiting requests, and that several tenants have or wait for.
+fn contested<'a>(waiting: &[&'a WaitingRequest], plan: &'a AllocationPlan) -> BTreeSet<&'a Name> {
+    let mut demand = Resources::default();
     let mut tenants = BTreeMap::<&Name, BTreeSet<&Name>>::new();
-    for it in &plan.waiting {
-        if let WaitReason::PoolFull { resource } | WaitReason::Reserved { resource, .. } =
-            &it.reason
-        {
-            tenants.entry(resource).or_default().insert(&it.tenant);
+    for request in waiting {
+        demand.add(&request.amount, 1);
+        for (resource, _) in request.amount.iter() {
+            tenants.entry(resource).or_default().insert(&request.tenant);
         }
     }
+    tenants.retain(|resource, _| demand.get(resource) > plan.free.get(resource));
+
     for (resource, tenants) in &mut tenants {
         let holders = plan.shares.iter().filter(|it| it.after.get(resource) > 0);
         tenants.extend(holders.map(|it| &it.tenant));

@@ -310,6 +310,16 @@ fn findings(seed: u64) -> Vec<(&'static str, String)> {
 }
 
 #[test]
+fn a_tenant_with_more_service_does_not_overtake_a_starving_request() {
+    assert_eq!(findings(225), []);
+}
+
+#[test]
+fn service_counts_every_resource_that_the_queue_is_short_of() {
+    assert_eq!(findings(311), []);
+}
+
+#[test]
 #[ignore = "slow"]
 fn guarantees_hold_and_nothing_starves_with_several_resources_and_changes() {
     check_seeds("mixed", findings);
