@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Standing, of_partition};
 use crate::{
     extensible::{Since, extensible},
     key::PartitionId,
@@ -57,7 +56,7 @@ pub fn is_served(state: &State, id: &PartitionId) -> bool {
 }
 
 /// Returns whether a planned move or drain of a partition must pass the gate. Between workers that report nothing, the gate
-/// would see no outcome. A partition that is singled out for killing its owners has nothing to lose.
+/// would see no outcome.
 #[must_use]
 pub fn needs_gate(state: &State, id: &PartitionId, target: Option<&Name>) -> bool {
     let partition = state.partition(id).filter(|it| it.state == PartitionState::Assigned);
@@ -65,7 +64,5 @@ pub fn needs_gate(state: &State, id: &PartitionId, target: Option<&Name>) -> boo
     let target = target.and_then(|it| state.worker(it)?.session);
     let mut sessions = [owner.session].into_iter().chain(target);
 
-    has_gate(state)
-        && sessions.any(|it| state.policy(&it).is_some_and(|it| it.loads.is_reported))
-        && of_partition(state, id).is_none_or(|it| it.evidence.standing != Standing::Sole)
+    has_gate(state) && sessions.any(|it| state.policy(&it).is_some_and(|it| it.loads.is_reported))
 }
