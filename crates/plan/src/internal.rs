@@ -6,12 +6,13 @@ pub use crate::cluster::{
     gate::{Blocked, Gate},
     holds::{Cause, Held, Holds, MassLoss},
     join::{Joiners, share_with},
+    lag::Lag,
     links::is_outage,
     operations::{Operation, Step, may_have_operations, operations},
     place::grant_within,
     rank::successors,
     restraints::{Restrained, Restraints, rebalance_within, relative_loads},
     risks::{plan_without, risks},
-    standbys::{Lag, StandbyPlan, place_standbys},
+    standbys::{StandbyPlan, place_standbys},
 };
 pub use crate::pools::{PoolDecision, PoolQueue, Wait, describe_waits};

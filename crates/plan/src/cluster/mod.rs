@@ -32,6 +32,7 @@ mod groups;
 mod holdings;
 pub(crate) mod holds;
 pub(crate) mod join;
+pub(crate) mod lag;
 pub(crate) mod links;
 mod losses;
 mod no_fit;

@@ -5,21 +5,21 @@
 //! served, or is suspected of killing workers, gets no new standby.
 //!
 //! A standby that is late may be stuck, or merely slow. So it stays, and gets a competitor on a worker that has caught up with
-//! everything else. The first to be ready wins.
+//! everything else. The first to be ready wins. A move's target can have no competitor, so the balancer's moves have a limit (`lag`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Name, Partition, PartitionId, PartitionState, Replicas, SessionId, Standby, State,
+    Name, Partition, PartitionId, PartitionState, Replicas, Standby, State,
     definition::{OwnershipOptions, Spread},
     internal::{
         policy::{self, is_served, is_warming_up},
         replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},
-        timing::{AVOID_MS, PATIENCE_MS, RETRY_MS, TICK_MS},
+        timing::{RETRY_MS, TICK_MS},
     },
 };
 
-use super::{holds::Holds, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterView};
+use super::{holds::Holds, lag::Lag, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterView};
 
 /// The next changes of standbys.
 #[derive(Debug, Default)]
@@ -29,17 +29,10 @@ pub struct StandbyPlan {
     pub steps: Vec<(PartitionId, ReplicaStep)>,
     /// The moves off dead links whose targets are late, each with a ready standby to move to instead.
     pub diversions: Vec<(PartitionId, Name)>,
+    /// The balancer's moves whose targets are stuck.
+    pub cancellations: Vec<PartitionId>,
     /// When there may be more although the state has not changed.
     pub next_ms: Option<u64>,
-}
-
-/// What a leader has seen of slow standbys. A new leader starts these clocks again.
-#[derive(Debug, Default)]
-pub struct Lag {
-    /// Since when each standby is not ready.
-    behind_ms: BTreeMap<(PartitionId, SessionId), u64>,
-    /// When each session last lost to a competitor.
-    beaten_ms: BTreeMap<SessionId, u64>,
 }
 
 /// Plans for the networks that ask for standbys. The view must count partitions at their owners.
@@ -118,15 +111,13 @@ impl<'a> Placer<'a> {
             lag,
             plan: StandbyPlan::default(),
         };
-        placer.lag.beaten_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AVOID_MS);
-        let known = std::mem::take(&mut placer.lag.behind_ms);
+        placer.lag.follow(state, now_ms);
         for (id, record) in state.all::<Replicas>() {
-            for standby in record.standbys.iter().filter(|it| !it.is_ready) {
-                let key = (id.clone(), standby.session);
-                let since_ms = known.get(&key).map_or(now_ms, |it| now_ms.min(*it));
-                placer.lag.behind_ms.insert(key, since_ms);
-                placer.busy.extend(view.worker(&standby.worker));
-                placer.expect(since_ms + PATIENCE_MS);
+            for standby in &record.standbys {
+                if let Some(late_ms) = placer.lag.late_ms(&id, standby) {
+                    placer.busy.extend(view.worker(&standby.worker));
+                    placer.expect(late_ms);
+                }
             }
             let stays =
                 |it: &&Standby| !it.is_leaving && Some(&it.worker) != record.target.as_ref();
@@ -157,6 +148,9 @@ impl<'a> Placer<'a> {
         };
         if let Some(target) = target.filter(is_missing) {
             return self.step(it, ReplicaStep::Add, target);
+        }
+        if self.cancel_stuck_move(it, &kept) {
+            return;
         }
         let needed = wanted.max(self.needed_with_competitor(it, &kept));
         while places.len() < needed
@@ -189,7 +183,7 @@ impl<'a> Placer<'a> {
         let is_racing = kept.len() == wanted + 1 && !kept[wanted - 1].1.is_ready;
         if kept.len() > wanted && !is_racing {
             if self.is_late(it, last) {
-                self.lag.beaten_ms.insert(last.session, self.now_ms);
+                self.lag.mark_beaten(last.session, self.now_ms);
             }
             self.step(it, ReplicaStep::Drop, worst);
             self.count(it.number, worst, -1);
@@ -203,6 +197,24 @@ impl<'a> Placer<'a> {
             self.count(it.number, better, 1);
             self.count(it.number, worst, -1);
         }
+    }
+
+    /// Cancels a move of the balancer whose target is stuck, and drops that standby. Returns whether it did.
+    fn cancel_stuck_move(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> bool {
+        let target = kept.iter().find(|(_, one)| Some(&one.worker) == it.partition.target.as_ref());
+        let Some(&(worker, standby)) = target else { return false };
+        let Some(stuck_ms) = self.lag.stuck_ms(it.id, standby) else { return false };
+        self.expect(stuck_ms);
+
+        let is_optional = self.usage.view.is_active(it.owner)
+            && policy::of_partition(self.state, it.id).is_some_and(|facts| facts.is_gated);
+        if !is_optional || self.now_ms < stuck_ms {
+            return false;
+        }
+        self.lag.give_up(it.id, standby);
+        self.plan.cancellations.push(it.id.clone());
+        self.step(it, ReplicaStep::Drop, worker);
+        true
     }
 
     /// Returns how many standbys a partition needs because one is late, or else 0. If it must leave a dead link and a ready
@@ -259,14 +271,11 @@ impl<'a> Placer<'a> {
     }
 
     fn is_late(&self, it: &Subject<'_>, standby: &Standby) -> bool {
-        !standby.is_ready
-            && self.now_ms >= self.lag.behind_ms[&(it.id.clone(), standby.session)] + PATIENCE_MS
+        self.lag.late_ms(it.id, standby).is_some_and(|at_ms| self.now_ms >= at_ms)
     }
 
     fn is_beaten(&self, worker: u32) -> bool {
-        let session = || self.state.worker(&self.usage.view.workers[worker as usize].name)?.session;
-        !self.lag.beaten_ms.is_empty()
-            && session().is_some_and(|it| self.lag.beaten_ms.contains_key(&it))
+        self.lag.is_beaten(self.state, &self.usage.view.workers[worker as usize].name)
     }
 
     /// Asks for another plan at this time, unless it has passed.

@@ -404,6 +404,30 @@ fn a_standby_that_never_catches_up_is_replaced_and_a_slow_one_is_not() {
 }
 
 #[test]
+fn a_move_whose_target_is_stuck_is_planned_again() {
+    let mut world = set(2, 6, 1);
+    world.add("w2", Agent { follows_ms: Some(NEVER_MS), ..copy(0, 6) });
+    world.run(20_000);
+    // The calls that have begun never return, but new ones do.
+    world.agent("w2").follows_ms = Some(0);
+    world.run(330_000);
+    assert_eq!(spread(&world), [2, 2, 2]);
+}
+
+#[test]
+fn a_move_whose_target_is_slow_completes_and_later_ones_are_not_interrupted() {
+    let slow = Agent { follows_ms: Some(500_000), ..copy(0, 4) };
+    let mut world = set(2, 4, 1);
+    world.add("w2", slow.clone());
+    world.run(300_000 + 510_000);
+    assert_eq!(spread(&world), [1, 1, 2]);
+
+    world.add("w3", slow);
+    world.run(510_000);
+    assert_eq!(spread(&world), [1; 4]);
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_set_that_grows_during_crashes_becomes_even_without_a_cooldown() {
     for_each_seed((0..6).chain([20, 28]), |seed| {

@@ -87,6 +87,8 @@ impl Standbys {
             self.rests_until_ms = now.elapsed_ms + pause_ms;
             self.due_ms = plan.next_ms.map(|at_ms| now.elapsed_ms + at_ms.saturating_sub(now_ms));
             steps.extend(plan.steps);
+            let reason = "a move is cancelled, since its target does not catch up";
+            acts.extend(batches(PolicyCommand::Cancel, &plan.cancellations, size, reason));
             for (id, standby) in plan.diversions {
                 let basis = Basis::of(state, [Key::partition(&id)]);
                 let command = Command::MovePartitions { moves: vec![(id, Some(standby))], basis };
