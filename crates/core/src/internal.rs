@@ -3,6 +3,7 @@
 
 pub use crate::{
     access::isolation::{authorize, authorize_holdings, authorize_renewal},
+    access::listing::{Visible, partial, range_need},
     apply::{
         definition::{changes_options, define_network},
         eviction::{Eviction, is_evicted},

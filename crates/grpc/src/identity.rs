@@ -11,7 +11,10 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use http::{HeaderMap, header::AUTHORIZATION};
-use quorate_core::{AccountName, Attribution, Need, State, internal::authorize};
+use quorate_core::{
+    AccountName, Attribution, Need, State,
+    internal::{Visible, authorize},
+};
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::{
     clock::{Clock as _, SystemClock},
@@ -214,6 +217,18 @@ impl Identity {
     pub fn check(&self, state: &State, needs: &[Need]) -> Result<(), Status> {
         let Some(account) = self.limited_account(state)? else { return Ok(()) };
         Ok(authorize(state, &account, needs).map_err(ErrorDetails::from)?)
+    }
+
+    /// Returns what the response to a read with these needs may show.
+    ///
+    /// # Errors
+    /// As [`Self::attribution`].
+    pub(crate) fn visible(&self, state: &State, needs: &[Need]) -> Result<Visible, Status> {
+        if !Visible::applies_to(needs) {
+            return Ok(Visible::default());
+        }
+        let visible = self.limited_account(state)?.map(|account| Visible::to(state, &account));
+        Ok(visible.filter(|it| !it.covers(needs)).unwrap_or_default())
     }
 
     /// Returns when the caller's token expires, in milliseconds since 1970. `None`: the caller has

@@ -4,7 +4,7 @@
 //! Coordinators check them when a request arrives, at any feature level. Apply checks them only from
 //! [`WITH_ISOLATION`](crate::level::WITH_ISOLATION) on, because members of older releases do not know them.
 
-use super::{AccountName, Attribution, Need, Right, Role, permission::is_within};
+use super::{AccountName, Attribution, Need, Right, Role, listing::Visible, permission::is_within};
 use crate::{
     command::{ApplyNetwork, Command},
     id::SessionId,
@@ -23,6 +23,15 @@ use crate::{
 /// Fails with [`Reason::PermissionDenied`], which names the missing permission.
 pub fn authorize(state: &State, account: &AccountName, needs: &[Need]) -> Result<(), Rejection> {
     state.existing_account(account)?;
+    if !needs.iter().any(|need| need.is_partial) {
+        return authorize_whole(state, account, needs);
+    }
+    let visible = Visible::to(state, account);
+    let whole = needs.iter().filter(|need| !(need.is_partial && visible.overlaps(need)));
+    authorize_whole(state, account, &whole.cloned().collect::<Vec<_>>())
+}
+
+fn authorize_whole(state: &State, account: &AccountName, needs: &[Need]) -> Result<(), Rejection> {
     state.allows(account, needs)?;
     let implied: Vec<_> = needs.iter().flat_map(subjects_of_loads).collect();
     if implied.is_empty() || state.allows(account, [&Need::read(KeyRange::all(Kind::Load))]).is_ok()

@@ -14,6 +14,7 @@ mod attribution;
 pub(crate) mod isolation;
 #[cfg(test)]
 mod isolation_tests;
+pub(crate) mod listing;
 mod need;
 mod permission;
 #[cfg(test)]

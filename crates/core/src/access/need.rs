@@ -16,6 +16,7 @@ use crate::{
     key::{Key, KeyRange, Kind, LoadId},
     lease::PoolCommand,
     link::LinkCommand,
+    name::Name,
     policy::PolicyCommand,
     pool::Holder,
     record::{Entry, Record},
@@ -31,13 +32,15 @@ pub struct Need {
     /// The records that are accessed. `None` if the access concerns the area and no particular
     /// records.
     pub(crate) range: Option<KeyRange>,
+    /// Whether a permission for a part of the range is enough, because the response omits the rest.
+    pub(super) is_partial: bool,
 }
 
 impl Need {
     /// Requires `right` on the records in `range`.
     #[must_use]
     pub fn new(right: Right, range: KeyRange) -> Self {
-        Self { right, area: range.kind().area(), range: Some(range) }
+        Self { right, area: range.kind().area(), range: Some(range), is_partial: false }
     }
 
     /// Requires read access to the records in `range`.
@@ -49,7 +52,7 @@ impl Need {
     /// Requires `right` on an area as a whole.
     #[must_use]
     pub fn of_area(right: Right, area: Area) -> Self {
-        Self { right, area, range: None }
+        Self { right, area, range: None, is_partial: false }
     }
 
     /// Returns whether the range is empty. Such a read only reveals which member responds, and at
@@ -183,6 +186,14 @@ impl Command {
 }
 
 impl Holder {
+    /// Returns the network whose permissions apply to a partition's allocation.
+    pub(crate) fn network(&self) -> Option<&Name> {
+        match self {
+            Self::Session(_) => None,
+            Self::Partition(id) => Some(&id.network),
+        }
+    }
+
     /// What a request from `pool` for this holder needs.
     fn needs(&self, pool: Key) -> Needs {
         let pool = Need::of(Right::Write, pool);

@@ -29,4 +29,5 @@ pub(crate) use self::{
     deletions::{intervals_of, overlaps},
     past::records_at,
     topic::EventIndex,
+    viewer::Viewer,
 };

@@ -42,7 +42,10 @@ impl<'a> Projection<'a> {
     #[must_use]
     pub fn shows(&self, key: &Key, record: &Record, at: Revision) -> bool {
         (self.selection.filter.matches_record(key, record) || self.is_related(key, at))
-            && self.viewer.as_ref().is_none_or(|it| it.sees(self.state, key, record, at))
+            && self.viewer.as_ref().is_none_or(|it| match self.selection.filter.is_listing() {
+                true => it.lists(self.state, key, at),
+                false => it.sees(self.state, key, record, at),
+            })
     }
 
     /// Returns how an event of the history changes the subscriber's view.
@@ -98,7 +101,10 @@ impl<'a> Projection<'a> {
             later.filter(|event| event.changes.iter().any(|it| it.key.kind.area() == Area::Access));
         let mut revisions = [since].into_iter().chain(of_access.map(|event| event.revision));
         revisions.any(|at| match Viewer::at(self.state, accounts, at) {
-            Ok(former) => former != self.viewer && self.differs_for(former, position),
+            Ok(former) => {
+                let former = former.filter(|it| self.selection.is_narrowed_by(it));
+                former != self.viewer && self.differs_for(former, position)
+            }
             Err(_) => true,
         })
     }

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{deletions::missed_nothing, family, topic::Topic};
+use super::{deletions::missed_nothing, family, topic::Topic, viewer::Viewer};
 use crate::{
-    access::AccountName,
+    access::{AccountName, listing::authorize_watch},
     filter::Filter,
     history::gaps::oldest_in,
     id::Revision,
@@ -18,6 +18,7 @@ use crate::{
     name::Name,
     place::Place,
     record::{PartitionState, Record},
+    rejection::Rejection,
     state::State,
 };
 
@@ -47,10 +48,29 @@ impl Selection {
         Self { viewer: account.filter(|_| self.depends_on_roles()), ..self }
     }
 
-    /// Returns whether it can match records that [`Filter::needs`] does not cover.
+    /// Like [`Self::seen_by`], if the account may subscribe.
+    ///
+    /// # Errors
+    /// Fails with a denial that names the missing permission.
+    pub fn authorized(
+        self,
+        state: &State,
+        account: Option<AccountName>,
+    ) -> Result<Self, Rejection> {
+        account.iter().try_for_each(|it| authorize_watch(state, it, &self.filter))?;
+        let account = account.filter(|it| self.is_narrowed_by(&Viewer::current(state, it)));
+        Ok(self.seen_by(account))
+    }
+
+    /// Subscribers that may read a whole listing need no viewer, and so share their messages.
+    pub(super) fn is_narrowed_by(&self, viewer: &Viewer) -> bool {
+        !(self.filter.is_listing() && viewer.covers(&self.filter.needs()))
+    }
+
+    /// Returns whether it can match records that an authorized subscriber may not read.
     #[must_use]
     pub fn depends_on_roles(&self) -> bool {
-        self.filter.worker.is_some() || !self.related.is_empty()
+        self.filter.worker.is_some() || !self.related.is_empty() || self.filter.is_listing()
     }
 
     /// Returns the resolved filter.

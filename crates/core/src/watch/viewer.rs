@@ -1,4 +1,4 @@
-//! What an account may see in a stream whose filter reaches into any network or pool.
+//! What an account may see in a list or a stream that reaches into any network or pool.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::{
 
 /// An account with the permissions that it had at some revision.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Viewer {
+pub(crate) struct Viewer {
     account: AccountName,
-    permissions: BTreeSet<Permission>,
+    pub(crate) permissions: BTreeSet<Permission>,
 }
 
 /// The history no longer has the version of a record that was asked for.
@@ -25,7 +25,7 @@ pub(super) struct Compacted;
 
 impl Viewer {
     /// Returns an account as it is now. One that does not exist has no permissions.
-    pub(super) fn current(state: &State, account: &AccountName) -> Self {
+    pub(crate) fn current(state: &State, account: &AccountName) -> Self {
         let found = Self::at(state, std::slice::from_ref(account), state.revision).ok().flatten();
         found.unwrap_or_else(|| Self { account: account.clone(), permissions: BTreeSet::new() })
     }
@@ -65,7 +65,38 @@ impl Viewer {
             || self.holds(state, record, at)
     }
 
-    fn may_read(&self, key: Key) -> bool {
+    /// Like [`Self::sees`], in a listing. There it also sees its sessions and their allocations.
+    pub(crate) fn lists(&self, state: &State, key: &Key, at: Revision) -> bool {
+        let subject = family::parent(key).unwrap_or_else(|| key.clone());
+        let is_own = |record: &Record| match record {
+            Record::Session(session) => session.account() == Some(self.account.as_str()),
+            _ => self.holds(state, record, at),
+        };
+        self.may_read(subject.clone())
+            || match key.kind {
+                Kind::Load => self.reads_all_loads(),
+                Kind::Session | Kind::Allocation | Kind::AllocationStatus => {
+                    record_at(state, &subject, at).is_some_and(|it| is_own(&it.value))
+                }
+                _ => false,
+            }
+    }
+
+    /// Returns whether it lists every record that these needs ask for.
+    pub(crate) fn covers(&self, needs: &[Need]) -> bool {
+        needs.iter().all(|need| match need.range.as_ref().map(KeyRange::kind) {
+            // The loads of workers and allocations share their keys with those of networks.
+            Some(Kind::Load) => self.reads_all_loads(),
+            _ => self.permissions.iter().any(|it| it.covers(need)),
+        })
+    }
+
+    fn reads_all_loads(&self) -> bool {
+        let need = Need::read(KeyRange::all(Kind::Load));
+        self.permissions.iter().any(|it| it.covers(&need))
+    }
+
+    pub(crate) fn may_read(&self, key: Key) -> bool {
         let need = Need::read(KeyRange::Single(key));
         self.permissions.iter().any(|it| it.covers(&need))
     }

@@ -2,11 +2,10 @@
 
 use quorate_control::network::{dry_run_with, summary};
 use quorate_core::{
-    AccountName, Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision,
-    Right, State, WorkerState,
+    Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
+    WorkerState,
     definition::NetworkOptions,
-    internal::{authorize, changes_options, deployment::PendingDefinition},
-    plan::Plan,
+    internal::{Visible, changes_options, deployment::PendingDefinition},
 };
 use quorate_plan::cluster::WorkerSpec;
 use quorate_proto::{
@@ -24,6 +23,7 @@ use super::{
     caller::Caller,
     drawing::Graph,
     lists,
+    placement::hide_unreadable,
     read::Reader,
     write::{Sender, Writer, wrong_reply},
 };
@@ -180,7 +180,10 @@ impl Networks {
             dry_run_with(&view.state, &strategies, &name, spec, options, workers).map(
                 |mut planned| {
                     if let Some(viewer) = &viewer {
-                        hide_unreadable(&mut planned.plan.placement, &view.state, viewer);
+                        hide_unreadable(
+                            &mut planned.plan.placement,
+                            &Visible::to(&view.state, viewer),
+                        );
                     }
                     (planned, changed == Some(true))
                 },
@@ -204,19 +207,6 @@ impl Networks {
 
 pub(super) fn of_network(right: Right, name: &Name) -> Need {
     Need::new(right, KeyRange::Single(Key::network(name)))
-}
-
-/// A placement covers the whole cluster. Removes the records and partitions that an account may not read.
-fn hide_unreadable(plan: &mut Plan, state: &State, account: &AccountName) {
-    let may_read =
-        |key: Key| authorize(state, account, &[Need::read(KeyRange::Single(key))]).is_ok();
-    plan.basis.records.retain(|(key, _)| may_read(key.clone()));
-    plan.rejected.retain(|it| may_read(Key::partition(&it.partition)));
-    for wave in &mut plan.waves {
-        wave.retain(|it| may_read(Key::partition(&it.partition)));
-        wave.iter_mut().for_each(|it| it.waits_for.retain(|id| may_read(Key::partition(id))));
-    }
-    plan.waves.retain(|wave| !wave.is_empty());
 }
 
 /// Maximum number of hypothetical workers.

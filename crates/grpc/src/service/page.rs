@@ -1,7 +1,7 @@
 //! Pagination of a range, bounded in records and bytes. Pure.
 
 use prost::Message;
-use quorate_core::{Key, KeyRange, Record, State, Versioned};
+use quorate_core::{Key, KeyRange, Record, State, Versioned, internal::Visible};
 use quorate_proto::{
     convert::record::{record, record_without_value},
     v1,
@@ -66,7 +66,13 @@ pub(super) struct Page {
 }
 
 /// Returns the first page of a range.
-pub(super) fn page(state: &State, range: &KeyRange, detail: Detail, bounds: Bounds) -> Page {
+pub(super) fn page(
+    state: &State,
+    range: &KeyRange,
+    detail: Detail,
+    bounds: Bounds,
+    visible: &Visible,
+) -> Page {
     let mut page = Page::default();
     if let KeyRange::Single(key) = range {
         if let Some(found) = state.get(key) {
@@ -76,7 +82,7 @@ pub(super) fn page(state: &State, range: &KeyRange, detail: Detail, bounds: Boun
         return page;
     }
     let mut bytes = 0;
-    for (key, found) in state.range(range) {
+    for (key, found) in state.range(range).filter(|(key, _)| visible.shows(state, key)) {
         if page.more && !bounds.counts_all {
             break;
         }
@@ -113,6 +119,10 @@ pub(super) mod tests {
     };
 
     use super::*;
+
+    fn page(state: &State, range: &KeyRange, detail: Detail, bounds: Bounds) -> Page {
+        super::page(state, range, detail, bounds, &Visible::default())
+    }
 
     pub(crate) fn state(values: &[(&'static str, usize)]) -> State {
         let identity = Identity { cluster_id: ClusterId(1), restore_epoch: RestoreEpoch(0) };

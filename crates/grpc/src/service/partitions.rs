@@ -2,7 +2,8 @@
 
 use quorate_control::{controller::balancer::MovePlan, coordinator::HasStore, planner::PLANS_MAX};
 use quorate_core::{
-    Command, Key, KeyRange, Kind, Need, Reply, Right, rejection::Reason::StalePlan,
+    Command, Key, KeyRange, Kind, Need, Reply, Right, internal::Visible,
+    rejection::Reason::StalePlan,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -92,10 +93,9 @@ impl PartitionService for Partitions {
             "" => None,
             text => Some(convert::name(text, "worker")?),
         };
-        let workers = Need::read(KeyRange::all(Kind::Worker));
-        let needs = [Need::read(KeyRange::Single(Key::partition(&id))), workers];
-        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
-        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
+        let subjects = only.iter().map(Key::worker).chain([Key::partition(&id)]).collect();
+        let (question, header) =
+            PlacementQuery::preview(&self.reader, request.read, &caller, subjects).await?;
         let explained = question.explain(id, only).await?;
         Ok(Response::new(v1::ExplainPartitionResponse {
             header: Some(header.into()),
@@ -113,9 +113,8 @@ impl PartitionService for Partitions {
         request: Request<v1::PlanBalanceRequest>,
     ) -> Result<Response<v1::PlanBalanceResponse>, Status> {
         let (request, caller) = self.reader.open(request);
-        let (view, header) =
-            self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
-        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
+        let (question, header) =
+            PlacementQuery::preview(&self.reader, request.read, &caller, Vec::new()).await?;
         let plan = Some((&question.balance().await?).into());
         Ok(Response::new(v1::PlanBalanceResponse { header: Some(header.into()), plan }))
     }
@@ -128,10 +127,12 @@ impl PartitionService for Partitions {
         let sender = Sender::new(request.context, &"balance", caller)?;
         let mut plans = 1;
         let (header, plan, changed) = loop {
-            let (view, header) = self.writer.basis(&sender, &placement(Right::Admin)).await?;
+            let (view, header) = self.writer.basis(&sender, &balance_needs()).await?;
             let kept = sender.kept(&view.state).cloned();
             let deadline = sender.caller.deadline;
-            let plan = PlacementQuery { reader: &self.reader, view, deadline }.balance().await?;
+            let visible = Visible::default();
+            let plan =
+                PlacementQuery { reader: &self.reader, view, deadline, visible }.balance().await?;
             let MovePlan { moves, basis, .. } = MovePlan::of(&plan);
             let moves: Vec<_> = moves.into_iter().map(|(id, to, _)| (id, Some(to))).collect();
             let (header, result) = match kept {
@@ -200,10 +201,9 @@ impl PartitionService for Partitions {
     }
 }
 
-/// Returns the permissions needed to read the whole placement or, with a higher `right`, to change
-/// it.
-pub(super) fn placement(right: Right) -> [Need; 2] {
-    let networks = Need::new(right, KeyRange::all(Kind::Partition));
+/// Returns the permissions needed to change the whole placement.
+fn balance_needs() -> [Need; 2] {
+    let networks = Need::new(Right::Admin, KeyRange::all(Kind::Partition));
     [networks, Need::read(KeyRange::all(Kind::Worker))]
 }
 

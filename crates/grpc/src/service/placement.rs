@@ -7,20 +7,21 @@ use std::{
 
 use quorate_control::controller::balancer;
 use quorate_core::{
-    Key, Name, PartitionId, PartitionState, Record, State,
+    Key, KeyRange, Kind, Name, Need, PartitionId, PartitionState, Record, State,
+    internal::{Visible, partial},
     plan::{Explanation, Plan},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, explain},
     internal::{plan_without, risks},
 };
-use quorate_proto::{ErrorDetails, Reason};
+use quorate_proto::{ErrorDetails, Reason, convert::Header, v1};
 use quorate_replica::log;
 use quorate_storage::View;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::read::Reader;
+use super::{caller::Caller, read::Reader};
 use crate::rpc::status;
 
 /// A placement query against one view, with a deadline.
@@ -28,9 +29,27 @@ pub(super) struct PlacementQuery<'a> {
     pub(super) reader: &'a Reader,
     pub(super) view: Arc<View>,
     pub(super) deadline: Instant,
+    pub(super) visible: Visible,
 }
 
-impl PlacementQuery<'_> {
+impl<'a> PlacementQuery<'a> {
+    /// Authorizes a preview. The caller must be able to read its `subjects`, and sees only its own part of the rest.
+    pub(super) async fn preview(
+        reader: &'a Reader,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+        subjects: Vec<Key>,
+    ) -> Result<(Self, Header), Status> {
+        let mut needs: Vec<_> =
+            subjects.into_iter().map(KeyRange::Single).map(Need::read).collect();
+        needs.extend(
+            [Kind::Partition, Kind::Worker].map(|it| partial(Need::read(KeyRange::all(it)))),
+        );
+        let (view, header) = reader.view(options, caller, &needs).await?;
+        let visible = caller.identity.visible(&view.state, &needs)?;
+        Ok((Self { reader, view, deadline: caller.deadline, visible }, header))
+    }
+
     /// Explains a partition's placement and why other workers were not chosen. `only` restricts
     /// that to one worker.
     pub(super) async fn explain(
@@ -38,7 +57,7 @@ impl PlacementQuery<'_> {
         id: PartitionId,
         only: Option<Name>,
     ) -> Result<Explanation, Status> {
-        self.ask(move |state| {
+        self.ask(move |state, visible| {
             let cluster = cluster(state)?;
             let mut explained = explain(&cluster, &BalancePolicy::of(state.settings()), &id)
                 .ok_or_else(|| missing("partition", &format!("there is no partition {id}")))?;
@@ -49,6 +68,7 @@ impl PlacementQuery<'_> {
                 }
                 explained.others.retain(|other| other.worker == only);
             }
+            explained.others.retain(|other| visible.may_read(&Key::worker(&other.worker)));
             Ok(explained)
         })
         .await
@@ -60,13 +80,15 @@ impl PlacementQuery<'_> {
         workers: BTreeSet<Name>,
         field: &'static str,
     ) -> Result<(Plan, BTreeMap<PartitionId, String>), Status> {
-        self.ask(move |state| {
+        self.ask(move |state, visible| {
             if let Some(worker) = workers.iter().find(|it| state.worker(it).is_none()) {
                 return Err(missing(field, &format!("there is no worker {worker}")));
             }
-            let plan =
+            let mut plan =
                 plan_without(cluster(state)?, &BalancePolicy::of(state.settings()), &workers);
-            let risks = risks(state, &workers, &plan);
+            let mut risks = risks(state, &workers, &plan);
+            risks.retain(|id, _| visible.may_read(&Key::partition(id)));
+            hide_unreadable(&mut plan, visible);
             Ok((plan, risks))
         })
         .await
@@ -74,15 +96,36 @@ impl PlacementQuery<'_> {
 
     /// Plans the moves that would rebalance the cluster.
     pub(super) async fn balance(self) -> Result<Plan, Status> {
-        self.ask(|state| balancer::plan_now(state).map_err(|error| contradiction(&error))).await
+        self.ask(|state, visible| {
+            let mut plan = balancer::plan_now(state).map_err(|error| contradiction(&error))?;
+            hide_unreadable(&mut plan, visible);
+            Ok(plan)
+        })
+        .await
     }
 
     async fn ask<T: Send + 'static>(
         self,
-        answer: impl FnOnce(&State) -> Result<T, Status> + Send + 'static,
+        answer: impl FnOnce(&State, &Visible) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        let (planner, view) = (self.reader.coordinator().planner(), self.view);
-        planner.ask(self.deadline, move || answer(&view.state)).await.map_err(status::plan)?
+        let Self { reader, view, deadline, visible } = self;
+        let planner = reader.coordinator().planner();
+        planner.ask(deadline, move || answer(&view.state, &visible)).await.map_err(status::plan)?
+    }
+}
+
+/// A plan covers the whole cluster. Removes the records, partitions and workers that the caller may not read.
+pub(super) fn hide_unreadable(plan: &mut Plan, visible: &Visible) {
+    let may_read = |id: &PartitionId| visible.may_read(&Key::partition(id));
+    plan.basis.records.retain(|(key, _)| visible.may_read(key));
+    plan.rejected.retain(|it| may_read(&it.partition));
+    for wave in &mut plan.waves {
+        wave.retain(|it| may_read(&it.partition));
+        wave.iter_mut().for_each(|it| it.waits_for.retain(may_read));
+    }
+    plan.waves.retain(|wave| !wave.is_empty());
+    for standing in [&mut plan.before, &mut plan.after] {
+        standing.workers.retain(|it| visible.may_read(&Key::worker(&it.worker)));
     }
 }
 

@@ -1,6 +1,8 @@
 //! `ReplicaService`: resizes of shard sets, and previews of losses.
 
-use quorate_core::{Command, Right, internal::policy::PolicyCommand};
+use std::collections::BTreeSet;
+
+use quorate_core::{Command, Key, internal::policy::PolicyCommand};
 use quorate_proto::{
     convert,
     v1::{self, replica_service_server::ReplicaService},
@@ -8,7 +10,6 @@ use quorate_proto::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    partitions::placement,
     placement::PlacementQuery,
     read::Reader,
     write::{Sender, Writer},
@@ -46,10 +47,10 @@ impl ReplicaService for Replicas {
             .workers
             .iter()
             .map(|it| convert::name(it, "workers"))
-            .collect::<Result<_, _>>()?;
-        let (view, header) =
-            self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
-        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
+            .collect::<Result<BTreeSet<_>, _>>()?;
+        let subjects = workers.iter().map(Key::worker).collect();
+        let (question, header) =
+            PlacementQuery::preview(&self.reader, request.read, &caller, subjects).await?;
         let (plan, risks) = question.workers_lost(workers, "workers").await?;
         let mut response = v1::PreviewLossResponse::default();
         (response.header, response.plan) = (Some(header.into()), Some((&plan).into()));

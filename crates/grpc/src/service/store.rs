@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use prost::Message as _;
-use quorate_core::{KeyRange, Need, Operation, State, Transaction};
+use quorate_core::{
+    KeyRange, Operation, State, Transaction,
+    internal::{Visible, range_need},
+};
 use quorate_platform::task;
 use quorate_proto::{
     convert::{
@@ -61,11 +64,13 @@ impl Store {
     ) -> Result<v1::RangeResponse, Status> {
         let options = request.read;
         let query = Query::new(request, self.response_bytes_max)?;
-        let needs = [Need::read(query.range.clone())];
+        let needs = [range_need(query.range.clone())];
         let (view, header) = self.reader.view(options, &caller, &needs).await?;
-        let cost = query.extent.cost(&view.state, &query.range);
+        let visible = caller.identity.visible(&view.state, &needs)?;
+        let extent = if visible.covers(&needs) { query.extent } else { Extent::ALL };
+        let cost = extent.cost(&view.state, &query.range);
         if cost.is_none() {
-            let response = query.respond(&view.state, header);
+            let response = query.respond(&view.state, header, &visible);
             let bytes = response.encoded_len();
             caller.trace.with(|record| record.response_bytes = Some(bytes));
             if caller.share.try_reserve(bytes) {
@@ -159,7 +164,7 @@ impl Query {
         Ok(Self { range, extent, detail, limit: request.limit, counts_all, bytes_max })
     }
 
-    fn respond(&self, state: &State, header: Header) -> v1::RangeResponse {
+    fn respond(&self, state: &State, header: Header, visible: &Visible) -> v1::RangeResponse {
         let header = Some(header.into());
         let rest = v1::RangeResponse { header, records: vec![], more: true, count: u64::MAX };
         let bounds = Bounds {
@@ -167,7 +172,7 @@ impl Query {
             bytes_max: room(self.bytes_max, &rest),
             counts_all: self.counts_all,
         };
-        let Page { records, more, count } = page(state, &self.range, self.detail, bounds);
+        let Page { records, more, count } = page(state, &self.range, self.detail, bounds, visible);
         v1::RangeResponse { header, records, more, count }
     }
 }
@@ -180,11 +185,13 @@ async fn read_in_turn(
     cost: Option<u64>,
     caller: &Caller,
 ) -> Result<v1::RangeResponse, Status> {
-    let needs = [Need::read(query.range.clone())];
+    let needs = [range_need(query.range.clone())];
     let (view, turn) = reader.acquire_permit(cost.unwrap_or(0), caller, &needs).await?;
     let (query, header) = (query.clone(), header::of_view(reader.coordinator().member_id(), &view));
+    let visible = caller.identity.visible(&view.state, &needs)?;
     // A count may visit millions of records, which must not block the threads of consensus.
-    let read = task::spawn_blocking(move || (query.respond(&view.state, header), turn)).await;
+    let read =
+        task::spawn_blocking(move || (query.respond(&view.state, header, &visible), turn)).await;
     read.map(|(response, _turn)| response).map_err(|_| panicked())
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_core::{
-    Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, Right, SessionId,
-    State, level::WITH_THROUGHPUT,
+    Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, SessionId, State,
+    level::WITH_THROUGHPUT,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{
     lists,
     load_reports::{LoadReports, fits, holds},
-    partitions::placement,
     placement::PlacementQuery,
     read::Reader,
     write::{Sender, Writer, wrong_reply},
@@ -139,9 +138,9 @@ impl WorkerService for Workers {
     ) -> Result<Response<v1::WhatIfLostResponse>, Status> {
         let (request, caller) = self.reader.open(request);
         let name = convert::name(&request.name, "name")?;
-        let (view, header) =
-            self.reader.view(request.read, &caller, &placement(Right::Read)).await?;
-        let question = PlacementQuery { reader: &self.reader, view, deadline: caller.deadline };
+        let subjects = vec![Key::worker(&name)];
+        let (question, header) =
+            PlacementQuery::preview(&self.reader, request.read, &caller, subjects).await?;
         let (plan, _) = question.workers_lost([name].into(), "name").await?;
         let (header, plan) = (Some(header.into()), Some((&plan).into()));
         Ok(Response::new(v1::WhatIfLostResponse { header, plan }))

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{Revision, State, internal::watch::Selection};
+use quorate_proto::ErrorDetails;
 use quorate_replica::clock::{Clock as _, SystemClock};
 use tokio::time::Instant;
 use tonic::Status;
@@ -31,8 +32,8 @@ impl Watcher {
         selection: Selection,
         state: &State,
     ) -> Result<Self, Status> {
-        identity.check(state, &selection.filter().needs())?;
-        let selection = selection.seen_by(identity.limited_account(state)?);
+        let account = identity.limited_account(state)?;
+        let selection = selection.authorized(state, account).map_err(ErrorDetails::from)?;
         let left_ms = identity.ends_ms(state).map(|at| at.saturating_sub(SystemClock.unix_ms()));
         let ends_at = left_ms.map(|left| Instant::now() + Duration::from_millis(left));
         Ok(Self { identity, selection, checked_at: state.access_changed(), ends_at })

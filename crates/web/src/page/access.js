@@ -1,4 +1,4 @@
-// What the signed-in account may read. The cluster refuses a read that is too wide, so views ask only for this.
+// What the signed-in account may read. The cluster filters lists, but refuses a range of keys that is too wide.
 
 /** The areas that the history covers. */
 const RECORD_AREAS = ["keys", "networks", "workers", "pools", "settings", "members", "access"];
@@ -38,6 +38,10 @@ export class Access {
     const wanted = prefixScope(prefix);
     const scopes = this.scopes("keys");
     return scopes.some((it) => covers(it, wanted)) ? [wanted] : scopes.filter((it) => covers(wanted, it));
+  }
+
+  readsAny(area) {
+    return this.scopes(area).length > 0;
   }
 
   readsAll(area) {

@@ -16,7 +16,7 @@ const LOCK_PREFIXES = ["lock/", "locks/"];
 export async function workers(place, signal, access) {
   const preview = (row) => el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(row.name) }, row.name);
   const table = new Table([
-    { name: "Worker", value: (row) => row.name, cell: access.readsAll("networks") ? preview : null },
+    { name: "Worker", value: (row) => row.name, cell: access.readsAny("networks") ? preview : null },
     { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: row.state === "active" ? "good" : "warn" }, row.state) },
     { name: "Partitions", value: (row) => row.partitions, isNumber: true },
     { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
@@ -30,7 +30,7 @@ export async function workers(place, signal, access) {
   const cordoned = el("p", { class: "warn", id: "cordons" });
   const holds = el("div", { id: "holds" });
   place.append(el("h1", {}, "Workers"), table.element, cordoned, holds);
-  const ofNetworks = (path, body) => access.readsAll("networks") && callList(path, body, signal);
+  const ofNetworks = (path, body) => access.readsAny("networks") && callList(path, body, signal);
   await poll(async () => {
     const [list, cordons, loads, held] = await Promise.all([
       callList("worker/list", {}, signal), callList("ownership/cordons", {}, signal),

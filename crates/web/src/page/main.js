@@ -15,11 +15,11 @@ import { closePanel } from "./panel.js";
 /** Path, title, view, and whether an account may see it. */
 const VIEWS = [
   ["", "Overview", overview, () => true],
-  ["networks", "Networks", networks, (access) => access.scopes("networks").length > 0],
-  ["workers", "Workers", workers, (access) => access.readsAll("workers")],
+  ["networks", "Networks", networks, (access) => access.readsAny("networks")],
+  ["workers", "Workers", workers, (access) => access.readsAny("workers")],
   ["links", "Links", links, (access) => access.readsAll("workers")],
-  ["pools", "Pools", pools, (access) => access.readsAll("pools")],
-  ["keys", "Keys", keys, (access) => access.scopes("keys").length > 0],
+  ["pools", "Pools", pools, (access) => access.readsAny("pools")],
+  ["keys", "Keys", keys, (access) => access.readsAny("keys")],
   ["sessions", "Sessions", sessions, (access) => access.readsAll("members")],
   ["locks", "Locks", locks, (access) => lockScopes(access).length > 0],
   ["history", "History", history, (access) => access.readsEverything()],

@@ -47,7 +47,7 @@ async function open(title, fill) {
 export function explainPartition(partition, access, process, observed, reported) {
   return open(process ? `Process ${process.id}` : `Partition ${partition.id}`, async (signal) => [
     ...(process ? processFacts(process) : []),
-    ...(access.readsAll("workers")
+    ...(access.readsAny("workers")
       ? placement(await call("partition/explain", { partition: partition.id }, signal))
       : [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]),
     ...describeHolds((await call("ownership/holds", { partition: partition.id }, signal)).holds),

@@ -20,7 +20,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prost::Message;
 use quorate_control::coordinator::HasStore as _;
-use quorate_core::{KeyRange, Need, Revision, State, internal::rewound};
+use quorate_core::{
+    KeyRange, Need, Revision, State,
+    internal::{Visible, rewound},
+};
 use quorate_platform::task::{inherit, spawn_blocking};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
@@ -57,6 +60,7 @@ pub(super) trait List: Clone + Send + Sync + 'static {
     /// Returns the records that the list is derived from.
     fn range(&self) -> Result<KeyRange, ConvertError>;
 
+    /// With a partial need, `read` must filter by `Pager::visible`, as `Pager::records` does.
     fn need(&self) -> Result<Need, ConvertError> {
         self.range().map(Need::read)
     }
@@ -107,11 +111,14 @@ async fn unpaged<L: List>(
     let (list, caller) = reader.open(request);
     let (range, needs) = (list.range()?, [list.need()?]);
     let (view, _) = reader.view(options, &caller, &needs).await?;
-    let cost = Extent::page(list.limit().unwrap_or(0)).cost(&view.state, &range);
+    let is_filtered = !caller.identity.visible(&view.state, &needs)?.covers(&needs);
+    let extent = if is_filtered { Extent::ALL } else { Extent::page(list.limit().unwrap_or(0)) };
+    let cost = extent.cost(&view.state, &range);
     drop(view);
     let now_ms = reader.coordinator().now_ms();
-    let read = move |state: &State, header| {
+    let read = move |state: &State, header, visible| {
         let mut pager = pager(state, Some(header));
+        pager.visible = Arc::new(visible);
         pager.now_ms = now_ms;
         list.read(state, Some(header), &mut pager)
     };
@@ -125,16 +132,18 @@ async fn run<T: Send + 'static>(
     caller: &Caller,
     needs: &[Need],
     cost: Option<u64>,
-    read: impl FnOnce(&State, v1::ResponseHeader) -> Result<T, Status> + Send + 'static,
+    read: impl FnOnce(&State, v1::ResponseHeader, Visible) -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
     let member = reader.coordinator().member_id();
     let Some(cost) = cost else {
         let view = reader.coordinator().view();
         caller.identity.check(&view.state, needs)?;
-        return read(&view.state, header::of_view(member, &view).into());
+        let visible = caller.identity.visible(&view.state, needs)?;
+        return read(&view.state, header::of_view(member, &view).into(), visible);
     };
     let (view, turn) = reader.acquire_permit(cost, caller, needs).await?;
-    let read = move || (read(&view.state, header::of_view(member, &view).into()), turn);
+    let visible = caller.identity.visible(&view.state, needs)?;
+    let read = move || (read(&view.state, header::of_view(member, &view).into(), visible), turn);
     spawn_blocking(read).await.map_err(|_| panicked())?.0
 }
 
@@ -244,7 +253,7 @@ impl Lists {
         caller: &Caller,
     ) -> Result<v1::ListPageResponse, Status> {
         let (view, header) = self.reader.view(options, caller, &page.needs).await?;
-        let cost = page.cost(&view.state);
+        let cost = page.cost(&view.state, &caller.identity.visible(&view.state, &page.needs)?);
         drop(view);
         if let Some(token) = &page.token {
             let own = (header.cluster_id.get(), header.restore_epoch.get());
@@ -257,8 +266,8 @@ impl Lists {
         }
         let build = || {
             let own = page.clone();
-            run(&self.reader, caller, &page.needs, cost, move |state, header| {
-                own.respond(state, header)
+            run(&self.reader, caller, &page.needs, cost, move |state, header, visible| {
+                own.respond(state, header, visible)
             })
         };
         let response = caller.fit(build).await?;
@@ -271,11 +280,12 @@ impl Lists {
 
 impl Page {
     /// Estimates the cost. Returns `None` if the page is light.
-    fn cost(&self, current: &State) -> Option<u64> {
-        let extent = if self.scans { Extent::ALL } else { Extent::page(self.size) };
+    fn cost(&self, current: &State, visible: &Visible) -> Option<u64> {
+        let scans = self.scans || !visible.covers(&self.needs);
+        let extent = if scans { Extent::ALL } else { Extent::page(self.size) };
         match (&self.token, self.retained_state()) {
             (None, _) => extent.cost(current, &self.range),
-            (Some(token), Some(state)) if !self.scans => {
+            (Some(token), Some(state)) if !scans => {
                 extent.cost(&state, &from_key(&self.range, token.key.clone()))
             }
             (Some(_), _) => Some(READ_MAX),
@@ -291,6 +301,7 @@ impl Page {
         &self,
         current: &State,
         mut header: v1::ResponseHeader,
+        visible: Visible,
     ) -> Result<v1::ListPageResponse, Status> {
         let mut start = Cursor::default();
         if let Some(token) = &self.token {
@@ -308,6 +319,7 @@ impl Page {
         let cap = if self.is_capped { current.settings().range_records_max } else { u64::MAX };
         let items_max = records_max(self.size, cap);
         let mut pager = Pager::new(start, items_max, self.bytes_max);
+        pager.visible = Arc::new(visible);
         let mut response = v1::ListPageResponse::default();
         response.list = Some((self.read)(&state, Some(header), &mut pager)?);
         if let Some(Cursor { section, key }) = pager.next {

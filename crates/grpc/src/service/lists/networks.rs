@@ -6,6 +6,7 @@ use quorate_control::network::summary;
 use quorate_core::{
     ConnectionId, Key, KeyRange, Kind, Name, Need, Network, Partition, PartitionId,
     RecordValue as _, Resources, State,
+    internal::{Visible, range_need},
 };
 use quorate_plan::internal::{DescribedHold, describe_holds};
 use quorate_proto::{
@@ -27,6 +28,10 @@ use crate::{
 impl List for v1::ListNetworksRequest {
     type Response = v1::ListNetworksResponse;
 
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
+
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(KeyRange::all(Kind::Network))
     }
@@ -42,6 +47,10 @@ impl List for v1::ListNetworksRequest {
 impl List for v1::ListPartitionsRequest {
     type Response = v1::ListPartitionsResponse;
 
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
+
     fn range(&self) -> Result<KeyRange, ConvertError> {
         range(Kind::Partition, &self.network)
     }
@@ -53,6 +62,14 @@ impl List for v1::ListPartitionsRequest {
 
 impl List for v1::ListConnectionsRequest {
     type Response = v1::ListConnectionsResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        if !self.network.is_empty() || self.partition.is_empty() {
+            return self.range().map(range_need);
+        }
+        let network = partition_id(&self.partition, "partition")?.network;
+        Ok(Need::read(KeyRange::in_network(Kind::Connection, &network)))
+    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         range(Kind::Connection, &self.network)
@@ -95,7 +112,7 @@ impl List for v1::ListHoldsRequest {
     }
 
     fn need(&self) -> Result<Need, ConvertError> {
-        selected(self).map(Need::read)
+        selected(self).map(range_need)
     }
 
     fn scans(&self) -> bool {
@@ -105,10 +122,12 @@ impl List for v1::ListHoldsRequest {
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let ranges = [range(Kind::Partition, &self.network)?, selected(self)?];
         let now_ms = pager.now_ms.max(state.time_ms());
+        let visible = pager.visible.clone();
         let groups = pager.section(|start| {
             let start = str::from_utf8(&start).ok().and_then(PartitionId::parse);
             let is_wanted = |id: &PartitionId| {
                 Some(id) >= start.as_ref()
+                    && visible.may_read(&Key::partition(id))
                     && ranges.iter().all(|it| it.contains(&Key::partition(id)))
             };
             let mut groups = BTreeMap::<_, Self::Response>::new();
@@ -126,6 +145,10 @@ impl List for v1::ListHoldsRequest {
 
 impl List for v1::ListLoadsRequest {
     type Response = v1::ListLoadsResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         range(Kind::Partition, &self.network)
@@ -145,8 +168,9 @@ impl List for v1::ListLoadsRequest {
                 Some(usage(id.to_string(), &observed(state, &id, Partition::of(&found.value)?)?))
             });
         }
+        let visible = pager.visible.clone();
         response.workers = pager.section(|start| {
-            let sums = sums_by_worker(state, &range).into_iter();
+            let sums = sums_by_worker(state, &range, &visible).into_iter();
             skip_to(
                 start,
                 sums.map(|(name, sum)| (name.to_string(), usage(name.to_string(), &sum))),
@@ -183,9 +207,10 @@ fn usage(of: String, (load_ppm, usage): &(u64, Resources)) -> v1::ObservedUsage 
 fn sums_by_worker<'a>(
     state: &'a State,
     range: &'a KeyRange,
+    visible: &Visible,
 ) -> BTreeMap<&'a Name, (u64, Resources)> {
     let mut workers = BTreeMap::<_, (u64, Resources)>::new();
-    for (key, record) in state.range(range) {
+    for (key, record) in state.range(range).filter(|(key, _)| visible.may_read(key)) {
         if let Some((id, partition)) = key.as_partition().zip(Partition::of(&record.value))
             && let Some(owner) = &partition.owner
             && let Some((load_ppm, usage)) = observed(state, &id, partition)

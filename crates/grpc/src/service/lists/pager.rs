@@ -7,7 +7,7 @@ use std::{ops::Bound, sync::Arc};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_core::{Key, KeyRange, Record, State, Versioned};
+use quorate_core::{Key, KeyRange, Record, State, Versioned, internal::Visible};
 
 use crate::service::page::bytes_of;
 
@@ -36,6 +36,8 @@ pub(in crate::service) struct Pager {
     pub(super) next: Option<Cursor>,
     /// The time of the request, for items that expire.
     pub(super) now_ms: u64,
+    /// What the caller may see.
+    pub(super) visible: Arc<Visible>,
 }
 
 impl Pager {
@@ -89,11 +91,14 @@ impl Pager {
         range: &KeyRange,
         mut show: impl FnMut(&Key, &Arc<Versioned<Record>>) -> Option<M>,
     ) -> Vec<M> {
+        let visible = Arc::clone(&self.visible);
         let mut rest = None;
         let rest = &mut rest;
         self.section(move |start| {
             let found = state.range(Option::insert(rest, from_key(range, start)));
             let found = found.take_while(|(key, _)| range.contains(key));
+            // Hidden records do not count as skipped, or a page token could reveal one's key.
+            let found = found.filter(move |(key, _)| visible.shows(state, key));
             found.map(move |(key, found)| (key.bytes.clone(), show(key, found)))
         })
     }

@@ -5,7 +5,7 @@ use std::iter;
 use quorate_core::{
     Area, Key, KeyRange, Kind, MemberId, Need, Pool, PoolUse, Reason, Record, Rejection, Right,
     State, Versioned,
-    internal::{QuotaUsage, prefix_quotas, store_capacity, store_quota},
+    internal::{QuotaUsage, prefix_quotas, range_need, store_capacity, store_quota},
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -26,6 +26,10 @@ use super::{
 impl List for v1::RangeRequest {
     type Response = v1::RangeResponse;
 
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
+
     fn range(&self) -> Result<KeyRange, ConvertError> {
         required_range(self.selector.clone(), "selector")
     }
@@ -40,7 +44,9 @@ impl List for v1::RangeRequest {
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let range = self.range()?;
-        let count = if self.scans() && pager.is_first() { state.range(&range).count() } else { 0 };
+        let count_all =
+            || state.range(&range).filter(|(key, _)| pager.visible.shows(state, key)).count();
+        let count = if self.scans() && pager.is_first() { count_all() } else { 0 };
         let show = if self.keys_only { record_without_value } else { record };
         let records = match self.count_only {
             true => Vec::new(),
@@ -52,6 +58,10 @@ impl List for v1::RangeRequest {
 
 impl List for v1::ListPoolsRequest {
     type Response = v1::ListPoolsResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(match self.name.as_str() {
@@ -72,6 +82,10 @@ impl List for v1::ListPoolsRequest {
 
 impl List for v1::ListAllocationsRequest {
     type Response = v1::ListAllocationsResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(range_need)
+    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(match self.pool.as_str() {

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use quorate_core::{
-    Key, KeyRange, Kind, LoadId, Name, Record, SessionId, State, Worker, internal::policy::cordons,
+    Key, KeyRange, Kind, LoadId, Name, Need, Record, SessionId, State, Worker,
+    internal::{partial, policy::cordons},
 };
 use quorate_proto::{ConvertError, convert::record::record, v1};
 
@@ -14,6 +15,10 @@ use super::{
 
 impl List for v1::ListWorkersRequest {
     type Response = v1::ListWorkersResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(Need::read).map(partial)
+    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(KeyRange::all(Kind::Worker))
@@ -37,12 +42,18 @@ impl List for v1::ListWorkersRequest {
 impl List for v1::ListCordonsRequest {
     type Response = v1::ListCordonsResponse;
 
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(Need::read).map(partial)
+    }
+
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(KeyRange::all(Kind::Worker))
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
-        let names = cordons(state).map(|name| (name.to_string(), String::from(name)));
+        let visible = pager.visible.clone();
+        let names = cordons(state).filter(|name| visible.may_read(&Key::worker(name)));
+        let names = names.map(|name| (name.to_string(), String::from(name)));
         let mut response = Self::Response::default();
         response.header = header;
         response.workers = pager.section(|start| skip_to(start, names));
@@ -53,14 +64,20 @@ impl List for v1::ListCordonsRequest {
 impl List for v1::ListSessionsRequest {
     type Response = v1::ListSessionsResponse;
 
+    fn need(&self) -> Result<Need, ConvertError> {
+        self.range().map(Need::read).map(partial)
+    }
+
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(KeyRange::all(Kind::Session))
     }
 
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let visible = pager.visible.clone();
         let sessions = pager.section(|start| {
             let start = str::from_utf8(&start).ok().and_then(SessionId::parse);
             let ids = start.into_iter().chain(state.sessions_after(start).map(|(id, _)| id));
+            let ids = ids.filter(|id| visible.shows(state, &Key::session(*id)));
             ids.map(|id| (id.to_string().into(), session(state, id)))
         });
         Ok(v1::ListSessionsResponse { header, sessions })

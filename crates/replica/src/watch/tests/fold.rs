@@ -3,10 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{
-    AccountName, LoadId, fixtures,
-    internal::{KINDS, authorize},
-};
+use quorate_core::{AccountName, LoadId, fixtures, internal::KINDS};
 use rand::{prelude::*, rngs::StdRng};
 
 use super::{
@@ -60,8 +57,17 @@ impl Request {
         self.account.clone().filter(|it| state.account(it).is_some())
     }
 
+    /// A subscriber that is not authorized is not stepped.
+    fn selection(&self, state: &State) -> Selection {
+        let selection = Selection::new(self.filter.clone(), Level::NEWEST);
+        let authorized = selection.clone().authorized(state, self.viewer(state));
+        authorized.unwrap_or_else(|_| selection.seen_by(self.viewer(state)))
+    }
+
     fn is_authorized(&self, state: &State) -> bool {
-        self.viewer(state).is_none_or(|it| authorize(state, &it, &self.filter.needs()).is_ok())
+        Selection::new(self.filter.clone(), Level::NEWEST)
+            .authorized(state, self.viewer(state))
+            .is_ok()
     }
 }
 
@@ -80,9 +86,8 @@ impl Coordinator {
 
     /// Starts after `token`, or with a snapshot.
     fn subscribe(&self, request: &Request, token: Option<Revision>) -> Subscriber {
-        let viewer = request.viewer(&self.view.state);
-        let selection =
-            Selection::new(request.filter.clone(), Level::NEWEST).seen_by(viewer.clone());
+        let selection = request.selection(&self.view.state);
+        let viewer = selection.viewer().cloned();
         let group = self.groups.join(StreamFilter::new(selection, false, 0));
         let cursor = match token {
             Some(revision) => Cursor::follow(group, request.on_loss, revision.next()),
@@ -187,7 +192,9 @@ fn folding_a_stream_gives_a_fresh_snapshot() {
                 continue;
             }
 
-            if subscriber.viewer != request.viewer(state) || random.random_bool(0.2) {
+            if subscriber.viewer.as_ref() != request.selection(state).viewer()
+                || random.random_bool(0.2)
+            {
                 let records = std::mem::take(&mut subscriber.records);
                 *subscriber =
                     Subscriber { records, ..coordinator.subscribe(&request, subscriber.token) };

@@ -36,7 +36,7 @@ pub(super) const ROUTES: [(&str, &str, Access); 8] = [
     ("/live", "/live", Public),
     ("/ready", "/ready", Public),
     ("/v1", "/v1", Public),
-    ("/v1/{*call}", "/v1/network/list", Operators),
+    ("/v1/{*call}", "/v1/cluster/members", Operators),
     ("/health", "/health", Operators),
     ("/metrics", "/metrics", Operators),
 ];
@@ -118,9 +118,12 @@ fn of_cluster() -> Vec<Row> {
 
 fn of_watches() -> Vec<Row> {
     rows! {
-        Operators "watch" { "from_revision": 1 }
+        Accounts "watch" { "from_revision": 1 }
         Owner "watch" { "from_revision": 1, "filter": { "kinds": ["entry"], "key_prefix": "payroll/" } }
         Owner "watch" { "from_revision": 1, "filter": { "network": "payroll" } }
+        Owner "watch" { "from_revision": 1, "filter": { "key_prefix": "payroll/" } }
+        Owner "watch" { "snapshot": true, "filter": { "kinds": ["allocation"], "key_prefix": "payroll/" } }
+        Accounts "watch" { "snapshot": true }
         Owner "watch" { "from_revision": 1, "filter": { "partition": "payroll/0" } }
         Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "network": "payroll" } }
         Owner "watch" { "snapshot": true, "filter": { "worker": "wb", "partition": "payroll/0" } }
@@ -181,9 +184,9 @@ fn of_pools(world: &World) -> Vec<Row> {
     let mut charged = spec("p");
     charged["policy"] = json!({ "pool": "shared", "tenant": "payroll" });
     rows! {
-        Operators "resource/list-pools" {}
+        Accounts "resource/list-pools" {}
         Owner "resource/list-pools" { "name": "payroll" }
-        Operators "resource/list-allocations" {}
+        Accounts "resource/list-allocations" {}
         Owner "resource/list-allocations" { "pool": "payroll" }
         Operators "resource/request" (request("payroll", own))
         Operators "resource/request" (request("shop", foreign.clone()))
@@ -212,10 +215,10 @@ fn of_plans() -> Vec<Row> {
         Accounts "partition/explain" { "partition": "shop/0" }
         Owner "partition/plan-split" { "partition": "payroll/0", "into": 2 }
         Owner "partition/plan-merge" { "partitions": ["payroll/0", "payroll/1"] }
-        Operators "partition/plan-balance" {}
+        Accounts "partition/plan-balance" {}
         Operators "partition/balance" {}
-        Operators "worker/what-if-lost" { "name": "wb" }
-        Operators "replica/preview-loss" { "workers": ["wb"] }
+        Accounts "worker/what-if-lost" { "name": "wb" }
+        Accounts "replica/preview-loss" { "workers": ["wb"] }
         Operators "replica/resize" { "name": "payroll", "count": 8 }
     }
 }
@@ -225,28 +228,28 @@ fn of_networks(world: &World) -> Vec<Row> {
     let report =
         json!({ "connection": connection, "from_epoch": epoch, "to_epoch": epoch, "up": true });
     rows! {
-        Operators "network/list" {}
+        Accounts "network/list" {}
         Owner "network/get" { "name": "payroll" }
         Owner "network/draw" { "name": "payroll" }
         Owner "definition/get" { "name": "payroll" }
-        Operators "connection/list" { "partition": "payroll/0" }
+        Owner "connection/list" { "partition": "payroll/0" }
         Owner "connection/list" { "network": "payroll" }
         Accounts "connection/list" { "network": "shop", "partition": "payroll/0" }
         Owner "connection/get" { "connection": connection }
         Owner "connection/report" { "session": world.payroll.session, "reports": [report] }
         Operators "connection/report" { "session": world.shop.session, "reports": [report] }
         Owner "connection/retry" { "connection": connection }
-        Operators "ownership/holds" {}
+        Accounts "ownership/holds" {}
         Owner "ownership/holds" { "network": "payroll" }
         Owner "ownership/holds" { "partition": "payroll/0" }
         Filtered "ownership/holds" { "network": "shop", "partition": "payroll/0" }
-        Operators "ownership/loads" {}
+        Accounts "ownership/loads" {}
         Owner "ownership/loads" { "network": "payroll" }
         Accounts "ownership/loads" { "network": "shop" }
         Owner "ownership/pin" { "partitions": ["payroll/0"] }
         Owner "ownership/resume" { "partitions": ["payroll/0"] }
         Owner "ownership/ready" { "partition": "payroll/0", "session": world.payroll.session }
-        Operators "partition/list" {}
+        Accounts "partition/list" {}
         Owner "partition/list" { "network": "payroll" }
         Accounts "partition/move" { "partitions": ["shop/0"], "target": "wb" }
         Owner "partition/move" { "partitions": ["payroll/1"] }
@@ -283,7 +286,7 @@ fn of_workers(world: &World) -> Vec<Row> {
         Accounts "ownership/cordons" {}
         Owner "ownership/cordon" { "name": "wb" }
         Owner "worker/drain" { "name": "wb" }
-        Operators "session/list" {}
+        Accounts "session/list" {}
         Accounts "session/open" { "ttl_ms": 600_000 }
         Owner "session/keep-alive" { "sessions": [foreign] }
         Operators "session/keep-alive" { "sessions": [world.deleted.session] }
