@@ -5,6 +5,7 @@
 //! leader finds such mismatches and proposes a command, on which apply creates the allocation.
 
 use crate::{
+    access::lost_pools::has_lost_pool,
     key::{AllocationId, Key, PartitionId},
     lease::{status_of, union},
     name::Name,
@@ -34,14 +35,17 @@ impl Requirement {
 }
 
 impl State {
-    /// Returns a partition's requirement. `None` if it has no demand, its network names no pool, or
-    /// it is deleted. It includes what the owner still uses of a lease.
+    /// Returns a partition's requirement. `None` if it has no demand, its network names no pool or
+    /// has lost it, or it is deleted. It includes what the owner still uses of a lease.
     #[must_use]
     pub fn requirement(&self, id: &PartitionId) -> Option<Requirement> {
         let Record::Network(network) = &self.get(&Key::network(&id.network))?.value else {
             return None;
         };
         let (pool, tenant) = network.spec.policy.source()?;
+        if has_lost_pool(self, &id.network, pool) {
+            return None;
+        }
         let partition = self.partition(id)?;
         let live = partition.state != PartitionState::Deleted && !partition.demand.is_empty();
         let (pool, tenant) = (pool.clone(), tenant.clone());
@@ -57,10 +61,23 @@ impl State {
         self.allocations_of(id).filter(|id| self.allocation(id).is_some_and(|it| it.required))
     }
 
+    /// Returns the allocations that clients have requested for a partition, from pools that its network has lost.
+    pub(crate) fn forfeited_by<'a>(
+        &'a self,
+        id: &'a PartitionId,
+    ) -> impl Iterator<Item = &'a AllocationId> {
+        self.allocations_of(id)
+            .filter(|it| self.allocation(it).is_some_and(|it| !it.required))
+            .filter(|it| has_lost_pool(self, &id.network, &it.pool))
+    }
+
     /// Returns whether a partition has exactly the allocation that it requires, granted or not, or
     /// has none if it requires nothing. A lease that is being revoked counts as met, since it cannot be replaced yet.
     #[must_use]
     pub fn requirement_is_met(&self, id: &PartitionId) -> bool {
+        if self.forfeited_by(id).next().is_some() {
+            return false;
+        }
         let is_revoked =
             |it: &AllocationId| status_of(self, it).is_some_and(|it| it.cause.is_some());
         if self.required_by(id).any(is_revoked) {

@@ -136,7 +136,7 @@ fn change(
     asked: Option<DescribedPartitions>,
 ) -> Result<Planned, Rejection> {
     if counts.iter().any(|(id, count)| now.counts.get(id) != Some(count)) {
-        check_support(state, logical.0)?;
+        check_support(state, name, logical.0)?;
     }
     check_size(state.settings(), logical.0, counts)?;
     let spec = sharded_spec(logical.0, counts);

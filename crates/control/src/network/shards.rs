@@ -158,7 +158,11 @@ pub(super) fn check_size(
 
 /// Rejects shards while a coordinator, or a worker for this network, runs release 0.1. Such a
 /// worker would send each message to every shard, and keep a shard's state under the shard's name.
-pub(super) fn check_support(state: &State, spec: &NetworkSpec) -> Result<(), Rejection> {
+pub(super) fn check_support(
+    state: &State,
+    network: &Name,
+    spec: &NetworkSpec,
+) -> Result<(), Rejection> {
     if state.level() < WITH_SHARDS {
         return Err(too_low(WITH_SHARDS, state.level()));
     }
@@ -166,6 +170,7 @@ pub(super) fn check_support(state: &State, spec: &NetworkSpec) -> Result<(), Rej
         spec.processes.iter().map(|it| component_label(&it.component)).collect();
     let is_old = |(_, worker): &(Name, &Worker)| {
         worker.session.is_some()
+            && state.may_run(worker, network)
             && !worker.labels.contains_key(PROTOCOL_LABEL.0)
             && worker.labels.keys().any(|label| used.contains(label))
     };

@@ -15,6 +15,7 @@ pub(crate) mod isolation;
 #[cfg(test)]
 mod isolation_tests;
 pub(crate) mod listing;
+pub(crate) mod lost_pools;
 mod need;
 mod permission;
 #[cfg(test)]
@@ -33,7 +34,7 @@ use crate::{
     command::{Call, Command},
     id::{Revision, SessionId},
     key::{Key, KeyRange},
-    level::{Level, WITH_ACCESS, WITH_ISOLATION},
+    level::{Level, WITH_ACCESS, WITH_ISOLATION, WITH_TEAMS},
     name::Name,
     record::{Session, Worker},
     rejection::{Reason, Rejection},
@@ -237,6 +238,11 @@ impl State {
     pub fn may_run(&self, worker: &Worker, network: &Name) -> bool {
         let need = Need::new(Right::Write, KeyRange::Single(Key::network(network)));
         worker.session.is_none_or(|session| self.session_allows(session, &need).is_ok())
+    }
+
+    /// Like [`Self::may_run`], for the rules of apply that once counted the workers of all teams.
+    pub(crate) fn counts_for(&self, worker: &Worker, network: &Name) -> bool {
+        self.level() < WITH_TEAMS || self.may_run(worker, network)
     }
 
     /// Checks that the account that opened the session has permission for `need`.

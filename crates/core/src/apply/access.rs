@@ -6,10 +6,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::draft::Draft;
 use crate::{
-    access::{AccessChange, Account, AccountName, Role, Token},
+    access::{
+        AccessChange, Account, AccountName, Role, Token,
+        lost_pools::{self, PoolChange},
+    },
     key::{Key, KeyRange, Kind},
     kind::RecordValue,
+    level::WITH_TEAMS,
     name::Name,
+    policy::LostPools,
     record::Record,
     rejection::{Reason, Rejection},
     reply::Reply,
@@ -44,6 +49,14 @@ pub(super) fn set(draft: &mut Draft<'_>, change: &AccessChange) -> Result<Reply,
             }
             put(draft, name, account);
         }
+    }
+
+    // The leader then reconciles the allocations, so their number cannot block a revocation.
+    for PoolChange { network, pool, is_lost } in lost_pools::after(draft.state(), change) {
+        draft.remember_since(WITH_TEAMS, &LostPools(&network), |pools| {
+            pools.remove(&pool);
+            pools.extend(is_lost.then_some(pool));
+        });
     }
     Ok(Reply::Done)
 }

@@ -28,6 +28,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{draft::Draft, lease, ownership, pool::unknown, session, units::Picked};
 use crate::{
+    access::lost_pools::has_lost_pool,
     command::{EndReason, GrantEnd, RequestAllocation, Revocation},
     id::{Epoch, SessionId},
     key::{AllocationId, Key, LoadId, PartitionId},
@@ -57,6 +58,13 @@ pub(super) fn request(
             field: "tenant".into(),
             ..Rejection::new(Reason::NotFound, message)
         });
+    }
+    if let Some(network) =
+        command.holder.network().filter(|it| has_lost_pool(draft.state(), it, pool))
+    {
+        let message =
+            format!("the team of network {network} has lost the permission \"write pools:{pool}\"");
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
     Ok(Reply::RequestAllocation { id: enqueue(draft, command)? })
 }

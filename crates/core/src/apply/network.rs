@@ -25,6 +25,7 @@ use crate::{
     mutation::{Mutation, planted},
     name::Name,
     network::demand,
+    policy::LostPools,
     record::{
         Network, NetworkSpec, Parallelism, Partition, PartitionPolicy, PartitionState,
         PlacedProcess, Process, ProcessEdge, Record,
@@ -122,6 +123,7 @@ pub(super) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     }
     draft.delete(&key);
     resize::remember_counts(draft, name);
+    draft.forget(&LostPools(name));
     draft.delete(&Key::of::<DescribedPartitions>(name));
     let connections = draft.delete_range(&KeyRange::in_network(Kind::Connection, name)).len();
     let range = KeyRange::in_network(Kind::Partition, name);

@@ -436,6 +436,7 @@ impl Successors {
                     && (warms_up(worker) || !must_warm_up)
                     && lacks(worker, &partition).is_none()
                     && serves(state, worker, &id.network)
+                    && state.counts_for(worker, &id.network)
             };
             let known = self.0.entry((id.network.clone(), must_warm_up));
             patience >= Patience::WarmUps && *known.or_insert_with(|| state.all().any(could_follow))

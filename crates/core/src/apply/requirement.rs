@@ -2,7 +2,7 @@
 //!
 //! Invariants: a partition has at most one required allocation, with the amount, pool and tenant
 //! that applied when it was created; the command is idempotent; allocations requested by clients
-//! are left alone; a waiting allocation whose amount changes keeps its waiting time; a grant is
+//! are left alone, unless their network has lost the pool; a waiting allocation whose amount changes keeps its waiting time; a grant is
 //! resized if its pool has the capacity (`allocation::resize`). The leader decides when to
 //! reconcile ([`Command::RequireAllocations`]), so a requirement may lag behind its partition.
 //!
@@ -37,6 +37,12 @@ pub(super) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
     let mut uses = Uses::default();
     let mut changed = 0;
     for id in partitions.iter().collect::<BTreeSet<_>>() {
+        // One at a time, to stay within the limits of a command. The leader submits the partition again.
+        if let Some(forfeited) = state.forfeited_by(id).next() {
+            remove(draft, forfeited);
+            changed += 1;
+            continue;
+        }
         let wanted = state.requirement(id);
         let has: Vec<_> = state.required_by(id).collect();
         let fits = |allocation: &AllocationId| {

@@ -168,7 +168,9 @@ fn check_copies(state: &State, name: &Name, model: &Process, count: u32) -> Resu
     let (label, mut room) = (shard_set_label(name), 0_u64);
     let is_copy =
         |it: &Worker| it.session.is_some() && it.labels.get(&label) == model.requires.get(&label);
-    for (worker, copy) in state.all::<Worker>().filter(|(_, it)| is_copy(it)) {
+    for (worker, copy) in
+        state.all::<Worker>().filter(|(_, it)| is_copy(it) && state.counts_for(it, name))
+    {
         if !copy.labels.contains_key(RESIZABLE_LABEL.0) {
             let why = format!(
                 "its copy {worker} is of an older release, was started before the cluster's upgrade, or lacks the option `resizable`"

@@ -87,7 +87,8 @@ pub const LEVELS: &[(Level, &str)] = &[
     ),
     (
         Level(11),
-        "the state records the last write of data, which decides between rival clusters; a failed save postpones a \
+        "a network loses the pools that its team loses; \
+         the state records the last write of data, which decides between rival clusters; a failed save postpones a \
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
     ),
@@ -158,6 +159,8 @@ pub(crate) const WITH_LAST_WRITE: Level = Level(11);
 pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
 /// From this level, a shard set that is deleted and created again keeps its lineage.
 pub(crate) const WITH_KEPT_LINEAGE: Level = Level(11);
+/// From this level, a network loses the pools that its team loses, and apply ignores workers that may not run a network.
+pub(crate) const WITH_TEAMS: Level = Level(11);
 /// From this level, planned moves and drains wait for the scheduler's gate, and only its own operation splits a shard.
 pub(crate) const WITH_GATE: Level = Level(11);
 /// The feature level from which a lease can name its job.

@@ -15,7 +15,7 @@ pub mod timing;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::record::{Cordon, DeletedSet, PolicyId, Subject, WorkerName};
+pub(crate) use self::record::{Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName};
 pub use self::{
     facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, Standing},
     handoff::{Handoff, Purpose, has_gate, is_served, needs_gate},

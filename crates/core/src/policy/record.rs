@@ -2,7 +2,7 @@
 //!
 //! All subjects share one format, in which each has its own tags. Other code names a [`Subject`], and sees only its facts.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 
@@ -16,7 +16,10 @@ use crate::{
     id::SessionId,
     key::{ConnectionId, Key, Kind, PartitionId},
     kind::{RecordId, RecordValue as _},
-    level::{WITH_GATE, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS},
+    level::{
+        WITH_GATE, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS,
+        WITH_TEAMS,
+    },
     link::ConnectionFaults,
     name::Name,
     record::{Record, Versioned},
@@ -40,6 +43,8 @@ pub enum PolicyId {
     Connection(ConnectionId),
     /// The name of a shard set that was resized, and then deleted.
     DeletedSet(Name),
+    /// The name of a network, while it exists.
+    Network(Name),
 }
 
 /// What the policies remember of one subject, which uses one of these parts. A default record is not stored.
@@ -58,6 +63,8 @@ pub struct PolicyRecord {
     pub faults: ConnectionFaults,
     /// Of a deleted set: the counts that it has had, oldest first.
     pub shard_counts: Vec<u32>,
+    /// Of a network: the pools that its team may no longer use.
+    pub lost_pools: BTreeSet<Name>,
 }
 
 /// What the policies remember of a session.
@@ -95,6 +102,7 @@ extensible! {
         19 => is_gated in partition, since WITH_GATE;
         20 => handoff in partition, since WITH_GATE;
         21 => standby_crashes in partition, since WITH_GATE;
+        22 => lost_pools, since WITH_TEAMS;
     }
 }
 
@@ -109,6 +117,7 @@ pub(crate) trait Subject {
 
 pub(crate) struct WorkerName<'a>(pub(crate) &'a Name);
 pub(crate) struct Cordon<'a>(pub(crate) &'a Name);
+pub(crate) struct LostPools<'a>(pub(crate) &'a Name);
 pub(crate) struct DeletedSet<'a>(pub(crate) &'a Name);
 
 macro_rules! subjects {
@@ -138,6 +147,7 @@ subjects! {
     ConnectionId, |it| PolicyId::Connection(it.clone()), faults: ConnectionFaults;
     WorkerName<'_>, |it| PolicyId::Worker(it.0.clone()), lifetime: Lifetime;
     Cordon<'_>, |it| PolicyId::Cordon(it.0.clone()), is_marked: bool;
+    LostPools<'_>, |it| PolicyId::Network(it.0.clone()), lost_pools: BTreeSet<Name>;
     DeletedSet<'_>, |it| PolicyId::DeletedSet(it.0.clone()), shard_counts: Vec<u32>;
 }
 
@@ -217,6 +227,7 @@ impl RecordId for PolicyId {
             }
             ("connection", id) => ConnectionId::parse(id).map(Self::Connection),
             ("deleted-set", name) => Name::new(name).ok().map(Self::DeletedSet),
+            ("network", name) => Name::new(name).ok().map(Self::Network),
             ("upgraded", "") => Some(Self::Upgraded),
             _ => None,
         }
@@ -228,6 +239,7 @@ impl RecordId for PolicyId {
             Self::Cordon(name) => format!("cordon:{name}").into(),
             Self::Connection(id) => format!("connection:{id}").into(),
             Self::DeletedSet(name) => format!("deleted-set:{name}").into(),
+            Self::Network(name) => format!("network:{name}").into(),
             Self::Upgraded => "upgraded:".into(),
             Self::Worker(name) => format!("worker:{name}").into(),
             Self::Session(id) => [&b"session:"[..], &id.to_key()].concat().into(),

@@ -153,6 +153,7 @@ pub(crate) fn may_hand_over(state: &State, id: &PartitionId, partition: &Partiti
         it.state == WorkerState::Active
             && partition.requires.iter().all(|(label, value)| it.labels.get(label) == Some(value))
             && serves(state, it, &id.network)
+            && state.counts_for(it, &id.network)
             && keeps_standbys(state, it)
     };
     successor(state, id, partition).is_some()

@@ -35,7 +35,7 @@ pub(super) struct Requirements {
 }
 
 impl Requirements {
-    /// Builds the index by scanning all networks that name a pool and all required allocations.
+    /// Builds the index by scanning all networks that name a pool and all allocations of partitions.
     pub(super) fn of(state: &State) -> Self {
         let mut all = Self {
             seen: state.revision(),
@@ -47,7 +47,7 @@ impl Requirements {
             all.recheck_network(state, network);
         }
         for (_, record) in state.records_of(Kind::Allocation) {
-            required_by(Some(&record.value)).iter().for_each(|id| all.recheck(state, id));
+            held_by(Some(&record.value)).iter().for_each(|id| all.recheck(state, id));
         }
         all
     }
@@ -60,6 +60,11 @@ impl Requirements {
             return;
         };
         for Changed { key, before, after, .. } in changes {
+            // Any network may have lost or regained a pool.
+            if matches!(key.kind, Kind::Role | Kind::Account) {
+                *self = Self::of(state);
+                return;
+            }
             self.changed(state, key, before, after);
         }
         self.seen = state.revision();
@@ -119,15 +124,13 @@ impl Requirements {
                 key.id::<Network>().iter().for_each(|name| self.recheck_network(state, name));
             }
             Kind::Allocation => {
-                let ids = [before, after].map(required_by);
+                let ids = [before, after].map(held_by);
                 ids.into_iter().flatten().for_each(|id| self.recheck(state, id));
             }
             Kind::AllocationStatus => {
                 let found =
                     key.id::<AllocationStatus>().and_then(|id| state.get(&Key::allocation(&id)));
-                required_by(found.map(|it| &it.value))
-                    .iter()
-                    .for_each(|id| self.recheck(state, id));
+                held_by(found.map(|it| &it.value)).iter().for_each(|id| self.recheck(state, id));
             }
             // The limit on changes per command may have changed.
             Kind::Setting => self.unmet.append(&mut self.refused),
@@ -156,12 +159,12 @@ impl Requirements {
     }
 }
 
-/// Returns the partition that holds the allocation, if the allocation is a required one.
-fn required_by(record: Option<&Record>) -> Option<&PartitionId> {
+/// Returns the partition that holds the allocation.
+fn held_by(record: Option<&Record>) -> Option<&PartitionId> {
     let Some(Record::Allocation(allocation)) = record else { return None };
     match &allocation.holder {
-        Holder::Partition(id) if allocation.required => Some(id),
-        _ => None,
+        Holder::Partition(id) => Some(id),
+        Holder::Session(_) => None,
     }
 }
 

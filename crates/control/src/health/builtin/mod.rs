@@ -25,6 +25,7 @@
 //! | `worker_mass_loss` | [most of a large fleet](docs/concepts/ownership.md#mass-loss) has expired |
 //! | `connection_unusable` | a connection [has been unusable](docs/operations/runbooks.md#connections-are-broken) for too long |
 //! | `pool_waiting` | an allocation [has waited](docs/operations/runbooks.md#a-pool-is-full) for too long |
+//! | `pool_lost` | a network names a pool that [its team has lost](docs/operations/security.md#losing-a-pool) |
 //! | `process_stuck` | a message or a write is retried for 10 s, a handler runs for 15 s (plus its `timeout_ms`), or a full queue blocks |
 //! | `source_failing` | a source cannot be opened or read, its command died, its offset is corrupt, or it has `shards` |
 //! | `source_lagging` | a source [falls further and further behind](docs/dataflow/messages.md#lag) |
@@ -102,6 +103,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("token_expiring", token::expiring)),
         Arc::new(machine::DiskError),
         Arc::new(OfState::new("moves_stalled", moves::stalled)),
+        Arc::new(OfState::new("pool_lost", pool::lost)),
     ];
     all.extend(pipeline::checks());
     all

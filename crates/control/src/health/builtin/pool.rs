@@ -1,8 +1,10 @@
-//! Health check for pools with long-waiting requests.
+//! Health checks for pools with long-waiting requests, and networks that have lost their pool.
 
 use std::collections::BTreeMap;
 
-use quorate_core::{AllocationId, AllocationState, Holder, Kind, Record, Severity};
+use quorate_core::{
+    AllocationId, AllocationState, Holder, Kind, Record, Severity, internal::has_lost_pool,
+};
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
@@ -38,4 +40,19 @@ pub(super) fn waiting(context: &HealthContext, _: &mut Ages) -> Findings {
         (pool, Finding { value: longest_ms, ..Finding::new(Severity::Warning, message) })
     };
     pools.into_iter().map(finding).collect()
+}
+
+/// Finds networks that name a pool which their team has lost.
+pub(super) fn lost(context: &HealthContext, _: &mut Ages) -> Findings {
+    let state = context.state();
+    let mut findings = Findings::new();
+    for pool in state.pools_named() {
+        for network in state.networks_of(pool).filter(|it| has_lost_pool(state, it, pool)) {
+            let message = format!(
+                "its partitions get no grants, because its team has lost the permission \"write pools:{pool}\""
+            );
+            findings.insert(network.to_string(), Finding::new(Severity::Warning, message));
+        }
+    }
+    findings
 }

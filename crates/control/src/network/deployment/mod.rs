@@ -96,7 +96,8 @@ pub fn route(state: &State, name: &Name, wanted: &PendingDefinition) -> Result<R
     }
     let before = deployment(state, name);
     if before.is_none() {
-        let workers: Vec<_> = live_workers(state, &network.spec).collect();
+        let workers: Vec<_> =
+            live_workers(state, &network.spec).filter(|(_, it)| state.may_run(it, name)).collect();
         let is_at_rest = || {
             // Callers need a moment to announce their in-flight messages. The leader waits for
             // that.
