@@ -305,6 +305,12 @@ impl Error {
     }
 }
 
+/// Returns whether a call failed authentication or authorization.
+#[must_use]
+pub fn is_denial(error: &Error) -> bool {
+    matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
+}
+
 /// Returns whether `code` indicates a transient condition.
 fn is_transient(code: Code) -> bool {
     matches!(

@@ -14,6 +14,7 @@ pub use crate::{
         submit, submit_once,
     },
     endpoint_pool::delay,
+    error::is_denial,
     export::{Export, ExportEntries, export},
     leases::{
         acquire::for_job,

@@ -143,6 +143,13 @@ impl Identity {
         self.0.as_ref()?.account.as_ref()
     }
 
+    /// Records that a call was denied after its authentication, for the alert `access_denied`.
+    pub(crate) fn note_denial(&self, message: &str) {
+        if let Some(Credentials { account: Some(account), auth_policy, .. }) = self.0.as_deref() {
+            auth_policy.denials.note(account, message, tokio::time::Instant::now());
+        }
+    }
+
     /// Returns the caller's remote address.
     pub(crate) fn from(&self) -> Option<SocketAddr> {
         self.0.as_ref()?.from

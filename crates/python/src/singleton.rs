@@ -81,6 +81,20 @@ impl Singleton {
         })
     }
 
+    /// Raises the error of a denied campaign. Returns after `within` seconds without one, or if interrupted.
+    fn check(&self, py: Python<'_>, within: Option<f64>) -> PyResult<Py<PyAny>> {
+        let denied = self.singleton.checked()?.lock().as_ref().map(quorate::Singleton::denied);
+        let interrupted = self.interrupted.clone();
+        let within = within.map(seconds).transpose()?.unwrap_or(std::time::Duration::MAX);
+        self.face.run(py, async move {
+            let Some(denied) = denied else { return Ok(()) };
+            match timeout(within, interrupted.run_until_cancelled(denied)).await {
+                Ok(Some(error)) => Err(error.into()),
+                Ok(None) | Err(_) => Ok(()),
+            }
+        })
+    }
+
     /// Asks the job to end, keeping the leadership until it does. Returns false in a forked child,
     /// which has no job.
     fn interrupt(&self) -> bool {

@@ -15,7 +15,8 @@ use std::{
 };
 
 use quorate_client::{
-    Leadership, LockError, Session, SessionOptions, TransactionBuilder, internal::RunLock,
+    Leadership, LockError, Session, SessionOptions, TransactionBuilder,
+    internal::{RunLock, is_denial, when_some},
 };
 use quorate_core::Epoch;
 use quorate_platform::task::inherit;
@@ -30,7 +31,7 @@ use tokio_util::{
 };
 
 use crate::{
-    Client,
+    Client, Error,
     background::{Background, LogLimit, OwnerClients},
     host::Host,
     pause,
@@ -50,6 +51,7 @@ pub type JobError = Box<dyn std::error::Error + Send + Sync>;
 pub struct Singleton {
     task: JoinHandle<()>,
     stop: DropGuard,
+    denial: watch::Receiver<Option<quorate_client::Error>>,
 }
 
 /// One run of a singleton's job. Cheap to clone.
@@ -75,6 +77,7 @@ impl Client {
     /// The job's future is dropped when leadership is lost. If the job returns or panics, this copy
     /// resigns and campaigns again a second later, so the job starts again somewhere. A runtime that
     /// stays blocked for the session TTL resigns too.
+    /// [`Singleton::denied`] reports a missing permission.
     ///
     /// # Panics
     /// Panics outside a tokio runtime.
@@ -90,7 +93,9 @@ impl Client {
         if stop.is_cancelled() {
             tracing::warn!(singleton = name, "the client is closed, so the job never runs");
         }
+        let (denials, denial) = watch::channel(None);
         let candidate = Candidate {
+            denials,
             name: name.to_owned(),
             clients: OwnerClients::of(self),
             background: self.background.clone(),
@@ -104,11 +109,21 @@ impl Client {
             .background
             .owners
             .spawn_on(inherit(candidate.run(self.clone())), &self.background.runtime);
-        Singleton { task, stop: stop.drop_guard() }
+        Singleton { task, stop: stop.drop_guard(), denial }
     }
 }
 
 impl Singleton {
+    /// Waits until the cluster refuses this copy's campaign for its credentials or roles, and returns the error, which
+    /// names what is missing. The copy tries again every second, so granting the permission is enough. Cancel-safe.
+    pub fn denied(&self) -> impl Future<Output = Error> + Send + use<> {
+        let mut denial = self.denial.clone();
+        async move {
+            let denied = denial.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+            when_some(denied.map(std::future::ready)).await.into()
+        }
+    }
+
     /// Cancels the job, waits until it has ended, and resigns. A job that heeds [`SingletonContext::stopping`] is asked
     /// to return instead.
     pub async fn stop(self) {
@@ -164,6 +179,8 @@ struct Candidate {
     ttl: Duration,
     start: Box<dyn Fn(SingletonContext) -> RunningJob + Send + Sync>,
     lock: Option<Arc<RunLock>>,
+    /// Why the last campaign was denied, until the next one starts.
+    denials: watch::Sender<Option<quorate_client::Error>>,
     stop: CancellationToken,
 }
 
@@ -187,11 +204,17 @@ impl Candidate {
                 }
                 std::future::pending().await
             };
+            self.denials.send_replace(None);
             let ended = tokio::select! {
                 biased;
                 never = stop_if_paused => never,
                 ended = self.term(&stop, &mut unclosed) => ended,
             };
+            if let Err(LockError::Call(error)) = &ended
+                && is_denial(error)
+            {
+                self.denials.send_replace(Some(error.clone()));
+            }
             if let Some(clients) = self.clients.after_restore() {
                 tracing::warn!(
                     singleton = self.name,

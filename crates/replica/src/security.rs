@@ -3,6 +3,7 @@
 //!
 //! Owns the mapping from certificates to accounts, and the expiry times of the certificate chain.
 
+mod denials;
 mod token_uses;
 
 use std::{
@@ -20,7 +21,7 @@ use quorate_tls_core::{
 };
 use tokio::time::sleep;
 
-pub use self::token_uses::TokenUses;
+pub use self::{denials::Denials, token_uses::TokenUses};
 use crate::{
     config::{ServerConfig, open_certificates},
     log,
@@ -60,6 +61,8 @@ pub struct AuthPolicy {
     pub is_member_list_open: bool,
     /// When each token was last used.
     pub token_uses: Arc<TokenUses>,
+    /// The calls that keep being denied.
+    pub denials: Arc<Denials>,
     /// The published state, which holds the accounts. Set once this coordinator has a cluster.
     pub(crate) published: Arc<OnceLock<Arc<Published>>>,
 }
@@ -85,6 +88,7 @@ impl AuthPolicy {
             naming: Naming::Auto,
             is_member_list_open: false,
             token_uses: Arc::default(),
+            denials: Arc::default(),
             published: Arc::default(),
         }
     }
@@ -141,6 +145,11 @@ impl Security {
     /// Returns when each token was last used. Tokens need TLS.
     pub fn token_uses(&self) -> Arc<TokenUses> {
         self.secured.as_ref().map(|it| it.auth_policy.token_uses.clone()).unwrap_or_default()
+    }
+
+    /// Returns the calls that keep being denied. Accounts need TLS.
+    pub fn denials(&self) -> Arc<Denials> {
+        self.secured.as_ref().map(|it| it.auth_policy.denials.clone()).unwrap_or_default()
     }
 
     /// Makes the cluster's accounts known, for [`AuthPolicy::account`].

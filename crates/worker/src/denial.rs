@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_client::{Code, Error};
+pub(crate) use quorate_client::internal::is_denial;
 use tokio::time::Instant;
 
 /// Denials that are further apart are unrelated.
 const GAP_MAX: Duration = Duration::from_secs(3);
-
-pub(crate) fn is_denial(error: &Error) -> bool {
-    matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
-}
 
 /// The latest run of consecutive denials. A single one proves little: a token file or a ticket may be about to be replaced.
 #[derive(Debug, Default)]

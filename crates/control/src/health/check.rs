@@ -208,7 +208,7 @@ impl fmt::Debug for Checks {
 
 /// Methods of [`Checks`] for our other crates. This trait is not exported, so they are not public API.
 pub trait ChecksExt {
-    /// Adds the checks of a coordinator that serves on sockets: TLS, and the history length that
+    /// Adds the checks of a coordinator that serves on sockets: TLS, denied calls, and the history length that
     /// etcd's clients need.
     #[must_use]
     fn with_server(self, security: &Security, serves_etcd: bool) -> Self;
@@ -217,6 +217,7 @@ pub trait ChecksExt {
 impl ChecksExt for Checks {
     fn with_server(self, security: &Security, serves_etcd: bool) -> Self {
         let checks = self.with(builtin::ConnectionSecurity(security.clone()));
+        let checks = checks.with(builtin::AccessDenied(security.denials()));
         if serves_etcd { checks.with(builtin::HistoryShort::default()) } else { checks }
     }
 }

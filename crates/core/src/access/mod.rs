@@ -188,7 +188,7 @@ impl State {
         command: &Command,
         call: Option<&Call>,
     ) -> Result<(), Rejection> {
-        self.permits_at(Level::NEWEST, who, command, call)
+        self.permits_at(Level::NEWEST, who, command, call).map_err(for_whole_queue)
     }
 
     /// Like [`Self::permits`], but uses only the rules that all members at feature level `level`
@@ -273,6 +273,19 @@ pub(crate) fn permission_text(label: &str) -> Option<&str> {
         .strip_suffix(PERMISSION_VALUE)?
         .strip_suffix('=')
         .filter(|it| it.starts_with(PERMISSION_LABEL))
+}
+
+/// A waiter's key in the queue of a lock or an election, `QUEUE/SESSION/NUMBER`, is never used again, so its denial names
+/// `QUEUE/*` instead. Apply keeps the released text, since it caches rejections in the state.
+fn for_whole_queue(denial: Rejection) -> Rejection {
+    let parts: Vec<_> = denial.rule.rsplitn(3, '/').collect();
+    let [number, session, queue] = parts[..] else { return denial };
+    if number.parse::<u64>().is_err() || SessionId::parse(session).is_none() {
+        return denial;
+    }
+    let rule = format!("{queue}/*");
+    let message = denial.message.replace(&format!("{:?}", denial.rule), &format!("{rule:?}"));
+    Rejection { rule, message, ..denial }
 }
 
 fn denied(message: String) -> Rejection {

@@ -21,6 +21,9 @@ const LINES_MAX: u32 = 10;
 /// Maximum number of characters logged from caller-supplied text.
 pub(super) const TEXT_MAX: usize = 200;
 
+/// Permissions that clients try and can do without: for the readiness probe, and for the members in `quorate status`.
+const OPTIONAL: [&str; 2] = ["\"read keys:ready\"", "\"read members\""];
+
 /// The rate-limited audit logger. Clones share the limits.
 #[derive(Debug, Clone, Default)]
 pub struct Audit(Arc<Budgets>);
@@ -56,6 +59,10 @@ impl Audit {
     pub fn answered(&self, who: &Identity, path: &str, status: &Status) {
         if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) {
             self.refused(who, path, status.message());
+        }
+        let is_optional = || OPTIONAL.iter().any(|it| status.message().ends_with(it));
+        if status.code() == Code::PermissionDenied && !is_optional() {
+            who.note_denial(status.message());
         }
     }
 

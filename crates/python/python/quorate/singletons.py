@@ -84,6 +84,13 @@ class Singleton:
         finally:
             await self._native.stop()
 
+    async def raise_if_denied(self, timeout: float | None = None) -> None:
+        """Waits up to `timeout` seconds, and raises as soon as the cluster refuses this copy's credentials or roles.
+
+        The error names the missing permission. The copy campaigns again every second until the `with` ends.
+        """
+        await self._native.check(timeout)
+
     async def _serve(self) -> None:
         while run := await self._native.next():
             try:

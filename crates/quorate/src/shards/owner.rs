@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_client::{
     OwnedPartition, Reason, SessionOptions, WorkerProfile,
     definition::OwnershipOptions,
-    internal::{Holder, HolderOptions, RunLock, Successor},
+    internal::{Holder, HolderOptions, RunLock, Successor, is_denial},
 };
 use quorate_core::Name;
 use tokio::{
@@ -110,6 +110,13 @@ impl Owner {
             tracing::info!(%set, "taking shards again");
             self.table.set_has_left(false);
             term = Term::new(&self, clients);
+        }
+    }
+
+    /// Makes a copy that is denied unready, and lets its routers say why.
+    fn note_failure(&self, error: &quorate_client::Error) {
+        if is_denial(error) {
+            self.table.note_denial(error.message());
         }
     }
 
@@ -243,7 +250,7 @@ impl<'a> Term<'a> {
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },
                 () = owner.events.read.notified() => holder.lifecycle.progressed(Instant::now()),
-                advanced = holder.advance(true) => match advanced {
+                advanced = holder.advance(true) => match advanced.inspect_err(|it| owner.note_failure(it)) {
                     // Without a session, the worker has no shards left.
                     Err(_) if holder.session().is_none() && Successor::seen_by(&clients.control).is_some() => return,
                     Err(error) if log.is_due() => tracing::warn!(%set, %error, "cannot take shards; retrying"),

@@ -149,7 +149,8 @@ impl Router {
     fn no_owner(&self, hash: u32, waited: Duration) -> Error {
         let shard = self.0.table.number(hash);
         let set = self.0.definition.name.to_string();
-        let cause = match (self.0.table.load_problem(shard), self.0.table.problem()) {
+        let own = self.0.table.denial().or_else(|| self.0.table.load_problem(shard));
+        let cause = match (own, self.0.table.problem()) {
             (Some(cause), _) => cause,
             _ if self.0.table.is_abandoned() => "the last copy has left the set".to_owned(),
             (_, Some(problem)) => format!("the shard map is outdated: {problem}"),

@@ -3,14 +3,20 @@
 //! Invariants: once [`Table::withdraw`] returns, no new guard of that shard is handed out. A key is routed to a local shard
 //! only if that contains it, however far the map lags behind a resize.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicBool, AtomicU32, Ordering},
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU32, Ordering},
+    },
+    time::Duration,
 };
 
 use parking_lot::{Mutex, RwLock};
 use quorate_core::internal::replicas::SHARDS_MAX;
-use tokio::sync::{Notify, futures::Notified};
+use tokio::{
+    sync::{Notify, futures::Notified},
+    time::Instant,
+};
 
 use super::{Route, Shard, ShardGuard, state::AnyState};
 
@@ -30,6 +36,8 @@ pub(super) struct Table {
     pub(super) interrupted: Notify,
     /// Why the table may be outdated.
     problem: Mutex<Option<String>>,
+    /// Why and when the cluster last denied this copy's worker.
+    denial: Mutex<Option<(String, Instant)>>,
     is_stopped: AtomicBool,
     /// Whether this process leaves or has left the set, for good or during a pause.
     has_left: AtomicBool,
@@ -66,6 +74,7 @@ impl Table {
             changed: Notify::new(),
             interrupted: Notify::new(),
             problem: Mutex::default(),
+            denial: Mutex::default(),
             is_stopped: false.into(),
             has_left: false.into(),
             has_successor: false.into(),
@@ -170,7 +179,18 @@ impl Table {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        self.is_ready.load(Ordering::SeqCst)
+        self.is_ready.load(Ordering::SeqCst) && self.denial().is_none()
+    }
+
+    pub(super) fn denial(&self) -> Option<String> {
+        // The worker retries much more often than this, and a success may cause no event.
+        const ONGOING_FOR: Duration = Duration::from_secs(3);
+        let (message, at) = self.denial.lock().clone()?;
+        (at.elapsed() < ONGOING_FOR).then_some(message)
+    }
+
+    pub(super) fn note_denial(&self, message: &str) {
+        *self.denial.lock() = Some((message.to_owned(), Instant::now()));
     }
 
     pub(super) fn load_problem(&self, number: u32) -> Option<String> {

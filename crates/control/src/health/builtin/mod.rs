@@ -12,6 +12,7 @@
 //! | `history_short` | with etcd's API: the [history](docs/guides/etcd.md#the-history) covers less than five minutes |
 //! | `store_quota`, `prefix_quota` | a [quota](docs/operations/quotas.md#monitoring), or the limit of a disk, is nearly exhausted |
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
+//! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
 //! | `worker_down` | a lost worker has not returned |
 //! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
@@ -45,6 +46,7 @@
 
 mod age;
 mod connection;
+mod denials;
 mod history;
 mod link;
 mod machine;
@@ -72,7 +74,7 @@ use quorate_core::Name;
 use quorate_replica::redundancy::Redundancy;
 
 use self::age::Ages;
-pub(super) use self::{history::HistoryShort, security::ConnectionSecurity};
+pub(super) use self::{denials::AccessDenied, history::HistoryShort, security::ConnectionSecurity};
 use super::check::{Findings, HealthCheck, HealthContext};
 
 /// Returns the built-in checks.

@@ -85,6 +85,13 @@ class Singleton:
         finally:
             self._native.stop()
 
+    def raise_if_denied(self, timeout: float | None = None) -> None:
+        """Waits up to `timeout` seconds, and raises as soon as the cluster refuses this copy's credentials or roles.
+
+        The error names the missing permission. The copy campaigns again every second until the `with` ends.
+        """
+        self._native.check(timeout)
+
     def _serve(self) -> None:
         while run := self._native.next():
             try:
