@@ -18,7 +18,7 @@ pub use crate::{
     notice::record::ACTION_PREFIX,
     policy::timing,
     quota::{
-        QuotaUsage, check_memory,
+        QuotaUsage, account_usage, check_memory, class_usage,
         disk::{
             DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
             reported_disks, store_capacity,
@@ -28,8 +28,11 @@ pub use crate::{
             refuse_write, report_backup, report_disk, report_memory, report_presence,
             reported_memory,
         },
-        prefix_quotas, record_bytes, store_quota,
+        prefix_quotas, record_bytes,
+        shares::leaves_enough,
+        store_quota,
     },
+    requests::accounts::AccountUsage,
     reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
     rewind::rewound,
     setting::table::SettingTable,
@@ -37,6 +40,7 @@ pub use crate::{
         PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
         shard_of, sharded_spec,
     },
+    size::process as process_bytes,
     units::{parse_bytes, parse_named},
     unsettled::{owned_by, unsettled},
 };

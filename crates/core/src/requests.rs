@@ -6,10 +6,13 @@
 //!
 //! Invariant: `count`, `sum` and `bytes` match that view as records.
 
+pub(crate) mod accounts;
+
 use std::sync::Arc;
 
 use imbl::{OrdMap, ordmap::DiffItem};
 
+use self::accounts::Accounts;
 use crate::{
     hash,
     id::{Revision, Serial, SessionId},
@@ -24,6 +27,7 @@ pub(crate) struct Requests {
     count: usize,
     sum: u64,
     bytes: u64,
+    pub(crate) accounts: Accounts,
 }
 
 /// The deduplication state of one session.
@@ -68,6 +72,12 @@ impl Requests {
     /// Returns the cached reply for a sequence number.
     pub(crate) fn reply(&self, session: SessionId, serial: Serial) -> Option<&Arc<KeptReply>> {
         self.lines.get(&session)?.replies.get(&serial).map(|stored| &stored.value)
+    }
+
+    /// Returns a session's cached replies.
+    pub(crate) fn replies(&self, session: SessionId) -> Vec<(Serial, Arc<KeptReply>)> {
+        let replies = self.lines.get(&session).into_iter().flat_map(|line| &line.replies);
+        replies.map(|(serial, stored)| (*serial, Arc::clone(&stored.value))).collect()
     }
 
     /// Caches a reply and stores the updated window.
@@ -115,9 +125,11 @@ impl Requests {
 
     /// Drops a session's window and replies.
     pub(crate) fn forget(&mut self, session: SessionId) {
+        let bytes = self.window(session).bytes;
+        self.accounts.close(session, bytes);
         let Some(line) = self.lines.remove(&session) else { return };
         self.count -= line.count();
-        self.bytes = self.bytes.wrapping_sub(line.window.map_or(0, |stored| stored.value.bytes));
+        self.bytes = self.bytes.wrapping_sub(bytes);
         self.sum = self.sum.wrapping_sub(line.sum());
     }
 
@@ -125,8 +137,9 @@ impl Requests {
         let hash = hash::window(session, at, window);
         let stored = Stored { value: window, at, hash };
         let before = self.line(session).window.replace(stored);
-        self.bytes = self.bytes.wrapping_add(window.bytes);
-        self.bytes = self.bytes.wrapping_sub(before.map_or(0, |stored| stored.value.bytes));
+        let bytes_before = before.map_or(0, |stored| stored.value.bytes);
+        self.bytes = self.bytes.wrapping_add(window.bytes).wrapping_sub(bytes_before);
+        self.accounts.resize(session, bytes_before, window.bytes);
         self.count += usize::from(before.is_none());
         self.sum = self.sum.wrapping_add(hash);
         self.sum = self.sum.wrapping_sub(before.map_or(0, |stored| stored.hash));
@@ -191,6 +204,7 @@ impl Requests {
         match (value, canonical) {
             (Record::Window(window), (session, None)) => {
                 self.line(session).window = Some(Stored { value: *window, at, hash });
+                self.accounts.resize(session, 0, window.bytes);
                 self.bytes = self.bytes.wrapping_add(window.bytes);
             }
             (Record::Reply(reply), (session, Some(serial))) => {

@@ -94,6 +94,11 @@ impl State {
                 Some(_) => _ = self.sessions.entry(id).or_default(),
                 None => _ = self.sessions.remove(&id),
             }
+            if let (None, Some(Record::Session(session))) = (before, after)
+                && let Some(owner) = session.attribution()
+            {
+                self.requests.accounts.open(id, owner);
+            }
             if let Some(Record::Session(session)) = after.or(before)
                 && let Some(lease) = chosen_id(session)
             {

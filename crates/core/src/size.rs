@@ -16,7 +16,7 @@ use crate::{
     link::Link,
     name::Name,
     pool::{Allocation, AllocationState, Holder, Pool},
-    record::{KeptReply, Member, NetworkSpec, Partition, ProcessEdge, Record, Worker},
+    record::{KeptReply, Member, NetworkSpec, Partition, Process, ProcessEdge, Record, Worker},
     replicas::Replicas,
     reply::{KeyedRecord, OperationReply, Outcome, Reply},
     resources::Resources,
@@ -229,21 +229,25 @@ pub(crate) fn account(account: &Account) -> u64 {
 }
 
 pub(crate) fn spec(spec: &NetworkSpec) -> u64 {
-    let processes = spec.processes.iter().map(|process| {
-        let groups = [&process.affinity, &process.anti_affinity].into_iter().flatten();
-        let names = len(process.component.as_bytes())
-            + [&process.id]
-                .into_iter()
-                .chain(groups)
-                .map(|it| len(it.as_str().as_bytes()))
-                .sum::<u64>();
-        ELEMENT_OVERHEAD + names + resources(&process.needs) + labels(&process.requires)
-    });
+    let processes = spec.processes.iter().map(process);
     let source = [&spec.policy.pool, &spec.policy.tenant].into_iter().flatten();
     processes.sum::<u64>()
         + spec.connections.iter().map(edge).sum::<u64>()
         + std::mem::size_of_val(spec.policy.shares.as_slice()) as u64
         + source.map(|it| len(it.as_str().as_bytes())).sum::<u64>()
+}
+
+/// Returns the accounted size of a process in a network's record.
+#[must_use]
+pub fn process(process: &Process) -> u64 {
+    let groups = [&process.affinity, &process.anti_affinity].into_iter().flatten();
+    let names = len(process.component.as_bytes())
+        + [&process.id]
+            .into_iter()
+            .chain(groups)
+            .map(|it| len(it.as_str().as_bytes()))
+            .sum::<u64>();
+    ELEMENT_OVERHEAD + names + resources(&process.needs) + labels(&process.requires)
 }
 
 fn labels(labels: &BTreeMap<String, String>) -> u64 {

@@ -1,6 +1,6 @@
 //! Evictions: an administrator ends a session that its holder keeps alive.
 //!
-//! An eviction frees nothing, because the holder may act until its lease runs out. It marks the session,
+//! An eviction frees only cached replies, because the holder may act until its lease runs out. It marks the session,
 //! leaders stop renewing it, and it expires like any other. The mark is replicated, so it survives a leader
 //! change.
 //!

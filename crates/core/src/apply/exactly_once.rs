@@ -6,12 +6,14 @@
 //! ```
 //!
 //! Invariants: a reply is cached from the first outcome of its serial until the caller acknowledges
-//! it or the session ends; a serial at or below `acknowledged` is never applied. This module
+//! it or the session ends, except that an eviction replaces a large one by an error;
+//! a serial at or below `acknowledged` is never applied. This module
 //! changes only internal records, so it creates no revision and no event.
 
 use crate::{
     command::Call,
     id::SessionId,
+    level::WITH_SHARES,
     mutation::{Mutation, planted},
     record::KeptReply,
     rejection::{Reason, Rejection},
@@ -20,23 +22,24 @@ use crate::{
     state::State,
 };
 
+/// The largest reply that outlasts the eviction of its session.
+const EVICTED_REPLY_BYTES_MAX: u64 = 1 << 10;
+
 /// The result of checking a request for duplicates.
 pub(super) enum Admission {
     /// The request was applied before, with this outcome.
     Duplicate(Outcome),
-    /// The request is new. Its cached outcome may take at most `reply_bytes_left` bytes.
-    New { reply_bytes_left: u64 },
+    /// The request is new.
+    New,
 }
 
 /// Looks up a cached outcome for the request, and drops the replies that the caller acknowledges.
 pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejection> {
     let Call { session, serial, acknowledged, digest } = *call;
     if !state.is_alive(session) {
-        // The field distinguishes this session from a guard's session, which may be a different
-        // one.
-        return Err(Rejection { field: "call.session".into(), ..expired(session) });
+        return Err(call_expired(session));
     }
-    let mut window = state.requests.window(session);
+    let window = state.requests.window(session);
     if serial <= window.acknowledged || serial <= acknowledged {
         let upto = window.acknowledged.max(acknowledged);
         let message = format!("serial {serial} of session {session}: up to {upto} is acknowledged");
@@ -52,7 +55,7 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
     }
     if acknowledged > window.acknowledged {
         let at = state.revision;
-        window = state.requests.acknowledge(session, acknowledged, at, size::kept);
+        state.requests.acknowledge(session, acknowledged, at, size::kept);
     }
     let kept = state.requests.reply(session, serial);
     match kept.filter(|_| !planted(Mutation::LostReplies)) {
@@ -62,11 +65,25 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
             Err(Rejection::invalid("call.serial", rule))
         }
         None => {
-            state.can_keep_serial(ahead)?;
-            let max = state.settings().session_reply_bytes_max;
-            Ok(Admission::New { reply_bytes_left: max.saturating_sub(window.bytes) })
+            state.can_keep_serial(session, ahead)?;
+            Ok(Admission::New)
         }
     }
+}
+
+/// Checks that a session can cache `outcome`.
+pub(super) fn can_keep(
+    state: &State,
+    session: SessionId,
+    outcome: &Outcome,
+) -> Result<(), Rejection> {
+    let bytes = size::outcome(outcome);
+    let max = state.settings().session_reply_bytes_max;
+    let used = state.requests.window(session).bytes.min(max).saturating_add(bytes);
+    if used > max {
+        return Err(Rejection::limit("reply", "session_reply_bytes_max", used, max));
+    }
+    state.can_keep_reply(session, bytes)
 }
 
 /// Caches a request's outcome, unless the request ended its session. A stale-plan rejection is not
@@ -83,6 +100,30 @@ pub(super) fn cache_outcome(state: &mut State, call: &Call, outcome: &Outcome) {
     let reply = KeptReply { digest, outcome: outcome.clone() };
     window.bytes += size::kept(&reply);
     state.requests.keep(session, serial, reply, window, state.revision);
+}
+
+/// Frees the large replies of an evicted session. Their serials stay used, so a retry is not applied: it gets the error
+/// that it would get once the session has expired.
+pub(super) fn drop_large_replies(state: &mut State, session: SessionId) {
+    if state.level() < WITH_SHARES {
+        return;
+    }
+    for (serial, kept) in state.requests.replies(session) {
+        let bytes = size::kept(&kept);
+        if bytes <= EVICTED_REPLY_BYTES_MAX {
+            continue;
+        }
+        let outcome = Outcome { revision: state.revision, result: Err(call_expired(session)) };
+        let reply = KeptReply { digest: kept.digest, outcome };
+        let mut window = state.requests.window(session);
+        window.bytes = window.bytes.saturating_sub(bytes) + size::kept(&reply);
+        state.requests.keep(session, serial, reply, window, state.revision);
+    }
+}
+
+/// The field distinguishes the call's session from a guard's session, which may be a different one.
+fn call_expired(session: SessionId) -> Rejection {
+    Rejection { field: "call.session".into(), ..expired(session) }
 }
 
 /// Returns the rejection for a session that does not exist.

@@ -51,7 +51,7 @@ use crate::{
     etcd::EtcdCommand,
     event::{Change, Event},
     expiry::{Deadline, ExpiryCommand},
-    id::Term,
+    id::{SessionId, Term},
     key::Key,
     kind::Kind,
     lease::PoolCommand,
@@ -128,8 +128,8 @@ pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied
         (Ok(()), Some(call)) => match exactly_once::admit(state, call) {
             Err(rejection) => unchanged(state, Err(rejection)),
             Ok(Admission::Duplicate(outcome)) => Applied { outcome, event: None },
-            Ok(Admission::New { reply_bytes_left }) => {
-                let applied = run(state, at, command, origin, Some(reply_bytes_left));
+            Ok(Admission::New) => {
+                let applied = run(state, at, command, origin, Some(call.session));
                 exactly_once::cache_outcome(state, call, &applied.outcome);
                 applied
             }
@@ -147,14 +147,13 @@ fn owns_call(state: &State, origin: &Origin, call: Option<&Call>) -> Result<(), 
     }
 }
 
-/// Applies a command whose cached outcome may take at most `reply_bytes_left` bytes. `None` means that the
-/// outcome is not cached.
+/// Applies a command. `cached_in` is the session that must be able to cache its outcome.
 fn run(
     state: &mut State,
     at: Stamp,
     command: &Command,
     origin: &Origin,
-    reply_bytes_left: Option<u64>,
+    cached_in: Option<SessionId>,
 ) -> Applied {
     let evaluated = validate::origin(state.level(), origin)
         .and_then(|()| match origin.attribution() {
@@ -169,7 +168,7 @@ fn run(
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };
     if let Some(Err(rejection)) =
-        reply_bytes_left.map(|reply_bytes_left| can_keep(state, &outcome, reply_bytes_left))
+        cached_in.map(|session| exactly_once::can_keep(state, session, &outcome))
     {
         return unchanged(state, Err(rejection));
     }
@@ -192,18 +191,10 @@ fn run(
     }
     deadlines.into_iter().for_each(|(key, it)| state.set_deadline(&key, it, revision));
     policies.into_iter().for_each(|(id, record)| state.set_policy(&id, record));
-    Applied { outcome, event }
-}
-
-/// Checks that a session with `reply_bytes_left` bytes left can cache `outcome`.
-fn can_keep(state: &State, outcome: &Outcome, reply_bytes_left: u64) -> Result<(), Rejection> {
-    let bytes = size::outcome(outcome);
-    if bytes > reply_bytes_left {
-        let max = state.settings().session_reply_bytes_max;
-        let used = max.saturating_sub(reply_bytes_left).saturating_add(bytes);
-        return Err(Rejection::limit("reply", "session_reply_bytes_max", used, max));
+    if let Ok(Reply::Evict { id, .. }) = outcome.result {
+        exactly_once::drop_large_replies(state, id);
     }
-    state.can_keep_reply(bytes)
+    Applied { outcome, event }
 }
 
 /// Builds the result of a command that changed nothing.

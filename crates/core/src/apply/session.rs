@@ -51,6 +51,7 @@ pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionI
         return Err(Rejection::limit("sessions", "sessions_max", count, max));
     }
     let id = draft.session_id();
+    draft.state().within_session_share(id, &session)?;
     draft.put(&Key::session(id), Record::Session(session));
     Ok(id)
 }

@@ -88,6 +88,7 @@ pub const LEVELS: &[(Level, &str)] = &[
     (
         Level(11),
         "a network loses the pools that its team loses; \
+         accounts share sessions and cached responses fairly; \
          the state records the last write of data, which decides between rival clusters; a failed save postpones a \
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
@@ -153,6 +154,8 @@ pub(crate) const WITH_LINKS: Level = Level(10);
 /// From this level, partitions have standbys, shard sets grow, and the members of a group move one at a time.
 pub(crate) const WITH_REPLICAS: Level = Level(10);
 
+/// From this level, cached replies have a budget of their own, and no account can take the last of it or the last sessions.
+pub(crate) const WITH_SHARES: Level = Level(11);
 /// From this level, the state records the last write of data.
 pub(crate) const WITH_LAST_WRITE: Level = Level(11);
 /// From this level, a failed save postpones a move that it cannot cancel, and is recorded outside of moves too.

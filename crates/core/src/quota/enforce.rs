@@ -4,7 +4,7 @@
 //! plus one reserve, or while the class itself is within one reserve. So sessions and locks work
 //! even in a store that is far above a lowered quota, and each class adds at most one reserve to
 //! it. Only workers may use the reserve for spilled messages; other clients' writes below
-//! `spilled/` count as data.
+//! `spilled/` count as data. Cached replies take no space from the other classes: see `shares`.
 //!
 //! A process may need space in order to free more: a timer's outputs are stored before its state is
 //! deleted. So network data may exceed the quota by one reserve in a transaction that is fenced by
@@ -21,9 +21,10 @@ use crate::{
     command::{Command, Guard},
     event::Change,
     expiry::{Deadline, ExpiryCommand, expires_at_ms, transaction_of},
+    id::SessionId,
     key::{Key, Kind},
     lease::PoolCommand,
-    level::WITH_BOUNDED_SPILLS,
+    level::{WITH_BOUNDED_SPILLS, WITH_SHARES},
     policy::PolicyCommand,
     rejection::{Reason, Rejection},
     state::State,
@@ -105,9 +106,12 @@ impl State {
     }
 
     /// Rejects a large reply if the store has no capacity to cache it.
-    pub(crate) fn can_keep_reply(&self, bytes: u64) -> Result<(), Rejection> {
+    pub(crate) fn can_keep_reply(&self, session: SessionId, bytes: u64) -> Result<(), Rejection> {
         if bytes <= MINIMAL_REPLY_BYTES {
             return Ok(());
+        }
+        if self.level >= WITH_SHARES {
+            return self.within_reply_share(session, bytes);
         }
         self.within_store_quota(Usage::of_replies(bytes), false)
     }
@@ -115,15 +119,20 @@ impl State {
     /// Shrinks sessions' request windows while there is no capacity for replies. A rejection from
     /// apply would itself be cached. This one is not, and clients retry it as they do when their
     /// window is full.
-    pub(crate) fn can_keep_serial(&self, ahead: u64) -> Result<(), Rejection> {
-        if ahead <= MINIMAL_WINDOW || self.can_keep_reply(MINIMAL_REPLY_BYTES + 1).is_ok() {
+    pub(crate) fn can_keep_serial(&self, session: SessionId, ahead: u64) -> Result<(), Rejection> {
+        let window = if self.is_overdrawn(session) { 1 } else { MINIMAL_WINDOW };
+        if ahead <= window || self.can_keep_reply(session, MINIMAL_REPLY_BYTES + 1).is_ok() {
             return Ok(());
         }
-        Err(Rejection::limit("call.serial", "window in a full store", ahead, MINIMAL_WINDOW))
+        let mut full = Rejection::limit("call.serial", "window in a full store", ahead, window);
+        if self.level >= WITH_SHARES {
+            full.message += "; too many responses are cached: acknowledge earlier requests";
+        }
+        Err(full)
     }
 
     fn within_store_quota(&self, growth: Usage, is_overdraft: bool) -> Result<(), Rejection> {
-        let usage = self.store_usage();
+        let usage = if self.level >= WITH_SHARES { self.quotas.usage } else { self.store_usage() };
         let is_over = |bytes_max| {
             let reserve = store_reserve(bytes_max);
             !self.fits(Limit { bytes_max, reserve, spilled: reserve, is_overdraft }, usage, growth)
@@ -174,7 +183,7 @@ fn is_fenced(command: &Command) -> bool {
     transaction.guards.iter().any(|guard| matches!(guard, Guard::Partition { .. }))
 }
 
-fn store_reserve(bytes_max: u64) -> u64 {
+pub(super) fn store_reserve(bytes_max: u64) -> u64 {
     (bytes_max / QUOTA_PER_RESERVE_BYTE).max(STORE_RESERVE_BYTES_MIN)
 }
 

@@ -14,6 +14,7 @@
 pub(crate) mod disk;
 mod enforce;
 pub(crate) mod facts;
+pub(crate) mod shares;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -26,14 +27,19 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::facts::QuotaId;
 pub use self::usage::record_bytes;
-use self::{disk::DiskBudget, usage::Usage};
+use self::{
+    disk::DiskBudget,
+    usage::{Class, Usage},
+};
 use crate::{
+    access::AccountName,
     id::{MemberId, Revision},
     internal_records::InternalRecords,
     key::{Key, KeyRange, Kind},
     name::Name,
     record::{Member, MemberState, Record, Versioned},
     rejection::Rejection,
+    requests::accounts::AccountUsage,
     state::State,
 };
 
@@ -127,6 +133,17 @@ pub fn prefix_quotas(state: &State) -> impl Iterator<Item = QuotaUsage> {
         bytes_max: Some(quota.bytes_max),
         derived_from: None,
     })
+}
+
+/// The bytes of each class in the store.
+pub fn class_usage(state: &State) -> impl Iterator<Item = (&'static str, u64)> {
+    let usage = state.store_usage();
+    Class::ALL.into_iter().map(move |class| (class.name(), usage.bytes(class)))
+}
+
+/// The usage of each account that has a session, in name order.
+pub fn account_usage(state: &State) -> impl Iterator<Item = (&AccountName, &AccountUsage)> {
+    state.requests.accounts.iter()
 }
 
 /// Checks that a member with this much memory can hold the data. One that is about as large as the smallest voter
@@ -290,6 +307,18 @@ impl State {
         let mut prefixes = self.quotas.prefixes.iter();
         Usage::of_records(self.records()) + self.count_deadlines(&Bytes::new()) == self.quotas.usage
             && prefixes.all(|(prefix, quota)| self.count_prefix(prefix) == quota.usage)
+            && self.count_accounts().iter().eq(account_usage(self))
+    }
+
+    fn count_accounts(&self) -> OrdMap<AccountName, AccountUsage> {
+        let mut accounts = OrdMap::<_, AccountUsage>::new();
+        for (id, session) in self.sessions_after(None) {
+            let Some(owner) = session.attribution() else { continue };
+            let usage = accounts.entry(owner.account).or_default();
+            usage.sessions += 1;
+            usage.reply_bytes = usage.reply_bytes.wrapping_add(self.requests.window(id).bytes);
+        }
+        accounts
     }
 
     fn count_prefix(&self, prefix: &Bytes) -> Usage {

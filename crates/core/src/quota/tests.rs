@@ -1,5 +1,7 @@
 //! Quotas, through apply.
 
+mod shares;
+
 use proptest::prelude::*;
 
 use super::facts::*;

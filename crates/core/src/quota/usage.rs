@@ -60,6 +60,19 @@ impl Class {
         Self::Journal,
         Self::Pending,
     ];
+
+    /// The name that clients see.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Data => "data",
+            Self::Control => "control",
+            Self::Locks => "locks",
+            Self::Replies => "responses",
+            Self::Spilled => "spilled",
+            Self::Journal => "suspensions",
+            Self::Pending => "pending",
+        }
+    }
 }
 
 /// Bytes by class, as a total or as a delta.
