@@ -123,7 +123,7 @@ impl Etcd {
         caller: Caller,
     ) -> Result<(pb::ResponseHeader, Place, i64), Status> {
         self.check_write_size(name.len() + value.len(), &caller)?;
-        let (queue, _permit) = (queue(&name), self.watches.admit()?);
+        let (queue, _permit) = (queue(&name), self.watches.admit(&caller.identity)?);
         let needs = [Need::read(queue.clone())];
         self.view(self.serializable(), &caller, &needs).await?;
         if lease == 0 {
@@ -313,7 +313,7 @@ impl Election for Etcd {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let (request, caller) = self.reader.open(request);
-        let (queue, permit) = (queue(&request.name), self.watches.admit()?);
+        let (queue, permit) = (queue(&request.name), self.watches.admit(&caller.identity)?);
         let (header, reply) =
             self.run(first(&queue, None), Freshness::Linearizable, &caller).await?;
         let next = Revision(header.revision.cast_unsigned()).next();

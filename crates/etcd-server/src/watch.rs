@@ -185,7 +185,7 @@ impl Stream {
             Some(RequestUnion::CreateRequest(request)) => {
                 let needs = [Need::read(watch::keys(&request))];
                 let (view, place) = match etcd.view(etcd.serializable(), &caller, &needs).await {
-                    Ok(view) => (view, etcd.watches.admit()),
+                    Ok(view) => (view, etcd.watches.admit(&caller.identity)),
                     Err(refused) => (view, Err(refused)),
                 };
                 // The watch was authorized in that view, so check it again if access has changed

@@ -5,5 +5,6 @@
 pub mod deadline;
 pub mod framed;
 pub mod response_memory;
+pub(crate) mod slots;
 pub mod status;
 pub mod trace;

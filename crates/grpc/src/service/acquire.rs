@@ -61,7 +61,7 @@ pub(super) fn serve(
     requests: Streaming<v1::AcquireRequest>,
 ) -> Result<BoxStream<'static, Result<v1::AcquireResponse, Status>>, Status> {
     let stream = Stream {
-        _permit: service.watches.admit()?,
+        _permit: service.watches.admit(&caller.identity)?,
         ticks: service.watches.ticks(),
         service,
         caller,

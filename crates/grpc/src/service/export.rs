@@ -12,8 +12,8 @@ use quorate_proto::{
     v1::{self, ExportEntriesResponse as Message, export_service_server::ExportService},
 };
 use tokio::{
-    sync::{Semaphore, mpsc},
-    time::timeout,
+    sync::mpsc,
+    time::{Instant, timeout},
 };
 use tonic::{Code, Request, Response, Status, async_trait};
 
@@ -22,6 +22,7 @@ use super::{
     read::Reader,
     snapshot::{AHEAD, drain, stopping},
 };
+use crate::rpc::slots::Slots;
 
 /// A message ends after this many bytes or entries.
 const MESSAGE_BYTES: usize = 256 << 10;
@@ -31,7 +32,7 @@ const MESSAGE_ENTRIES: usize = 1_000;
 pub(super) struct Exports {
     reader: Reader,
     context: Context,
-    places: Arc<Semaphore>,
+    slots: Arc<Slots>,
 }
 
 impl Exports {
@@ -39,7 +40,11 @@ impl Exports {
         Self {
             reader,
             context: context.clone(),
-            places: Arc::new(Semaphore::new(context.config.limits.snapshots_max)),
+            slots: Slots::new(
+                "exports",
+                "limits.snapshots_max",
+                context.config.limits.snapshots_max,
+            ),
         }
     }
 }
@@ -55,14 +60,17 @@ impl ExportService for Exports {
         let (request, caller) = self.reader.open(request);
         let range = KeyRange::Prefix(Kind::Entry, request.prefix);
         let needs = [Need::read(range.clone())];
+        let (view, _) = self.reader.view(request.read, &caller, &needs).await?;
+        let account = caller.identity.limited_account(&view.state)?;
+        drop(view);
+
+        // No state is held while waiting, and a refusal arrives before the deadline.
+        let now = Instant::now();
+        let until = now + caller.deadline.saturating_duration_since(now) / 2;
+        let permit = self.slots.wait(account, until).await?;
+
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
         let Context { coordinator, config, tasks, shutdown, metrics } = self.context.clone();
-        let permit = self.places.clone().try_acquire_owned().map_err(|_| {
-            exceeded(
-                "this coordinator runs too many exports",
-                format!("limits.snapshots_max = {}", config.limits.snapshots_max),
-            )
-        })?;
         let (idle_ms, identity, (sender, receiver)) =
             (config.limits.snapshot_idle_ms_max, caller.identity, mpsc::channel(AHEAD));
         let sending = async move {

@@ -5,17 +5,10 @@
 //! so that one message carries several revisions. Invariants: the newest revision is always dispatched
 //! eventually; an isolated change is dispatched immediately; idle streams cause no pause.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use quorate_control::coordinator::{Coordinator, HasStore};
-use quorate_core::{LogIndex, Revision, internal::watch::Topic};
+use quorate_core::{AccountName, LogIndex, Revision, internal::watch::Topic};
 use quorate_platform::task::inherit;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::config::Limits;
@@ -25,9 +18,13 @@ use quorate_replica::watch::{
 };
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::metrics::StreamMetrics;
+use crate::{
+    identity::Identity,
+    metrics::StreamMetrics,
+    rpc::slots::{Slot, Slots},
+};
 
 /// Delay between notifications per woken stream. A message costs about 15 microseconds from waking
 /// the stream to the socket, so notifying takes at most about 10% of a core and leaves the rest for
@@ -54,7 +51,7 @@ pub(super) struct Hub {
     ticks: watch::Sender<Tick>,
     /// Wakes the pacer, which does not follow the state while no stream does.
     subscribed: Notify,
-    open: AtomicUsize,
+    slots: Arc<Slots>,
 }
 
 /// The notification that all streams receive.
@@ -97,9 +94,10 @@ impl Watches {
         };
         let index = Index::new(coordinator.view().state.revision());
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
-        let (open, subscribed) = Default::default();
+        let subscribed = Notify::new();
+        let slots = Slots::new("watches", "limits.watchers_max", limits.watchers_max);
         let hub =
-            Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, subscribed, open });
+            Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, subscribed, slots });
         let pacing = pacer.run(Arc::clone(&hub));
         tasks.spawn(inherit(hub.coordinator.store().critical("watches", &stop, pacing)));
         Self(hub)
@@ -142,22 +140,14 @@ impl Ticks {
 }
 
 impl Hub {
-    /// Admits one more stream, or fails at `limits.watchers_max`.
-    pub(super) fn admit(self: &Arc<Self>) -> Result<Permit, Status> {
-        let max = self.limits.watchers_max;
-        let admitted = self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| {
-            (open < max).then_some(open + 1)
-        });
-        if admitted.is_err() {
-            self.metrics.refused.inc();
-            let message = format!("this coordinator already serves the maximum of {max} watches");
-            return Err(ErrorDetails::new(Reason::LimitExceeded, message)
-                .with_code(Code::ResourceExhausted)
-                .with_field("", format!("limits.watchers_max = {max}"))
-                .into());
-        }
+    /// Admits one more stream, or fails at the caller's share of `limits.watchers_max`.
+    pub(super) fn admit(self: &Arc<Self>, identity: &Identity) -> Result<Permit, Status> {
+        // Credentials that this state does not know yet are judged by the stream itself.
+        let account = identity.limited_account(&self.coordinator.view().state);
+        let account = account.unwrap_or_else(|_| Some(AccountName::anonymous()));
+        let slot = self.slots.take(account).inspect_err(|_| self.metrics.refused.inc())?;
         self.metrics.watchers.inc();
-        Ok(Permit(Arc::clone(self)))
+        Ok(Permit(Arc::clone(self), slot))
     }
 
     /// Creates the notifications of one stream.
@@ -189,11 +179,10 @@ impl Hub {
 }
 
 /// An open stream's slot under `limits.watchers_max`. Released on drop.
-pub struct Permit(pub(super) Arc<Hub>);
+pub struct Permit(pub(super) Arc<Hub>, #[expect(dead_code, reason = "held until dropped")] Slot);
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.open.fetch_sub(1, Ordering::Relaxed);
         self.0.metrics.watchers.dec();
     }
 }
@@ -245,15 +234,15 @@ impl Pacer {
 /// Methods of [`Watches`] for our other crates. This trait is not exported, so they are not public API.
 pub trait WatchesExt {
     /// Admits one more watch, or fails at the limit.
-    fn admit(&self) -> Result<Permit, Status>;
+    fn admit(&self, identity: &Identity) -> Result<Permit, Status>;
 
     /// Creates the notifications of one stream.
     fn ticks(&self) -> Ticks;
 }
 
 impl WatchesExt for Watches {
-    fn admit(&self) -> Result<Permit, Status> {
-        self.0.admit()
+    fn admit(&self, identity: &Identity) -> Result<Permit, Status> {
+        self.0.admit(identity)
     }
 
     fn ticks(&self) -> Ticks {

@@ -66,8 +66,8 @@ impl WatchServer {
         let spec = WatchSpec::try_from(message)?;
         let selection = Selection::new(spec.filter.clone(), known);
         let interval = interval(spec.progress_interval);
-        let watcher = hub.permit(identity, selection, deadline).await?;
-        let permit = hub.admit()?;
+        let watcher = hub.permit(identity.clone(), selection, deadline).await?;
+        let permit = hub.admit(&identity)?;
         let cursor = hub.place(spec, &watcher, deadline).await?;
         Ok(Subscription::new(permit, watcher, cursor, interval, share))
     }
