@@ -1,7 +1,7 @@
 //! Quotas of the store and of key prefixes. A write that would exceed one fails with
 //! [`Reason::QuotaExceeded`](crate::Reason::QuotaExceeded), and is not retried.
 
-use std::num::NonZeroU64;
+use std::{collections::BTreeMap, num::NonZeroU64};
 
 use quorate_core::MemberId;
 use quorate_proto::{ConvertError, v1};
@@ -18,7 +18,8 @@ impl Client {
         Call::new(self, SetQuota { prefix: prefix.to_owned(), bytes_max })
     }
 
-    /// Lists the store's quota, then the quotas of prefixes in key order.
+    /// Lists the store's quota, then the quotas of prefixes in key order. A caller without `read settings` gets those
+    /// that apply to its keys.
     pub fn list_quotas(&self) -> Call<ListQuotas> {
         Call::new(self, ListQuotas)
     }
@@ -39,6 +40,22 @@ pub struct Quota {
     pub derived_from: Option<MemberId>,
     /// The largest store that the members can hold, in bytes, and what limits it, such as `disk of member 2`.
     pub capacity: Option<(u64, String)>,
+    /// The bytes in use by class, such as `data` or `responses`. Only for the whole store, and with `read settings`.
+    pub class_bytes: BTreeMap<String, u64>,
+    /// The accounts that have sessions. Only for the whole store. Without `read members`: only the caller's.
+    pub accounts: Vec<AccountUsage>,
+}
+
+/// What the sessions of an account use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccountUsage {
+    /// The account's name.
+    pub account: String,
+    /// The number of its sessions.
+    pub sessions: u64,
+    /// The size of the responses that they cache for retries, in bytes.
+    pub response_bytes: u64,
 }
 
 /// Sets or removes a quota. It uses no session, so it works when none can be opened.
@@ -86,6 +103,11 @@ impl Operation for ListQuotas {
 
     fn read(&self, answer: Self::Answer) -> Result<Vec<Quota>, ConvertError> {
         let given = |number: u64| (number > 0).then_some(number);
+        let account = |it: v1::AccountUsage| AccountUsage {
+            account: it.account,
+            sessions: it.sessions,
+            response_bytes: it.response_bytes,
+        };
         let quota = |quota: v1::Quota| Quota {
             used_bytes: quota.used_bytes,
             bytes_max: given(quota.bytes_max),
@@ -93,6 +115,8 @@ impl Operation for ListQuotas {
             capacity: (!quota.capacity_source.is_empty())
                 .then_some((quota.capacity_bytes, quota.capacity_source)),
             prefix: quota.prefix,
+            class_bytes: quota.class_bytes,
+            accounts: quota.accounts.into_iter().map(account).collect(),
         };
         Ok(answer.quotas.into_iter().map(quota).collect())
     }

@@ -10,7 +10,7 @@ use super::values;
 /// What to do with quotas.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List the quotas and their usage
+    /// List the quotas, and the usage by prefix, class and account
     #[command(after_help = LIST_EXAMPLES)]
     List,
     /// Set the quota of the store, a key prefix or a network

@@ -14,10 +14,27 @@ use crate::{
 /// Runs a `quota` subcommand.
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<()> {
     match command {
-        QuotaCommand::List => context.output.rows(&list(context).await?),
+        QuotaCommand::List => show(context).await,
         QuotaCommand::Set { size, scope } => set(context, &scope.into_prefix(), Some(size)).await,
         QuotaCommand::Reset(scope) => reset(context, &scope.into_prefix()).await,
     }
+}
+
+/// Shows the quotas, and the store's usage by class and by account. In JSON those are fields of the store's row.
+async fn show(context: &Context) -> Result<()> {
+    let output = context.output;
+    let rows = list(context).await?;
+    output.rows(&rows)?;
+
+    let Some(store) = rows.first().filter(|_| !output.is_json()) else { return Ok(()) };
+    let classes = store.classes();
+    if !classes.is_empty() {
+        output.text(&format!("\n{}", output.table(&classes)))?;
+    }
+    if !store.accounts.is_empty() {
+        output.text(&format!("\n{}", output.table(&store.accounts)))?;
+    }
+    Ok(())
 }
 
 async fn list(context: &Context) -> Result<Vec<QuotaRow>> {

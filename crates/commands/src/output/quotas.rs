@@ -2,7 +2,9 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
-use quorate_client::quotas::Quota;
+use std::collections::BTreeMap;
+
+use quorate_client::quotas::{AccountUsage, Quota};
 use quorate_core::MemberId;
 use serde::Serialize;
 
@@ -40,9 +42,53 @@ pub(crate) struct QuotaRow {
     /// The largest store that the members can hold, and what limits that.
     capacity_bytes: Option<u64>,
     capacity_source: Option<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    class_bytes: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) accounts: Vec<AccountRow>,
+}
+
+/// The bytes of one class in the store.
+#[derive(Debug, Serialize)]
+pub(crate) struct ClassRow(String, u64);
+
+impl Row for ClassRow {
+    const COLUMNS: &'static [Column] = &[Left("CLASS"), Right("USED")];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.0.clone(), size(self.1)]
+    }
+}
+
+/// What the sessions of an account use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct AccountRow {
+    account: String,
+    sessions: u64,
+    response_bytes: u64,
+}
+
+impl From<AccountUsage> for AccountRow {
+    fn from(AccountUsage { account, sessions, response_bytes, .. }: AccountUsage) -> Self {
+        Self { account, sessions, response_bytes }
+    }
+}
+
+impl Row for AccountRow {
+    const COLUMNS: &'static [Column] = &[Left("ACCOUNT"), Right("SESSIONS"), Right("RESPONSES")];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.account.clone(), self.sessions.to_string(), size(self.response_bytes)]
+    }
 }
 
 impl QuotaRow {
+    /// Returns the classes that are in use.
+    pub(crate) fn classes(&self) -> Vec<ClassRow> {
+        let used = self.class_bytes.iter().filter(|(_, bytes)| **bytes > 0);
+        used.map(|(class, bytes)| ClassRow(class.clone(), *bytes)).collect()
+    }
+
     /// Describes the members' capacity if the quota exceeds it.
     pub(crate) fn shortfall(&self) -> Option<String> {
         let capacity = self.capacity_bytes.filter(|it| Some(*it) < self.bytes_max)?;
@@ -51,10 +97,18 @@ impl QuotaRow {
 }
 
 impl From<Quota> for QuotaRow {
-    fn from(Quota { prefix, used_bytes, bytes_max, derived_from, capacity, .. }: Quota) -> Self {
-        let (capacity_bytes, capacity_source) = capacity.unzip();
-        let derived_from_member = derived_from.map(MemberId::get);
-        Self { prefix, used_bytes, bytes_max, derived_from_member, capacity_bytes, capacity_source }
+    fn from(quota: Quota) -> Self {
+        let (capacity_bytes, capacity_source) = quota.capacity.unzip();
+        Self {
+            prefix: quota.prefix,
+            used_bytes: quota.used_bytes,
+            bytes_max: quota.bytes_max,
+            derived_from_member: quota.derived_from.map(MemberId::get),
+            capacity_bytes,
+            capacity_source,
+            class_bytes: quota.class_bytes,
+            accounts: quota.accounts.into_iter().map(AccountRow::from).collect(),
+        }
     }
 }
 
