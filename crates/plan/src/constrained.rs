@@ -14,6 +14,7 @@ use std::{
 use quorate_core::Name;
 
 use crate::{
+    shortlist::{self, Ranking, Shortlist},
     strategy::PartitionRequest,
     tags::{PartitionTags, Tag, TagKey},
     view::NetworkView,
@@ -30,6 +31,12 @@ pub(crate) trait PartialAssignment: Clone {
 
     /// Ranks a partition for a process that is allowed in it.
     fn rank(&self, process: u32, partition: u32) -> Self::Rank;
+
+    /// Returns a partition's load relative to its target, on any scale.
+    fn fullness(&self, partition: u32) -> i128;
+
+    /// Returns the number of loads that `rank` compares.
+    fn resources(&self) -> usize;
 
     /// Assigns a process to a partition.
     fn put(&mut self, process: u32, partition: u32);
@@ -89,6 +96,7 @@ impl<'a> ConstrainedAssigner<'a> {
                 partial: partial.clone(),
                 members: vec![0; self.partitions as usize],
                 is_first_attempt: attempt == 0,
+                shortlist: self.shortlist(partial),
             };
             match round.run(&first, attempt < attempts / 2) {
                 // Claims can leave a partition empty; retry without them.
@@ -106,6 +114,19 @@ impl<'a> ConstrainedAssigner<'a> {
             }
         }
         answer
+    }
+
+    /// Returns `None` if every partition can be compared for every process.
+    fn shortlist(&self, partial: &impl PartialAssignment) -> Option<Shortlist> {
+        let cells = self.order.iter().map(|it| partial.resources() + self.view.tags(*it).len());
+        let width = shortlist::width(cells.sum());
+        if width >= self.partitions as usize {
+            return None;
+        }
+        let emptiest = Ranking::new(self.partitions, |it| (partial.fullness(it), 0));
+        let mut shortlist = Shortlist::new(width, emptiest);
+        self.claims.iter().for_each(|(partition, tag)| shortlist.list(*partition, *tag));
+        Some(shortlist)
     }
 
     fn no_place(&self, process: u32, partition_tags: &PartitionTags) -> NoPlace {
@@ -130,6 +151,7 @@ struct Round<'a, S> {
     members: Vec<u32>,
     /// Whether this is the first attempt.
     is_first_attempt: bool,
+    shortlist: Option<Shortlist>,
 }
 
 impl<S: PartialAssignment> Round<'_, S> {
@@ -157,8 +179,16 @@ impl<S: PartialAssignment> Round<'_, S> {
         if self.is_assigned(process) {
             return Ok(());
         }
-        let left = (0..self.assigner.partitions).filter(|place| self.is_allowed(process, *place));
-        let best = left.max_by_key(|place| self.partial.rank(process, *place));
+        let mut shortlist = self.shortlist.take();
+        let is_allowed = |place: u32| self.is_allowed(process, place);
+        let rank = |place: &u32| self.partial.rank(process, *place);
+        let best = match &mut shortlist {
+            Some(it) => {
+                it.of(self.assigner.view.tags(process), is_allowed).into_iter().max_by_key(rank)
+            }
+            None => (0..self.assigner.partitions).filter(|it| is_allowed(*it)).max_by_key(rank),
+        };
+        self.shortlist = shortlist;
         best.map(|place| self.put(process, place)).ok_or(process)
     }
 
@@ -182,6 +212,10 @@ impl<S: PartialAssignment> Round<'_, S> {
         self.assigned[process as usize] = true;
         self.members[partition as usize] += 1;
         self.partial.put(process, partition);
+        if let Some(shortlist) = &mut self.shortlist {
+            let fullness = (self.partial.fullness(partition), self.members[partition as usize]);
+            shortlist.put(partition, self.assigner.view.tags(process), fullness);
+        }
     }
 }
 
@@ -207,30 +241,34 @@ fn claims(
     let mut claims = BTreeSet::new();
     for key in keys {
         let of = |value| Tag { key, value };
-        let left = left.range(of(0)..=of(u32::MAX)).map(|(tag, left)| (*tag, *left)).collect();
+        let left =
+            left.range(of(0)..=of(u32::MAX)).map(|(tag, left)| (*left, Reverse(*tag))).collect();
         claim(left, &partitions, &mut claims);
     }
     claims
 }
 
-/// Claims partitions for the values of one label.
+/// Claims partitions for the values of one label, each given with its unclaimed load.
 fn claim(
-    mut left: BTreeMap<Tag, i64>,
+    mut values: BTreeSet<(i64, Reverse<Tag>)>,
     partitions: &[(i64, u32)],
     claims: &mut BTreeSet<(u32, Tag)>,
 ) {
-    let mut without: BTreeSet<Tag> = left.keys().copied().collect();
-    for (at, (target, partition)) in partitions.iter().enumerate() {
+    let mut without = values.clone();
+    let mut at = 0;
+    while let Some(&(target, partition)) = partitions.get(at) {
         // Every value gets at least one partition.
-        let last = without.len() >= partitions.len() - at;
-        let eligible = left.iter_mut().filter(|(tag, _)| !last || without.contains(tag));
-        let Some((tag, left)) = eligible.max_by_key(|(tag, left)| (**left, Reverse(**tag))) else {
-            return;
-        };
-        if *left >= *target - *left || without.contains(tag) {
-            without.remove(tag);
-            *left -= target;
-            claims.insert((*partition, *tag));
+        let reserved_from = partitions.len().saturating_sub(without.len());
+        let eligible = if at >= reserved_from { &without } else { &values };
+        let Some(&(left, tag)) = eligible.last() else { return };
+        if without.remove(&(left, tag)) || left >= target - left {
+            values.remove(&(left, tag));
+            values.insert((left - target, tag));
+            claims.insert((partition, tag.0));
+            at += 1;
+        } else {
+            // Skip the partitions that the value would not half fill.
+            at = partitions.partition_point(|(target, _)| left < target - left).min(reserved_from);
         }
     }
 }

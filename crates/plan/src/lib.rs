@@ -32,6 +32,7 @@ mod pools;
 mod registry;
 mod round_robin;
 mod scale;
+mod shortlist;
 mod strategy;
 mod tags;
 mod topology;

@@ -1,7 +1,7 @@
 //! The load-based strategy: assigns processes, largest first, to the least loaded partition.
 //!
 //! A partition's load is measured relative to its share. The strategy balances any needs well, and
-//! ignores traffic. O(n log n + n k).
+//! ignores traffic. A large network compares only a `shortlist` of the partitions.
 //!
 //! Source: R. Graham, "Bounds on multiprocessing timing anomalies", SIAM J. Appl. Math. 1969
 //! (longest processing time first).
@@ -34,7 +34,7 @@ impl BalanceStrategy for LoadBased {
         let largest = |process: u32| loads.of_process(process).iter().copied().max().unwrap_or(0);
         let mut order: Vec<u32> = request.view.numbers().collect();
         order.sort_by_key(|process| (Reverse(largest(*process)), *process));
-        let mut filled = PartitionSums {
+        let filled = PartitionSums {
             sums: vec![0; request.partitions as usize * loads.resources],
             loads: &loads,
             shares: request.shares,
@@ -43,16 +43,9 @@ impl BalanceStrategy for LoadBased {
             left: request.view.len(),
             of_process: vec![0; order.len()],
         };
-        if request.view.has_conflicts() {
-            let targets = targets(request.partitions, request.shares);
-            let assigner = ConstrainedAssigner::of(request, order, largest, &targets);
-            return Ok(assigner.assign(&filled)?.of_process);
-        }
-        for process in order {
-            let best = (0..request.partitions).max_by_key(|place| filled.rank(process, *place));
-            filled.put(process, best.unwrap_or(0));
-        }
-        Ok(filled.of_process)
+        let targets = targets(request.partitions, request.shares);
+        let assigner = ConstrainedAssigner::of(request, order, largest, &targets);
+        Ok(assigner.assign(&filled)?.of_process)
     }
 }
 
@@ -98,6 +91,14 @@ impl PartialAssignment for PartitionSums<'_> {
         let after = self.relative(after.max().unwrap_or(0), partition);
         let members = self.relative(members.into(), partition);
         (needed, Reverse(after), Reverse(members), Reverse(partition))
+    }
+
+    fn fullness(&self, partition: u32) -> i128 {
+        self.relative(self.sums(partition).iter().copied().max().unwrap_or(0), partition)
+    }
+
+    fn resources(&self) -> usize {
+        self.loads.resources
     }
 
     fn put(&mut self, process: u32, partition: u32) {

@@ -1,6 +1,11 @@
 //! The needs of processes, with all resources normalized to one scale.
 //!
 //! Invariant: the loads of one resource sum to at most [`WHOLE`], and fall short only by rounding.
+//!
+//! The table is dense, so a large network gets a bounded number of columns: the resources that most processes need, and
+//! one for the mean of all others. That affects only how even the partitions are, never where they fit.
+
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::Name;
 
@@ -9,6 +14,10 @@ use crate::view::NetworkView;
 /// The approximate sum of all loads of one resource: a power of two that keeps shares precise and
 /// sums far from overflowing `i64`.
 pub(crate) const WHOLE: i64 = 1 << 40;
+
+/// Every resource has its own column if there are at most this many resources, or this many cells.
+const COLUMNS_MAX: usize = 64;
+const CELLS_MAX: usize = 1 << 16;
 
 /// The loads of all processes, from their needs at minimum parallelism. If no process declares
 /// needs, all have equal loads.
@@ -23,26 +32,51 @@ pub(crate) struct Loads {
 impl Loads {
     pub(crate) fn of(view: &NetworkView<'_>) -> Self {
         let total = view.demand();
-        let needed = total.iter().filter(|(_, all)| *all > 0);
-        let names: Vec<&Name> = needed.map(|(name, _)| name).collect();
-        let mut of = Vec::with_capacity(view.processes().len() * names.len().max(1));
-        for process in view.processes() {
-            let parallelism = u64::from(process.parallelism.min);
-            for name in &names {
-                let need = process.needs.get(name).saturating_mul(parallelism);
-                of.push(share(need, total.get(name)));
-            }
-            if names.is_empty() {
-                of.push(share(1, u64::from(view.len())));
+        let count = view.processes().len();
+        if total.is_empty() {
+            return Self { of: vec![share(1, view.len().into()); count], resources: 1 };
+        }
+
+        let own = with_own_column(view);
+        let folded = i64::try_from(total.len() - own.len()).unwrap_or(i64::MAX);
+        let resources = own.len() + usize::from(folded > 0);
+        let mut of = vec![0; count * resources];
+        for (process, row) in view.processes().iter().zip(of.chunks_exact_mut(resources)) {
+            for (name, need) in process.needs.iter() {
+                let need = need.saturating_mul(process.parallelism.min.into());
+                let load = share(need, total.get(name));
+                match own.binary_search(&name) {
+                    Ok(column) => row[column] = load,
+                    Err(_) => row[resources - 1] += load / folded.max(1),
+                }
             }
         }
-        Self { of, resources: names.len().max(1) }
+        Self { of, resources }
     }
 
     /// Returns the loads of a process, by resource.
     pub(crate) fn of_process(&self, process: u32) -> &[i64] {
         &self.of[process as usize * self.resources..][..self.resources]
     }
+}
+
+/// Returns the resources that are balanced separately, sorted by name.
+fn with_own_column<'a>(view: &NetworkView<'a>) -> Vec<&'a Name> {
+    let mut users = BTreeMap::<&Name, usize>::new();
+    let running = view.processes().iter().filter(|it| it.parallelism.min > 0);
+    for (name, _) in running.flat_map(|it| it.needs.iter()) {
+        *users.entry(name).or_default() += 1;
+    }
+    if users.len() <= COLUMNS_MAX.max(CELLS_MAX / view.processes().len()) {
+        return users.into_keys().collect();
+    }
+
+    // A resource that only one process needs cannot be balanced.
+    let mut shared: Vec<_> = users.into_iter().filter(|(_, users)| *users > 1).collect();
+    shared.sort_by_key(|(_, users)| Reverse(*users));
+    shared.truncate(COLUMNS_MAX - 1);
+    shared.sort_unstable();
+    shared.into_iter().map(|(name, _)| name).collect()
 }
 
 /// Returns `part / total` on the scale of [`WHOLE`].

@@ -67,6 +67,14 @@ impl PartialAssignment for Deal {
         (Reverse(self.members[partition as usize]), Reverse(turns))
     }
 
+    fn fullness(&self, partition: u32) -> i128 {
+        self.members[partition as usize].into()
+    }
+
+    fn resources(&self) -> usize {
+        1
+    }
+
     fn put(&mut self, process: u32, partition: u32) {
         self.of_process[process as usize] = partition;
         self.members[partition as usize] += 1;

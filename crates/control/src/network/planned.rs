@@ -91,6 +91,7 @@ pub(super) fn plan_with_options(
     {
         return Ok(Planned::Unchanged(numbers));
     }
+    check_size(state.settings(), &spec, &counts)?;
     // A change of strategy repartitions the network from scratch.
     let same = now.spec.as_ref().filter(|it| it.policy.strategy == spec.policy.strategy);
     let places = match same.map(|_| now.places(&spec)) {
@@ -117,6 +118,7 @@ pub(crate) fn plan_reshard(
         options.processes.entry(id.clone()).or_default().shards = ShardCount::Fixed(*count);
     }
     let counts = now.counts_for(spec, &options)?;
+    check_size(state.settings(), spec, &counts)?;
     let places: Vec<u32> = now.places(spec).into_iter().flatten().collect();
     let asked = logically_asked_for(state, name, &now);
     Ok(match change(state, name, &now, (spec, &places), &counts, asked)? {
@@ -138,7 +140,6 @@ fn change(
     if counts.iter().any(|(id, count)| now.counts.get(id) != Some(count)) {
         check_support(state, name, logical.0)?;
     }
-    check_size(state.settings(), logical.0, counts)?;
     let spec = sharded_spec(logical.0, counts);
     let assignment = now.assignment(logical, &spec);
     let existing = stored(state, name);

@@ -9,7 +9,10 @@ use quorate_core::{
     Level, Name, NetworkSpec, Rejection, Settings, State, Worker,
     component::component_label,
     definition::{NetworkOptions, ProcessOptions, ShardCount},
-    internal::{PROTOCOL_LABEL, Shard, logical_name, logical_spec, shard_counts, validate_options},
+    internal::{
+        PROTOCOL_LABEL, Shard, logical_name, logical_spec, process_bytes, shard_counts,
+        validate_options,
+    },
     level::too_low,
     rejection::Reason,
 };
@@ -137,7 +140,7 @@ pub(crate) fn has_own_partition(process: &Name) -> bool {
     Shard::of(process).index > 0
 }
 
-/// Checks the limits before the sharded spec is built, since it can be thousands of times larger.
+/// Checks the limits before planning, and before the sharded spec is built, which can be thousands of times larger.
 pub(super) fn check_size(
     limits: &Settings,
     spec: &NetworkSpec,
@@ -146,12 +149,15 @@ pub(super) fn check_size(
     let count = |id: &Name| u64::from(counts.get(id).copied().unwrap_or(1));
     let processes: u64 = spec.processes.iter().map(|it| count(&it.id)).sum();
     let edges: u64 = spec.connections.iter().map(|it| count(&it.from) * count(&it.to)).sum();
+    let bytes: u64 = spec.processes.iter().map(|it| count(&it.id) * process_bytes(it)).sum();
     let sizes = [
         ("network_processes_max", processes, limits.network_processes_max),
         ("network_connections_max", edges, limits.network_connections_max),
+        ("command_bytes_max", bytes, limits.command_bytes_max),
     ];
+    let field = if counts.is_empty() { "changes" } else { "shards" };
     match sizes.into_iter().find(|(_, size, max)| size > max) {
-        Some((limit, size, max)) => Err(Rejection::limit("shards", limit, size, max)),
+        Some((limit, size, max)) => Err(Rejection::limit(field, limit, size, max)),
         None => Ok(()),
     }
 }

@@ -208,7 +208,7 @@ impl<'a> Preemption<'a> {
             .collect();
         let mut missing = lacks.clone();
         subtract(&mut missing, &self.pending_free);
-        let (victims_before, kept_before) = (self.victims.len(), self.kept.clone());
+        let victims_before = self.victims.len();
         for class in VictimClass::ALL {
             while let Some((at, resource)) =
                 self.choose(ledger, queued, class, Lack { missing: &missing, covered })
@@ -234,9 +234,10 @@ impl<'a> Preemption<'a> {
         }
         if missing.iter().any(|missing| *missing > 0) {
             for victim in self.victims.drain(victims_before..) {
-                self.candidates[victim.candidate].taken = None;
+                let candidate = &mut self.candidates[victim.candidate];
+                candidate.taken = None;
+                add(&mut self.kept[candidate.account], &candidate.amount);
             }
-            self.kept = kept_before;
             return false;
         }
         for victim in &self.victims[victims_before..] {

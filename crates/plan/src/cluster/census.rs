@@ -61,14 +61,13 @@ impl<'a> Lost<'a> {
 }
 
 impl<'a> Roster<'a> {
-    /// Reads the workers, and no partitions but these.
-    pub(super) fn of(state: &'a State, partitions: &[Remembered<'_>]) -> Self {
-        let partitions = partitions.iter().map(|(id, it, _)| (id.clone(), *it));
-        let implied = Implied::for_partitions(state, partitions);
+    /// Reads the workers.
+    pub(super) fn of(state: &'a State) -> Self {
+        let implied = Implied::of(state);
         Self { state, workers: from_state::workers(state, &implied), implied }
     }
 
-    /// Returns the labels that one of those partitions requires.
+    /// Returns the labels that a partition requires.
     pub(super) fn requires(&self, (id, partition, _): &Remembered<'_>) -> Labels {
         let found = (id.clone(), *partition, self.state.revision());
         let spec = from_state::partition_spec(self.state, CountedAt::Target, &self.implied, found);

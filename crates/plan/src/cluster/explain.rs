@@ -19,11 +19,12 @@ pub fn explain(
 ) -> Option<Explanation> {
     let partition = view.partition(id)?;
     let usage = Usage::new(view);
+    let fair = usage.fair();
     let home = usage.of(partition);
     let others = view.worker_numbers().filter(|worker| home != Some(*worker));
     let mut others: Vec<(u64, i64, Alternative)> = others
         .map(|worker| {
-            let verdict = verdict(&usage, policy, partition, worker);
+            let verdict = verdict(&usage, policy, fair, partition, worker);
             let rank = match &verdict {
                 Verdict::Blocked(_) => (u64::MAX, i64::MAX),
                 Verdict::Possible { traffic, over_ppm, .. } => (*over_ppm, *traffic),
@@ -40,7 +41,7 @@ pub fn explain(
         leaving: None,
         traffic: home.map_or(0, |worker| usage.traffic(partition, worker)),
         load_ppm: home.map_or(0, |worker| usage.load(worker)),
-        fair_ppm: usage.fair(),
+        fair_ppm: fair,
         others: others.into_iter().map(|(.., other)| other).collect(),
     })
 }
@@ -57,16 +58,22 @@ pub fn explain_worker(
     let (partition, worker) = (view.partition(id)?, view.worker(worker)?);
     let usage = Usage::new(view);
     let elsewhere = usage.of(partition) != Some(worker);
-    elsewhere.then(|| verdict(&usage, policy, partition, worker))
+    elsewhere.then(|| verdict(&usage, policy, usage.fair(), partition, worker))
 }
 
-fn verdict(usage: &Usage<'_>, policy: &BalancePolicy, partition: u32, worker: u32) -> Verdict {
+fn verdict(
+    usage: &Usage<'_>,
+    policy: &BalancePolicy,
+    fair: u64,
+    partition: u32,
+    worker: u32,
+) -> Verdict {
     if let Some(blocked) = usage.blocked(partition, worker) {
         return Verdict::Blocked(blocked);
     }
     let here = usage.of(partition).map_or(0, |home| usage.traffic(partition, home));
     let load_ppm = usage.load_with(worker, partition);
-    let ceiling = mul_ppm(usage.fair(), 1_000_000 + u64::from(policy.tolerance.above_ppm));
+    let ceiling = mul_ppm(fair, 1_000_000 + u64::from(policy.tolerance.above_ppm));
     Verdict::Possible {
         traffic: usage.traffic(partition, worker).saturating_sub(here),
         load_ppm,

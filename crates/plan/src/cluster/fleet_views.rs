@@ -194,7 +194,7 @@ impl Part {
             let relative = weight.map(|it| it.saturating_mul(count * 1_000_000) / sum);
             partition.observed_ppm = relative.map(|it| u64::try_from(it).unwrap_or(u64::MAX));
         }
-        view.observed = Observed::of(&view.partitions, &view.needs);
+        view.observed = Observed::of(&view.partitions, &view.needs, view.resources.len());
         view.sums = Sums::of(view);
     }
 

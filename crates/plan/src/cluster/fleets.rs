@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::WorkerState;
-
-use super::view::{Labels, WorkerSpec};
+use super::{
+    label_index::LabelIndex,
+    view::{Labels, WorkerSpec},
+};
 
 /// The fleets of a cluster. Each is identified by the position of its first worker.
 #[derive(Debug)]
@@ -26,24 +27,23 @@ impl<'a> Fleets<'a> {
         requirements: impl IntoIterator<Item = &'a Labels>,
     ) -> Self {
         let workers: Vec<&WorkerSpec> = workers.into_iter().collect();
-        let is_active = |at: &usize| workers[*at].state == WorkerState::Active;
-        let active: Vec<usize> = (0..workers.len()).filter(is_active).collect();
-        let mut by_label: BTreeMap<(&String, &String), Vec<usize>> = BTreeMap::new();
-        for &at in &active {
-            workers[at].labels.iter().for_each(|it| by_label.entry(it).or_default().push(at));
-        }
+        let index = LabelIndex::of(workers.iter().copied());
+        let mut joins_left = index.candidates(&Labels::new()).count().saturating_sub(1);
         let mut fleets = Self { parents: (0..workers.len()).collect(), hosts: BTreeMap::new() };
         for requires in requirements {
             if fleets.hosts.contains_key(requires) {
                 continue;
             }
-            let having = requires.iter().map(|it| by_label.get(&it).map_or(&[][..], Vec::as_slice));
-            let candidates = having.min_by_key(|it| it.len()).unwrap_or(&active);
-            let mut hosts = candidates.iter().copied().filter(|at| workers[*at].has(requires));
-            let first = hosts.next();
-            first
-                .into_iter()
-                .for_each(|first| hosts.by_ref().for_each(|it| fleets.join(first, it)));
+            let mut candidates = index.candidates(requires).map(|at| at as usize);
+            let first = candidates.find(|at| workers[*at].has(requires));
+            if let Some(first) = first.filter(|_| joins_left > 0) {
+                for at in candidates {
+                    if fleets.root(at) != fleets.root(first) && workers[at].has(requires) {
+                        fleets.join(first, at);
+                        joins_left -= 1;
+                    }
+                }
+            }
             fleets.hosts.insert(requires, first);
         }
         // A parent precedes its children, so one pass points every worker at its root.

@@ -153,7 +153,7 @@ impl ClusterView {
         if !networks.is_empty() {
             return self.follow_networks(state, &networks).map(|()| Extent::All);
         }
-        let implied = self.implied.as_ref().filter(|it| it.fits_workers(state))?;
+        let implied = self.implied.as_ref().filter(|it| **it == Implied::of(state))?;
         let read = |name: Name| {
             let spec = record(state, &Key::worker(&name)).map(|it| worker_spec(state, implied, it));
             (name, spec)

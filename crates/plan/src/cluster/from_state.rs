@@ -20,9 +20,8 @@ use quorate_core::{
 
 use super::{
     holds::Holds,
-    view::{
-        ClusterError, ClusterView, CountedAt, Labels, PartitionSpec, Traffic, Wish, WorkerSpec,
-    },
+    label_index::ANY_COMPONENT,
+    view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec},
 };
 
 impl ClusterView {
@@ -91,8 +90,6 @@ const PARTITIONS_MAX: &str = "worker_partitions_max";
 pub(super) struct Implied {
     /// The feature level, on which the rules depend.
     pub(super) level: Level,
-    /// The components of all partitions, which a worker that declares none accepts. `None` if no worker needs them.
-    all_components: Option<Labels>,
     /// Whether partitions require the components of their processes. They do once any worker declares its own.
     components: bool,
     /// Networks that the account of some worker may not run.
@@ -102,28 +99,6 @@ pub(super) struct Implied {
 }
 
 impl Implied {
-    pub(super) fn of(state: &State) -> Self {
-        Self::for_partitions(state, state.all())
-    }
-
-    /// Like `of`, for placing only these partitions.
-    pub(super) fn for_partitions<'a>(
-        state: &State,
-        partitions: impl Iterator<Item = (PartitionId, &'a Partition)>,
-    ) -> Self {
-        let mut implied = Self::of_workers(state);
-        if let Some(all) = &mut implied.all_components {
-            all.extend(partitions.flat_map(|(id, it)| required_components(state, &id, it)));
-        }
-        implied
-    }
-
-    /// Returns whether this still holds for a state with other workers and the same networks.
-    pub(super) fn fits_workers(&self, state: &State) -> bool {
-        let all_components = self.all_components.as_ref().map(|_| Labels::new());
-        Self::of_workers(state) == Self { all_components, ..self.clone() }
-    }
-
     /// Returns whether a network's partitions have the same requirements under both.
     pub(super) fn agrees_on(&self, other: &Self, network: &Name) -> bool {
         let of = |it: &Self| {
@@ -132,8 +107,7 @@ impl Implied {
         of(self) == of(other)
     }
 
-    /// Reads no partitions, and so leaves `all_components` empty.
-    fn of_workers(state: &State) -> Self {
+    pub(super) fn of(state: &State) -> Self {
         let all: Vec<&Worker> =
             state.records_of(Kind::Worker).filter_map(|(_, it)| Worker::of(&it.value)).collect();
         let workers = || all.iter().copied();
@@ -146,15 +120,8 @@ impl Implied {
         let names = networks.into_iter().flatten().map(|(name, ..)| name);
         let declined =
             names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
-        let declaring = workers().filter(|it| names_components(&it.labels)).count();
-        let all_components = (1..all.len()).contains(&declaring).then(Labels::new);
-        Self {
-            level: state.level(),
-            all_components,
-            components: declaring > 0,
-            restricted,
-            declined,
-        }
+        let components = workers().any(|it| names_components(&it.labels));
+        Self { level: state.level(), components, restricted, declined }
     }
 }
 
@@ -168,8 +135,8 @@ pub(super) fn worker_spec(
     (name, worker, version): (Name, &Worker, Revision),
 ) -> WorkerSpec {
     let mut labels = worker.labels.clone();
-    if let Some(all) = implied.all_components.as_ref().filter(|_| !names_components(&labels)) {
-        labels.extend(all.clone());
+    if implied.components && !names_components(&labels) {
+        labels.insert(ANY_COMPONENT.to_owned(), String::new());
     }
     for network in implied.declined.iter().filter(|name| serves(state, worker, name)) {
         labels.insert(network_label(network), NETWORK_VALUE.to_owned());

@@ -5,9 +5,12 @@ use std::{
     fmt,
 };
 
-use super::view::ClusterView;
+use super::{amounts::Amounts, view::ClusterView};
 
-/// The partitions on each worker. Adding or removing one takes constant time.
+/// Sums by resource. Invariant: none is 0.
+pub(super) type Totals = BTreeMap<usize, u128>;
+
+/// The partitions on each worker.
 #[derive(Clone, Default)]
 pub(super) struct Holdings {
     /// Each worker's partitions, in arbitrary order.
@@ -15,9 +18,9 @@ pub(super) struct Holdings {
     /// Each partition's index in its worker's `members`.
     place: Vec<u32>,
     /// Declared demand, by worker, then by resource.
-    pub(super) used: Vec<u128>,
+    pub(super) used: Vec<Totals>,
     /// Observed usage (the demand where none was observed), by worker, then by resource.
-    pub(super) effective_usage: Vec<u128>,
+    pub(super) effective_usage: Vec<Totals>,
     /// The number of unconnected partitions, by worker and network.
     pub(super) unconnected: BTreeMap<(u32, u32), u32>,
 }
@@ -25,7 +28,7 @@ pub(super) struct Holdings {
 impl Holdings {
     /// Creates holdings in which no worker has a partition.
     pub(super) fn empty(view: &ClusterView) -> Self {
-        let nothing = vec![0; view.workers.len() * view.resources.len()];
+        let nothing = vec![Totals::new(); view.workers.len()];
         Self {
             members: vec![Vec::new(); view.workers.len()],
             place: vec![0; view.partitions.len()],
@@ -39,9 +42,8 @@ impl Holdings {
         let members = &mut self.members[worker as usize];
         self.place[partition as usize] = u32::try_from(members.len()).unwrap_or(u32::MAX);
         members.push(partition);
-        let start = worker as usize * view.resources.len();
-        add(&mut self.used[start..], view.needs(partition));
-        add(&mut self.effective_usage[start..], view.effective_usage(partition));
+        add(&mut self.used[worker as usize], view.needs(partition));
+        add(&mut self.effective_usage[worker as usize], view.effective_usage(partition));
         if let Some(network) = view.network_of_unconnected(partition) {
             *self.unconnected.entry((worker, network)).or_default() += 1;
         }
@@ -54,9 +56,8 @@ impl Holdings {
         if let Some(last) = members.get(place as usize) {
             self.place[*last as usize] = place;
         }
-        let start = worker as usize * view.resources.len();
-        subtract(&mut self.used[start..], view.needs(partition));
-        subtract(&mut self.effective_usage[start..], view.effective_usage(partition));
+        subtract(&mut self.used[worker as usize], view.needs(partition));
+        subtract(&mut self.effective_usage[worker as usize], view.effective_usage(partition));
         if let Some(network) = view.network_of_unconnected(partition) {
             self.unconnected.entry((worker, network)).and_modify(|count| *count -= 1);
         }
@@ -65,12 +66,11 @@ impl Holdings {
     /// Gives each worker its number in `view`. `numbers` has `None` for a worker that is gone, which must hold nothing.
     pub(super) fn renumber(&mut self, view: &ClusterView, numbers: &[Option<u32>]) {
         let mut old = std::mem::replace(self, Self::empty(view));
-        let row = |at: usize| at * view.resources.len()..(at + 1) * view.resources.len();
         for (from, to) in numbers.iter().enumerate() {
             let Some(to) = to.map(|to| to as usize) else { continue };
             self.members[to] = std::mem::take(&mut old.members[from]);
-            self.used[row(to)].copy_from_slice(&old.used[row(from)]);
-            self.effective_usage[row(to)].copy_from_slice(&old.effective_usage[row(from)]);
+            self.used[to] = std::mem::take(&mut old.used[from]);
+            self.effective_usage[to] = std::mem::take(&mut old.effective_usage[from]);
         }
         let renumbered = |((worker, network), count): ((u32, u32), u32)| {
             Some(((numbers[worker as usize]?, network), count))
@@ -93,10 +93,15 @@ impl fmt::Debug for Holdings {
     }
 }
 
-pub(super) fn add(sums: &mut [u128], parts: &[u64]) {
-    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum += u128::from(*part));
+fn add(sums: &mut Totals, parts: &Amounts) {
+    parts.iter().for_each(|(resource, part)| *sums.entry(resource).or_default() += part);
 }
 
-pub(super) fn subtract(sums: &mut [u128], parts: &[u64]) {
-    sums.iter_mut().zip(parts).for_each(|(sum, part)| *sum -= u128::from(*part));
+fn subtract(sums: &mut Totals, parts: &Amounts) {
+    for (resource, part) in parts.iter() {
+        match sums.get_mut(&resource) {
+            Some(sum) if *sum > part => *sum -= part,
+            _ => _ = sums.remove(&resource),
+        }
+    }
 }

@@ -98,7 +98,7 @@ impl Holds {
         if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
             return;
         }
-        let (roster, mut alike) = (Roster::of(state, unowned), BTreeMap::<_, Vec<_>>::new());
+        let (roster, mut alike) = (Roster::of(state), BTreeMap::<_, Vec<_>>::new());
         // The prime suspects of a crash loop need the new workers, or they would never be tried apart.
         for it in unowned.iter().filter(|it| it.2.evidence.standing == Standing::Unremarkable) {
             alike.entry(roster.requires(it)).or_default().push(it);
@@ -160,7 +160,7 @@ fn may_be_mass_loss(
     lost: &BTreeMap<&Name, u64>,
     samples: &[Remembered<'_>],
 ) -> bool {
-    let roster = Roster::of(state, samples);
+    let roster = Roster::of(state);
     let gone: Vec<_> = roster.workers.iter().filter(|it| lost.contains_key(&it.name)).collect();
     let mut survivors = vec![0; gone.len()];
     for labels in samples.iter().map(|it| roster.requires(it)).collect::<BTreeSet<_>>() {

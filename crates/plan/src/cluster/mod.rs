@@ -16,6 +16,7 @@
 //! declared demand; its observed usage counts for balance.
 
 mod adjacency;
+mod amounts;
 mod balance;
 mod basis;
 mod budget;
@@ -32,6 +33,7 @@ mod groups;
 mod holdings;
 pub(crate) mod holds;
 pub(crate) mod join;
+mod label_index;
 pub(crate) mod lag;
 pub(crate) mod links;
 mod losses;
@@ -58,6 +60,7 @@ mod topology;
 mod traffic;
 mod usage;
 mod view;
+mod weights;
 
 pub use explain::{explain, explain_worker, what_if_lost};
 pub use place::{Candidate, grant, place};

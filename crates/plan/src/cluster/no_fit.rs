@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use super::usage::Usage;
+use super::{amounts::Amounts, usage::Usage};
 
 /// Number of demand vectors cached for each class of partitions.
 const CACHED_DEMANDS_MAX: usize = 16;
+/// Number of resources whose bounds one failed search updates.
+const CACHED_RESOURCES_MAX: usize = 32;
 
 /// The class of partitions that are eligible for the same workers: their required labels, their
 /// groups, and the worker that they must leave.
@@ -17,19 +19,18 @@ type PlacementClass<'a> = (&'a BTreeMap<String, String>, &'a [u32], Option<u32>)
 
 /// The failed searches, by class.
 #[derive(Debug, Clone, Default)]
-pub(super) struct NoFitCache<'a>(BTreeMap<PlacementClass<'a>, NoFitBounds>);
+pub(super) struct NoFitCache<'a>(BTreeMap<PlacementClass<'a>, NoFitBounds<'a>>);
 
 /// The cached bounds for one class of partitions.
 #[derive(Debug, Clone, Default)]
-struct NoFitBounds {
-    /// For each resource, the most free capacity on any eligible worker. Empty if no worker is
-    /// eligible.
-    most: Vec<u128>,
-    /// The most record bytes that any eligible worker has left.
-    bytes: u64,
+struct NoFitBounds<'a> {
+    /// For each resource that a failed search needed, the most free capacity on any eligible worker.
+    most: BTreeMap<usize, u128>,
+    /// The most record bytes that any eligible worker has left. `None` if no worker is eligible.
+    bytes: Option<u64>,
     /// Demands and record sizes that fit on no worker, even if each amount alone is within the
     /// bounds above.
-    needs: Vec<(Vec<u64>, u64)>,
+    needs: Vec<(&'a Amounts, u64)>,
 }
 
 impl<'a> NoFitCache<'a> {
@@ -40,38 +41,32 @@ impl<'a> NoFitCache<'a> {
         }
         let Some(bounds) = self.0.get(&placement_class(usage, partition)) else { return false };
         let (needs, bytes) = (usage.view.needs(partition), usage.bytes_least(partition));
-        let beyond = |(need, most): (&u64, &u128)| *need > 0 && u128::from(*need) > *most;
-        bounds.most.is_empty()
-            || bytes > bounds.bytes
-            || needs.iter().zip(&bounds.most).any(beyond)
+        let beyond =
+            |(at, need): (usize, u128)| bounds.most.get(&at).is_some_and(|most| need > *most);
+        bounds.bytes.is_none_or(|most| bytes > most)
+            || needs.iter().any(beyond)
             || bounds.needs.iter().any(|(less, fewer)| {
-                *fewer <= bytes && less.iter().zip(needs).all(|(less, need)| less <= need)
+                *fewer <= bytes && less.iter().all(|(at, less)| less <= u128::from(needs.get(at)))
             })
     }
 
-    /// Records that a partition fits on no worker.
-    pub(super) fn add(&mut self, usage: &Usage<'a>, partition: u32) {
-        let key = placement_class(usage, partition);
+    /// Records that a partition fits on no worker. `workers` must include all that are eligible.
+    pub(super) fn add(&mut self, usage: &Usage<'a>, partition: u32, mut workers: Vec<u32>) {
         let view = usage.view;
-        let (mut most, mut bytes) = (Vec::new(), 0);
-        for worker in view.worker_numbers() {
-            let home = usage.of(partition) == Some(worker);
-            if home || usage.rule_ignoring_capacity(partition, worker).is_some() {
-                continue;
-            }
-            most.resize(view.resources.len(), 0);
-            let amounts = usage.used(worker).iter().zip(view.capacity(worker));
-            for (most, (used, capacity)) in most.iter_mut().zip(amounts) {
-                *most = capacity.saturating_sub(*used).max(*most);
-            }
-            bytes = bytes.max(usage.bytes_left(worker));
+        workers.retain(|it| {
+            usage.of(partition) != Some(*it)
+                && usage.rule_ignoring_capacity(partition, *it).is_none()
+        });
+        let bounds = self.0.entry(placement_class(usage, partition)).or_default();
+        bounds.bytes = workers.iter().map(|it| usage.bytes_left(*it)).max();
+        for (resource, _) in view.needs(partition).iter().take(CACHED_RESOURCES_MAX) {
+            let most = workers.iter().map(|it| usage.free(*it, resource)).max();
+            bounds.most.extend(most.map(|most| (resource, most)));
         }
-        let bounds = self.0.entry(key).or_default();
-        (bounds.most, bounds.bytes) = (most, bytes);
         if bounds.needs.len() == CACHED_DEMANDS_MAX {
             bounds.needs.remove(0);
         }
-        bounds.needs.push((view.needs(partition).to_vec(), usage.bytes_least(partition)));
+        bounds.needs.push((view.needs(partition), usage.bytes_least(partition)));
     }
 
     /// Invalidates the cache. Call it when a partition leaves an active worker.

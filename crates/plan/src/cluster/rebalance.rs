@@ -16,6 +16,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
 use quorate_core::{
@@ -28,6 +29,7 @@ use super::{
     budget::Budget,
     detour::detour,
     holds::Cause,
+    label_index::LabelIndex,
     links::Cuts,
     no_fit::NoFitCache,
     order,
@@ -47,6 +49,10 @@ const LEAST_LOADED: usize = 16;
 
 /// Minimum number of eligible workers to try when all are above the ceiling.
 const TRIED: usize = 64;
+/// Maximum number of eligible workers to try for a better load.
+const TRIED_MAX: usize = 1_024;
+/// A label that at most this many workers have is rare: sorting them is cheaper than skipping the others.
+const RARE_MAX: usize = 256;
 /// Maximum number of required label sets for which the matching workers are indexed.
 const COMBINATIONS: usize = 16;
 
@@ -140,6 +146,8 @@ pub(super) struct Draft<'a> {
     by_load: ByLoad,
     /// The active workers that match a set of required labels, for up to `COMBINATIONS` sets.
     by_labels: BTreeMap<&'a BTreeMap<String, String>, ByLoad>,
+    /// Built once there are more sets than that.
+    label_index: Option<Arc<LabelIndex<'a>>>,
     /// The partitions that need a worker but have fit nowhere so far.
     pub(super) unplaced: Vec<(u32, MoveReason)>,
     is_unplaced: Vec<bool>,
@@ -165,6 +173,7 @@ impl<'a> Draft<'a> {
             ceiling,
             by_load,
             by_labels: BTreeMap::new(),
+            label_index: None,
             unplaced: Vec::new(),
             is_unplaced: vec![false; view.partitions.len()],
             no_fit: NoFitCache::default(),
@@ -277,7 +286,9 @@ impl<'a> Draft<'a> {
         let places = place.into_iter().chain(avoid.filter(fits));
         let place = places.min_by_key(|it| view.aversion(partition, *it));
         if place.is_none() {
-            self.no_fit.add(&self.usage, partition);
+            let workers = self.with_rare_label(partition);
+            let workers = workers.unwrap_or_else(|| view.worker_numbers().collect());
+            self.no_fit.add(&self.usage, partition, workers);
         }
         place
     }
@@ -290,7 +301,16 @@ impl<'a> Draft<'a> {
         if !known && self.by_labels.len() < COMBINATIONS {
             let have = self.by_load.iter().filter(|it| view.lacks(partition, it.2).is_none());
             self.by_labels.insert(requires, have.copied().collect());
+        } else if !known && self.label_index.is_none() && view.workers.len() > RARE_MAX {
+            self.label_index = Some(Arc::new(LabelIndex::of(&view.workers)));
         }
+    }
+
+    /// Returns the workers that have a rare label of a partition, if it requires one and labels are indexed.
+    fn with_rare_label(&self, partition: u32) -> Option<Vec<u32>> {
+        let requires = &self.usage.view.partitions[partition as usize].requires;
+        let workers = self.label_index.as_ref()?.candidates(requires);
+        (workers.size_hint().0 <= RARE_MAX).then(|| workers.collect())
     }
 
     /// Returns the worker with the best [`Score`] for a partition, excluding `avoid`.
@@ -298,7 +318,11 @@ impl<'a> Draft<'a> {
         let home = self.usage.of(partition);
         let may = |worker: &u32| avoid != Some(*worker) && home != Some(*worker);
         let requires = &self.usage.view.partitions[partition as usize].requires;
-        let by_load = self.by_labels.get(requires).unwrap_or(&self.by_load);
+        let indexed = self.by_labels.get(requires);
+        let rare = if indexed.is_none() { self.with_rare_label(partition) } else { None };
+        let rare: Option<ByLoad> =
+            rare.map(|it| it.into_iter().map(|it| by_load(&self.usage, it)).collect());
+        let by_load = indexed.or(rare.as_ref()).unwrap_or(&self.by_load);
         let mut near = self.usage.near(partition);
         near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
         let near = near.into_iter().filter(may);
@@ -313,7 +337,8 @@ impl<'a> Draft<'a> {
             // loaded.
             let is_worse = best.is_some_and(|it| load.saturating_sub(self.ceiling) > it.over);
             let is_crowded = best.as_ref().is_some_and(is_crowded);
-            if !is_crowded && (is_worse || (*load > self.ceiling && tried >= TRIED)) {
+            let tried_max = if *load > self.ceiling { TRIED } else { TRIED_MAX };
+            if !is_crowded && (is_worse || tried >= tried_max) {
                 break;
             }
             let score = self.score(partition, *worker);

@@ -6,6 +6,10 @@ use quorate_core::plan::{Obstacle, RejectedPartition};
 
 use super::{holds::Cause, rebalance::Draft, rules::Rule};
 
+/// After this many pairs of a partition and a worker, obstacles are judged by a sample of the workers.
+const PAIRS_MAX: usize = 1 << 22;
+const SAMPLE: usize = 64;
+
 /// Returns the unplaced partitions, sorted by id.
 pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     let view = draft.usage.view;
@@ -21,7 +25,9 @@ pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     let rejected = unplaced.into_iter().map(|it| {
         let requires = &view.partitions[it as usize].requires;
         let alike = (requires, view.groups.of(it), view.needs(it), draft.usage.of(it));
-        let blocked = known.entry(alike).or_insert_with(|| dominant_obstacle(draft, it));
+        let is_exact = known.len() * view.workers.len() < PAIRS_MAX;
+        let workers = if is_exact { usize::MAX } else { SAMPLE };
+        let blocked = known.entry(alike).or_insert_with(|| dominant_obstacle(draft, it, workers));
         RejectedPartition {
             partition: view.partitions[it as usize].id.clone(),
             blocked: blocked.clone(),
@@ -31,10 +37,10 @@ pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
 }
 
 /// Returns the rule that blocks a partition on the most workers, with its smallest violation.
-fn dominant_obstacle(draft: &Draft<'_>, partition: u32) -> Obstacle {
+fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
     let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));
-    for blocked in takers.filter_map(|worker| draft.usage.rule(partition, worker)) {
+    for blocked in takers.take(workers).filter_map(|worker| draft.usage.rule(partition, worker)) {
         match rules.iter_mut().find(|(rule, _)| rule.is_like(&blocked)) {
             Some((rule, count)) => {
                 *count += 1;

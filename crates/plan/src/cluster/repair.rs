@@ -90,7 +90,7 @@ impl Draft<'_> {
     /// Prices moving a partition off an overloaded worker. Returns the added traffic cost per
     /// amount freed, the partition and its target.
     fn price(&mut self, partition: u32, worker: u32, resource: usize) -> Option<(i128, u32, u32)> {
-        let frees = self.usage.view.needs(partition)[resource];
+        let frees = self.usage.view.needs(partition).get(resource);
         let there = self.usage.of(partition) == Some(worker);
         if frees == 0 || !there || self.moved[partition as usize] {
             return None;

@@ -35,10 +35,10 @@ impl<'a> Usage<'a> {
             return Some(rule);
         }
         let view = self.view;
-        let needs = view.needs(partition).iter().zip(self.used(worker)).zip(view.capacity(worker));
-        for (resource, ((need, used), capacity)) in needs.enumerate() {
-            let sum = used + u128::from(*need);
-            if *need > 0 && sum > *capacity {
+        for (resource, need) in view.needs(partition).iter() {
+            let capacity = view.capacity(worker, resource);
+            let sum = self.used(worker, resource) + need;
+            if sum > capacity {
                 return Some(Rule::Capacity { resource, missing: sum - capacity });
             }
         }

@@ -19,7 +19,10 @@ use quorate_core::{
     },
 };
 
-use super::{holds::Holds, lag::Lag, topology::DOMAIN_LEVELS, usage::Usage, view::ClusterView};
+use super::{
+    holdings::Totals, holds::Holds, lag::Lag, topology::DOMAIN_LEVELS, usage::Usage,
+    view::ClusterView,
+};
 
 /// The next changes of standbys.
 #[derive(Debug, Default)]
@@ -85,7 +88,7 @@ struct Placer<'a> {
     /// The workers that can be standbys, each after the number that it has.
     takers: BTreeSet<(usize, u32)>,
     /// By worker: that number, and what those standbys need of each resource.
-    loads: Vec<(usize, Vec<u128>)>,
+    loads: Vec<(usize, Totals)>,
     /// How many standbys each owner has on each other worker. Even numbers spread its failover.
     pairs: BTreeMap<(u32, u32), usize>,
     /// The workers with a standby that is not ready.
@@ -105,7 +108,7 @@ impl<'a> Placer<'a> {
             now_ms,
             usage: Usage::without_traffic(view),
             takers: view.worker_numbers().filter(takes).map(|it| (0, it)).collect(),
-            loads: vec![(0, vec![0; view.resources.len()]); view.workers.len()],
+            loads: vec![(0, Totals::new()); view.workers.len()],
             pairs: BTreeMap::new(),
             busy: BTreeSet::new(),
             lag,
@@ -307,9 +310,9 @@ impl<'a> Placer<'a> {
     /// Returns whether a worker could own the partition, together with all that it owns and follows.
     fn fits(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> bool {
         let (usage, view) = (&self.usage, self.usage.view);
-        let used =
-            usage.used(worker).iter().zip(&self.loads[worker as usize].1).map(|(a, b)| a + b);
-        let mut resources = view.needs(it.number).iter().zip(used).zip(view.capacity(worker));
+        let followed = |at: usize| self.loads[worker as usize].1.get(&at).copied().unwrap_or(0);
+        let has_capacity =
+            |(at, need): (usize, u128)| followed(at) + need <= usage.free(worker, at);
         let zone = |worker: u32| view.workers[worker as usize].labels.get("zone");
         let is_apart = |other: &u32| {
             *other != worker
@@ -317,8 +320,7 @@ impl<'a> Placer<'a> {
         };
         places.iter().chain([&it.owner]).all(is_apart)
             && usage.rule(it.number, worker).is_none()
-            && resources
-                .all(|((need, used), capacity)| *need == 0 || used + u128::from(*need) <= *capacity)
+            && view.needs(it.number).iter().all(has_capacity)
     }
 
     /// Returns how many other copies share a worker's zone, and its rack, as far as there are several.
@@ -344,8 +346,9 @@ impl<'a> Placer<'a> {
         let takes = self.takers.remove(&(*count, worker));
         *count = count.saturating_add_signed(change.into());
         self.takers.extend(takes.then_some((*count, worker)));
-        for (sum, need) in needs.iter_mut().zip(self.usage.view.needs(partition)) {
-            *sum = sum.saturating_add_signed(i128::from(*need) * i128::from(change));
+        for (resource, need) in self.usage.view.needs(partition).iter() {
+            let sum = needs.entry(resource).or_default();
+            *sum = sum.saturating_add_signed(need.cast_signed() * i128::from(change));
         }
         if let Some(owner) = self.usage.of(partition) {
             let pair = self.pairs.entry((owner, worker)).or_default();

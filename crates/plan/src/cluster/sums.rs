@@ -6,10 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    holdings::{Holdings, add, subtract},
-    view::ClusterView,
-};
+use super::{holdings::Holdings, view::ClusterView};
 
 /// A partition with more neighbors than this is a hub: its traffic cost is maintained incrementally
 /// instead of recomputed.
@@ -60,7 +57,7 @@ impl Sums {
     }
 
     fn add(&mut self, view: &ClusterView, partition: u32) {
-        add(&mut self.effective_usage, view.effective_usage(partition));
+        view.effective_usage(partition).iter().for_each(|(at, it)| self.effective_usage[at] += it);
         if view.partitions[partition as usize].leaving.is_some() {
             self.leaving.insert(partition);
         }
@@ -75,7 +72,7 @@ impl Sums {
     }
 
     fn remove(&mut self, view: &ClusterView, partition: u32) {
-        subtract(&mut self.effective_usage, view.effective_usage(partition));
+        view.effective_usage(partition).iter().for_each(|(at, it)| self.effective_usage[at] -= it);
         self.unplaced.remove(&partition);
         self.leaving.remove(&partition);
         self.mislabelled.remove(&partition);

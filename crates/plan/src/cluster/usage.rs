@@ -3,10 +3,7 @@
 //! Invariant: after any moves, a worker's allocated capacity equals the declared demand of its
 //! partitions, and only that decides whether another partition fits. Loads use observed usage, or
 //! the demand where there is none. A worker's load is its dominant share: the largest ratio of
-//! usage to capacity, in parts per million. If a worker does not limit a resource that others
-//! limit, the mean of their capacities is used. A resource that no worker limits is ignored, unless
-//! no resource is limited at all: then each worker counts as having an equal share of the total
-//! usage.
+//! usage to [effective capacity](super::weights), in parts per million.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +11,11 @@ use quorate_core::plan::{Standing, WorkerStanding};
 
 use super::{
     groups::GroupPlaces,
-    holdings::Holdings,
+    holdings::{Holdings, Totals},
     sums::HUB_DEGREE,
     topology::TrafficByNode,
-    view::{ClusterView, UNLIMITED},
+    view::ClusterView,
+    weights::{Weights, share},
 };
 use crate::facts::imbalance_ppm;
 
@@ -29,8 +27,9 @@ pub(super) struct Usage<'a> {
     /// The worker of each partition.
     of: Vec<Option<u32>>,
     holdings: Holdings,
-    /// The effective capacity for computing loads, by worker, then by resource. Never 0.
-    weight: Vec<u128>,
+    weights: Weights<'a>,
+    /// By worker: the load of each resource that it uses, with that resource.
+    loads: Vec<BTreeSet<(u64, usize)>>,
     pub(super) spread: GroupPlaces,
     /// The total suspicion on each worker that has any.
     pub(super) suspects: BTreeMap<u32, usize>,
@@ -40,8 +39,6 @@ pub(super) struct Usage<'a> {
     /// byte limits.
     bytes: Vec<u64>,
 }
-
-const PPM: u128 = 1_000_000;
 
 impl<'a> Usage<'a> {
     /// Starts with every partition on its current worker.
@@ -74,12 +71,17 @@ impl<'a> Usage<'a> {
             view.worker_of[*partition as usize]
                 .inspect(|it| *suspects.entry(*it).or_default() += tie.suspicion);
         }
+        let weights = Weights::of(view);
+        let loads = (0..).zip(&view.sums.holdings.effective_usage).map(|(worker, usage)| {
+            usage.iter().map(|(at, usage)| (weights.load(worker, *at, *usage), *at)).collect()
+        });
         Self {
             view,
             suspects,
             of: view.worker_of.clone(),
             holdings: view.sums.holdings.clone(),
-            weight: weights(view),
+            loads: loads.collect(),
+            weights,
             spread,
             hub_traffic: BTreeMap::new(),
             bytes: view.bytes.as_ref().map_or_else(Vec::new, |_| vec![0; view.workers.len()]),
@@ -100,6 +102,7 @@ impl<'a> Usage<'a> {
     pub(super) fn shift(&mut self, partition: u32, to: u32) {
         if let Some(from) = self.of[partition as usize] {
             let view = self.view;
+            self.update_loads(partition, from, |sum, own| sum - own);
             self.holdings.remove(view, partition, from);
             self.spread.take(view, partition, from);
             if let Some(suspicion) = view.suspicion(partition) {
@@ -117,12 +120,24 @@ impl<'a> Usage<'a> {
     fn put(&mut self, partition: u32, to: u32) {
         self.of[partition as usize] = Some(to);
         let view = self.view;
+        self.update_loads(partition, to, |sum, own| sum + own);
         self.holdings.add(view, partition, to);
         self.spread.put(view, partition, to);
         if let Some(suspicion) = view.suspicion(partition) {
             *self.suspects.entry(to).or_default() += suspicion;
         }
         self.update_hubs(partition, |by_node, rate| by_node.add(&view.topology, to, rate));
+    }
+
+    /// Updates a worker's loads, before its holdings gain or lose a partition.
+    fn update_loads(&mut self, partition: u32, worker: u32, change: fn(u128, u128) -> u128) {
+        let view = self.view;
+        for (resource, own) in view.effective_usage(partition).iter() {
+            let before = self.effective_usage(worker, resource);
+            let loads = &mut self.loads[worker as usize];
+            loads.remove(&(self.weights.load(worker, resource, before), resource));
+            loads.insert((self.weights.load(worker, resource, change(before, own)), resource));
+        }
     }
 
     /// Applies `update` to the aggregated traffic of each hub among a partition's neighbors.
@@ -176,77 +191,71 @@ impl<'a> Usage<'a> {
         fits
     }
 
-    pub(super) fn used(&self, worker: u32) -> &[u128] {
-        let count = self.view.resources.len();
-        &self.holdings.used[worker as usize * count..(worker as usize + 1) * count]
+    /// Returns the declared demand for a resource on a worker.
+    pub(super) fn used(&self, worker: u32, resource: usize) -> u128 {
+        self.holdings.used[worker as usize].get(&resource).copied().unwrap_or(0)
     }
 
-    fn weight(&self, worker: u32) -> &[u128] {
-        let count = self.view.resources.len();
-        &self.weight[worker as usize * count..(worker as usize + 1) * count]
+    /// Returns the capacity of a resource that a worker has left.
+    pub(super) fn free(&self, worker: u32, resource: usize) -> u128 {
+        self.view.capacity(worker, resource).saturating_sub(self.used(worker, resource))
     }
 
     /// Returns the first resource whose demand on `worker` exceeds the capacity.
     pub(super) fn overloaded(&self, worker: u32) -> Option<usize> {
-        let pairs = self.used(worker).iter().zip(self.view.capacity(worker));
-        pairs.into_iter().position(|(used, gives)| used > gives)
+        let mut limits = self.view.capacity[worker as usize].iter();
+        limits.find(|(at, capacity)| self.used(worker, *at) > *capacity).map(|(at, _)| at)
     }
 
-    /// Returns the usage of a worker's partitions, by resource.
-    fn effective_usage(&self, worker: u32) -> &[u128] {
-        let count = self.view.resources.len();
-        &self.holdings.effective_usage[worker as usize * count..(worker as usize + 1) * count]
+    fn effective_usage(&self, worker: u32, resource: usize) -> u128 {
+        self.holdings.effective_usage[worker as usize].get(&resource).copied().unwrap_or(0)
+    }
+
+    /// Returns the usage of all partitions of `workers`.
+    fn usage_of_workers(&self, workers: &[u32]) -> Totals {
+        let mut totals = Totals::new();
+        for (at, usage) in
+            workers.iter().flat_map(|it| &self.holdings.effective_usage[*it as usize])
+        {
+            *totals.entry(*at).or_default() += usage;
+        }
+        totals
     }
 
     /// Returns a worker's load, in parts per million.
     pub(super) fn load(&self, worker: u32) -> u64 {
-        share(self.effective_usage(worker).iter().copied().zip(self.weight(worker)))
+        self.loads[worker as usize].last().map_or(0, |(load, _)| *load)
     }
 
     /// Returns the load that a worker would have with `partition` added.
     pub(super) fn load_with(&self, worker: u32, partition: u32) -> u64 {
-        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
-        let sums = self
-            .effective_usage(worker)
-            .iter()
-            .zip(uses)
-            .map(|(effective_usage, uses)| effective_usage + uses);
-        share(sums.zip(self.weight(worker)))
+        let load = |(at, own): (usize, u128)| {
+            self.weights.load(worker, at, self.effective_usage(worker, at) + own)
+        };
+        self.view.effective_usage(partition).iter().map(load).fold(self.load(worker), u64::max)
     }
 
     /// Returns the load that a worker would have without `partition`, which must be on it.
     pub(super) fn load_without(&self, worker: u32, partition: u32) -> u64 {
-        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
-        let rests = self
-            .effective_usage(worker)
-            .iter()
-            .zip(uses)
-            .map(|(effective_usage, uses)| effective_usage - uses);
-        share(rests.zip(self.weight(worker)))
+        let uses = self.view.effective_usage(partition);
+        let unchanged = self.loads[worker as usize].iter().rfind(|(_, at)| uses.get(*at) == 0);
+        let load = |(at, own): (usize, u128)| {
+            self.weights.load(worker, at, self.effective_usage(worker, at) - own)
+        };
+        uses.iter().map(load).fold(unchanged.map_or(0, |(load, _)| *load), u64::max)
     }
 
     /// Returns the fair share: every worker's load if partitions were divisible. It is the largest
     /// ratio of total usage to the active workers' total capacity.
     pub(super) fn fair(&self) -> u64 {
-        let count = self.view.resources.len();
-        let shares = (0..count).map(|resource| {
-            let takers = self.view.worker_numbers().filter(|worker| self.view.is_active(*worker));
-            let gives = takers.map(|worker| self.weight(worker)[resource]);
-            (self.view.sums.effective_usage[resource], gives.fold(0, u128::saturating_add).max(1))
-        });
-        let shares: Vec<(u128, u128)> = shares.collect();
-        share(shares.iter().map(|(need, gives)| (*need, gives)))
+        let view = self.view;
+        let takers: Vec<u32> = view.worker_numbers().filter(|it| view.is_active(*it)).collect();
+        self.weights.even_load(&takers, view.sums.effective_usage.iter().copied().enumerate())
     }
 
     /// Like `fair`, but only for `workers` and their partitions.
     pub(super) fn fair_among(&self, workers: &[u32]) -> u64 {
-        let sum = |of: &dyn Fn(u32) -> u128| {
-            workers.iter().map(|worker| of(*worker)).fold(0, u128::saturating_add)
-        };
-        let shares = (0..self.view.resources.len())
-            .map(|at| (sum(&|it| self.effective_usage(it)[at]), sum(&|it| self.weight(it)[at])));
-        let shares: Vec<(u128, u128)> = shares.collect();
-        share(shares.iter().map(|(need, gives)| (*need, gives)))
+        self.weights.even_load(workers, self.usage_of_workers(workers).into_iter())
     }
 
     /// Returns a partition's traffic cost on `worker`: the sum of rate times distance over its
@@ -292,14 +301,12 @@ impl<'a> Usage<'a> {
 
     /// Returns a partition's dominant share of the total usage, in parts per million.
     pub(super) fn size(&self, partition: u32, totals: &[u128]) -> u64 {
-        let uses = self.view.effective_usage(partition).iter().map(|it| u128::from(*it));
-        share(uses.zip(totals))
+        dominant_share(self.view.effective_usage(partition).iter(), totals)
     }
 
     /// Like `size`, for all partitions of `workers`.
     pub(super) fn size_of_workers(&self, workers: &[u32], totals: &[u128]) -> u64 {
-        let sum = |at: usize| workers.iter().map(|it| self.effective_usage(*it)[at]).sum();
-        share((0..totals.len()).map(sum).zip(totals))
+        dominant_share(self.usage_of_workers(workers).into_iter(), totals)
     }
 
     /// Returns the total usage of all partitions by resource, each at least 1.
@@ -322,33 +329,6 @@ impl<'a> Usage<'a> {
     }
 }
 
-/// Returns the largest of the (part, whole) ratios, in parts per million.
-fn share<'b>(of: impl Iterator<Item = (u128, &'b u128)>) -> u64 {
-    let shares = of.map(|(part, whole)| part.saturating_mul(PPM) / (*whole).max(1));
-    u64::try_from(shares.max().unwrap_or(0)).unwrap_or(u64::MAX)
-}
-
-fn weights(view: &ClusterView) -> Vec<u128> {
-    let count = view.resources.len();
-    let takers: Vec<u32> = view.worker_numbers().filter(|worker| view.is_active(*worker)).collect();
-    let scale = |at: usize| view.observed.as_ref().map_or(1, |it| u128::from(it.scales[at]));
-    let limits = |resource: usize| -> Vec<u128> {
-        let gives = takers.iter().map(|worker| view.capacity(*worker)[resource]);
-        gives.filter(|it| *it != UNLIMITED).map(|it| it * scale(resource)).collect()
-    };
-    let limits: Vec<Vec<u128>> = (0..count).map(limits).collect();
-    let any = limits.iter().any(|limits| !limits.is_empty());
-    let usual = |resource: usize| match limits[resource].as_slice() {
-        [] if any => UNLIMITED,
-        [] => view.sums.effective_usage[resource] / (takers.len().max(1) as u128),
-        limits => limits.iter().sum::<u128>() / (limits.len() as u128),
-    };
-    let usual: Vec<u128> = (0..count).map(usual).collect();
-    let weight = |worker: u32| {
-        let gives = view.capacity(worker).iter().zip(&usual).enumerate();
-        gives.map(
-            |(at, (gives, usual))| if *gives == UNLIMITED { *usual } else { gives * scale(at) },
-        )
-    };
-    view.worker_numbers().flat_map(weight).map(|weight| weight.max(1)).collect()
+fn dominant_share(usage: impl Iterator<Item = (usize, u128)>, totals: &[u128]) -> u64 {
+    usage.map(|(resource, usage)| share(usage, totals[resource])).max().unwrap_or(0)
 }

@@ -1,15 +1,23 @@
 //! The input of placement: a cluster's workers and partitions, addressed by index.
 //!
 //! Invariants: workers are indexed in name order and partitions in id order; a resource has the
-//! same column in needs and capacities; the input is validated once, when the view is built.
+//! same number in needs and capacities; the input is validated once, when the view is built.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
 use super::{
-    adjacency::Adjacency, fleets::Fleets, from_state::Implied, groups::Groups, observed::Observed,
-    sums::Sums, ties::Ties, topology::Topology,
+    adjacency::Adjacency,
+    amounts::Amounts,
+    fleets::Fleets,
+    from_state::Implied,
+    groups::Groups,
+    label_index::{ANY_COMPONENT, is_of_component},
+    observed::Observed,
+    sums::Sums,
+    ties::Ties,
+    topology::Topology,
 };
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -34,7 +42,12 @@ pub struct WorkerSpec {
 impl WorkerSpec {
     /// Returns whether the worker has all of these labels.
     pub(super) fn has(&self, labels: &Labels) -> bool {
-        labels.iter().all(|(name, value)| self.labels.get(name) == Some(value))
+        labels.iter().all(|(name, value)| self.has_label(name, value))
+    }
+
+    fn has_label(&self, name: &str, value: &str) -> bool {
+        self.labels.get(name).is_some_and(|it| it == value)
+            || is_of_component(name, value) && self.labels.contains_key(ANY_COMPONENT)
     }
 }
 
@@ -157,12 +170,12 @@ pub struct ClusterView {
     pub(super) requirements: BTreeMap<Labels, Vec<u32>>,
     /// The resources that any partition needs.
     pub(super) resources: Vec<Name>,
-    /// Declared demand, by partition, then by resource.
-    pub(super) needs: Vec<u64>,
+    /// Declared demand, by partition.
+    pub(super) needs: Vec<Amounts>,
     /// `None` if nothing was observed: usage then equals `needs`.
     pub(super) observed: Option<Observed>,
-    /// Capacity, by worker, then by resource. May be [`UNLIMITED`].
-    pub(super) capacity: Vec<u128>,
+    /// Capacity, by worker. An absent resource is unlimited.
+    pub(super) capacity: Vec<Amounts>,
     /// The worker of each partition. `None` if it is unowned or its worker is unknown.
     pub(super) worker_of: Vec<Option<u32>>,
     pub(super) adjacency: Adjacency,
@@ -244,11 +257,14 @@ impl ClusterView {
         let resources = resources(&partitions);
         let counted = Name::new(COUNTED).expect("the constant is a valid name");
         let uncounted = !resources.is_empty();
-        let need = |it: &PartitionSpec, r: &Name| if uncounted { it.demand.get(r) } else { 1 };
         let resources = if uncounted { resources } else { vec![counted] };
-        let needs = partitions.iter().flat_map(|it| resources.iter().map(|r| need(it, r)));
-        let needs: Vec<u64> = needs.collect();
-        let (observed, network_of) = (Observed::of(&partitions, &needs), networks(&partitions));
+        let need = |it: &PartitionSpec| match uncounted {
+            true => Amounts::of(&it.demand, &resources),
+            false => Amounts::from_iter([(0, 1)]),
+        };
+        let needs: Vec<Amounts> = partitions.iter().map(need).collect();
+        let observed = Observed::of(&partitions, &needs, resources.len());
+        let network_of = networks(&partitions);
         let index = |name: &Name| workers.binary_search_by(|worker| worker.name.cmp(name)).ok();
         let owner = |it: &PartitionSpec| it.worker.as_ref().and_then(index).map(number);
         let worker_of = partitions.iter().map(owner).collect();
@@ -281,12 +297,7 @@ impl ClusterView {
 
     /// Derives the capacities, the topology and the fleets from the workers.
     pub(super) fn index_workers(&mut self) {
-        let Self { workers, resources, .. } = &*self;
-        let gives = |worker: &WorkerSpec, resource: &Name| match worker.capacity.get(resource) {
-            0 => UNLIMITED,
-            amount => u128::from(amount),
-        };
-        let capacity = workers.iter().flat_map(|w| resources.iter().map(move |r| gives(w, r)));
+        let capacity = self.workers.iter().map(|it| Amounts::of(&it.capacity, &self.resources));
         self.capacity = capacity.collect();
         self.topology = Topology::new(&self.workers, &self.topology.labels);
         let fleets = Fleets::new(&self.workers, self.requirements.keys());
@@ -361,9 +372,8 @@ impl ClusterView {
     }
 
     /// Returns a partition's observed usage by resource, or its demand if none was observed.
-    pub(super) fn effective_usage(&self, partition: u32) -> &[u64] {
-        let (at, count) = (partition as usize, self.resources.len());
-        &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[at * count..(at + 1) * count]
+    pub(super) fn effective_usage(&self, partition: u32) -> &Amounts {
+        &self.observed.as_ref().map_or(&self.needs, |it| &it.usage)[partition as usize]
     }
 
     /// Returns the network of a partition without connections, if the view has several networks.
@@ -375,15 +385,16 @@ impl ClusterView {
     }
 
     /// Returns a partition's declared demand, by resource.
-    pub(super) fn needs(&self, partition: u32) -> &[u64] {
-        let (at, count) = (partition as usize, self.resources.len());
-        &self.needs[at * count..(at + 1) * count]
+    pub(super) fn needs(&self, partition: u32) -> &Amounts {
+        &self.needs[partition as usize]
     }
 
-    /// Returns a worker's capacity, by resource.
-    pub(super) fn capacity(&self, worker: u32) -> &[u128] {
-        let (at, count) = (worker as usize, self.resources.len());
-        &self.capacity[at * count..(at + 1) * count]
+    /// Returns a worker's capacity of a resource, which may be [`UNLIMITED`].
+    pub(super) fn capacity(&self, worker: u32, resource: usize) -> u128 {
+        match self.capacity[worker as usize].get(resource) {
+            0 => UNLIMITED,
+            amount => amount.into(),
+        }
     }
 
     /// Returns whether a worker is active, and so accepts partitions.
@@ -393,9 +404,9 @@ impl ClusterView {
 
     /// Returns the first label that a partition requires and a worker lacks.
     pub(super) fn lacks(&self, partition: u32, worker: u32) -> Option<(&str, &str)> {
-        let labels = &self.workers[worker as usize].labels;
+        let worker = &self.workers[worker as usize];
         let mut requires = self.partitions[partition as usize].requires.iter();
-        let lacks = requires.find(|(name, value)| labels.get(*name) != Some(value));
+        let lacks = requires.find(|(name, value)| !worker.has_label(name, value));
         lacks.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A line that spans more columns than this gets no dummy points and may pass behind boxes.
 /// Otherwise a long network would have more points than processes.
 pub(super) const SPAN_MAX: usize = 40;
+/// Maximum number of dummy points. Lines that would exceed it get none.
+const POINTS_MAX: usize = 200_000;
 
 /// The layered graph. Its items are all processes, followed by the dummy points of lines.
 #[derive(Debug, Clone)]
@@ -40,7 +42,8 @@ impl Layers {
             let (left, right) = if backwards { (to, from) } else { (from, to) };
             let (first, last) = (layer_of[left] + 1, layer_of[right]);
             let mut between = Vec::new();
-            if first <= last && last - first < SPAN_MAX {
+            let points_left = POINTS_MAX - (layer_of.len() - processes);
+            if first <= last && last - first < SPAN_MAX.min(points_left + 1) {
                 let mut before = left;
                 for layer in first..last {
                     let point = layer_of.len();

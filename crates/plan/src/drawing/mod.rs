@@ -6,7 +6,8 @@
 //!
 //! The method is that of Sugiyama, Tagawa and Toda, "Methods for Visual Understanding of
 //! Hierarchical System Structures" (1981). Invariants: boxes do not overlap, and a line passes
-//! behind no box unless it spans more than 40 columns. Must not know the text in the boxes.
+//! behind no box unless it spans more than 40 columns, or all lines together pass more than 200,000.
+//! Must not know the text in the boxes.
 
 mod label;
 mod layers;

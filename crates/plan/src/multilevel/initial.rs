@@ -26,6 +26,8 @@ const GROWN_TIMES: u32 = 12;
 /// best one is kept.
 const SPLITS: u32 = 3;
 const SPLIT_EDGES: usize = 40_000;
+/// With more parts times resources than this, each bisection gets a single attempt.
+const THOROUGH_CELLS_MAX: usize = 8_192;
 /// Minimum imbalance allowed in each bisection, in parts per million.
 const SLACK_MIN_PPM: i64 = 2_000;
 
@@ -35,6 +37,8 @@ const EFFORT: Effort =
 /// A subset of the vertices, and the range of parts to divide it into.
 struct Task {
     vertices: Vec<u32>,
+    /// The subgraph of those vertices.
+    graph: Graph,
     first: u32,
     parts: u32,
 }
@@ -48,21 +52,28 @@ pub(super) fn split_all(
 ) -> Vec<u32> {
     let mut of = vec![0; graph.len() as usize];
     let parts = u32::try_from(limits.target.len()).unwrap_or(u32::MAX);
-    let mut tasks = vec![Task { vertices: (0..graph.len()).collect(), first: 0, parts }];
+    let is_thorough = limits.target.len() * graph.resources() <= THOROUGH_CELLS_MAX;
+    let mut tasks =
+        vec![Task { vertices: (0..graph.len()).collect(), graph: graph.clone(), first: 0, parts }];
     while let Some(task) = tasks.pop() {
         if task.parts == 1 {
             task.vertices.iter().for_each(|vertex| of[*vertex as usize] = task.first);
             continue;
         }
-        let part = graph.subgraph(&task.vertices);
         let left = task.parts / 2;
-        let sides = split(&part, &side_limits(&part, limits, &task, left, tolerance), rng);
-        let side = |wanted: u32| {
-            let both = task.vertices.iter().zip(&sides);
-            both.filter(|(_, side)| **side == wanted).map(|(vertex, _)| *vertex).collect()
+        let bounds = side_limits(&task.graph, limits, &task, left, tolerance);
+        let sides = match is_thorough {
+            true => split(&task.graph, &bounds, rng),
+            false => split_once(&task.graph, &bounds, 1, rng).2,
         };
-        tasks.push(Task { vertices: side(0), first: task.first, parts: left });
-        tasks.push(Task { vertices: side(1), first: task.first + left, parts: task.parts - left });
+        let side = |wanted: u32, first: u32, parts: u32| {
+            let own: Vec<u32> =
+                (0..task.graph.len()).filter(|it| sides[*it as usize] == wanted).collect();
+            let vertices = own.iter().map(|it| task.vertices[*it as usize]).collect();
+            Task { vertices, graph: task.graph.subgraph(&own), first, parts }
+        };
+        tasks.push(side(0, task.first, left));
+        tasks.push(side(1, task.first + left, task.parts - left));
     }
     of
 }
@@ -94,13 +105,18 @@ fn side_limits(
 /// Returns the side of each vertex, from the best of several bisections.
 fn split(graph: &Graph, limits: &Limits, rng: &mut Rng) -> Vec<u32> {
     let tries = if graph.edges() > SPLIT_EDGES { 1 } else { SPLITS };
-    let split = |_| split_once(graph, limits, &mut rng.split());
+    let split = |_| split_once(graph, limits, GROWN_TIMES, &mut rng.split());
     let splits = (0..tries).map(split);
     let best = splits.min_by_key(|(excess, cut, _)| (*excess, *cut));
     best.map_or_else(Vec::new, |(_, _, sides)| sides)
 }
 
-fn split_once(graph: &Graph, limits: &Limits, rng: &mut Rng) -> (i64, i64, Vec<u32>) {
+fn split_once(
+    graph: &Graph,
+    limits: &Limits,
+    grown_times: u32,
+    rng: &mut Rng,
+) -> (i64, i64, Vec<u32>) {
     let levels = Levels::of(graph, None, Goal::vertices(graph, GROWN_AT), rng);
     let coarsest = levels.coarsest(graph);
     let grow = |_| {
@@ -108,7 +124,7 @@ fn split_once(graph: &Graph, limits: &Limits, rng: &mut Rng) -> (i64, i64, Vec<u
         improve(&mut sides, rng);
         (sides.excess(), sides.cut(), sides.into_of())
     };
-    let best = (0..GROWN_TIMES).map(grow).min_by_key(|(excess, cut, _)| (*excess, *cut));
+    let best = (0..grown_times).map(grow).min_by_key(|(excess, cut, _)| (*excess, *cut));
     let mut of = best.map_or_else(Vec::new, |(_, _, sides)| sides);
     for (below, groups) in levels.down(graph) {
         let fine = groups.iter().map(|group| of[*group as usize]).collect();

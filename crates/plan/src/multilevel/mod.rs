@@ -34,6 +34,8 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
+
 pub use self::limits::Tolerance;
 use self::{
     coarsen::{Goal, Levels},
@@ -46,6 +48,7 @@ use self::{
     rng::Rng,
 };
 use crate::facts::COARSE_PPM;
+use crate::shortlist::Ranking;
 use crate::strategy::{BalanceStrategy, PartitionRequest, StrategyFailure};
 
 /// The default strategy: a multilevel graph partitioner that balances loads, then minimizes the
@@ -228,14 +231,20 @@ fn uncoarsen(
 
 /// Fills each empty part with the lightest vertex of the part that has the most vertices.
 fn fill_empty(parts: &mut Parts<'_>) {
-    for part in 0..parts.count() {
-        if parts.members(part) > 0 {
-            continue;
-        }
-        let fullest = (0..parts.count()).max_by_key(|part| parts.members(*part));
-        let of_fullest = (0..parts.graph.len()).filter(|vertex| Some(parts.of(*vertex)) == fullest);
-        if let Some(vertex) = of_fullest.min_by_key(|vertex| parts.graph.size(*vertex)) {
-            parts.shift(vertex, part);
-        }
+    let empty: Vec<u32> = (0..parts.count()).filter(|part| parts.members(*part) == 0).collect();
+    if empty.is_empty() {
+        return;
+    }
+    let mut heaviest_first: Vec<u32> = (0..parts.graph.len()).collect();
+    heaviest_first.sort_by_cached_key(|vertex| Reverse((parts.graph.size(*vertex), *vertex)));
+    let mut members = vec![Vec::new(); parts.count() as usize];
+    heaviest_first.into_iter().for_each(|vertex| members[parts.of(vertex) as usize].push(vertex));
+
+    let mut by_members = Ranking::new(parts.count(), |part| parts.members(part));
+    for part in empty {
+        let Some(fullest) = by_members.iter().next_back() else { return };
+        let Some(vertex) = members[fullest as usize].pop() else { return };
+        parts.shift(vertex, part);
+        by_members.update(fullest, parts.members(fullest));
     }
 }

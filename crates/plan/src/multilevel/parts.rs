@@ -13,6 +13,8 @@ use crate::{tags::PartitionTags, view::NetworkView};
 /// A vertex with more edges than this, or than there are parts, is a hub: its edge weight to each
 /// part is cached.
 pub(super) const HUB_DEGREE: usize = 48;
+/// A hub's cache has a cell for each part, so it must also have an edge for this many parts.
+const PARTS_PER_HUB_EDGE: usize = 8;
 
 /// An assignment of vertices to parts.
 #[derive(Debug, Clone)]
@@ -47,7 +49,7 @@ const NO_ROW: u32 = u32::MAX;
 
 impl Hubs {
     fn of(graph: &Graph, of: &[u32], parts: usize) -> Self {
-        let degree = HUB_DEGREE.min(parts);
+        let degree = HUB_DEGREE.min(parts).max(parts / PARTS_PER_HUB_EDGE);
         let is_hub = |vertex: &u32| graph.neighbors(*vertex).len() > degree;
         let hubs: Vec<u32> = (0..graph.len()).filter(is_hub).collect();
         if hubs.is_empty() {
@@ -175,6 +177,11 @@ impl<'a> Parts<'a> {
     /// Returns the largest load of a part.
     pub(super) fn load(&self, part: u32) -> i64 {
         self.loads(part).iter().copied().max().unwrap_or(0)
+    }
+
+    /// Returns how far a part's largest load is above its target. Negative if it is below.
+    pub(super) fn surplus(&self, part: u32) -> i64 {
+        self.load(part) - self.limits.target[part as usize]
     }
 
     /// Returns the edge cut: the total weight of the edges between parts.

@@ -4,6 +4,7 @@
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use super::{graph::SparseAccumulator, parts::Parts};
+use crate::shortlist::{self, Ranking};
 
 /// Maximum number of passes over all vertices.
 const ROUNDS: u32 = 6;
@@ -28,20 +29,26 @@ type RepairMove = (i128, u32);
 
 fn round(parts: &mut Parts<'_>, mut excess: i64) {
     let mut sums = SparseAccumulator::new(parts.count());
+    let mut by_surplus = Ranking::new(parts.count(), |part| parts.surplus(part));
     let mut heap = BinaryHeap::new();
     for vertex in 0..parts.graph.len() {
-        if let Some((price, _)) = cheapest_repair(parts, vertex, &mut sums) {
+        if let Some((price, _)) = cheapest_repair(parts, &by_surplus, vertex, &mut sums) {
             heap.push(Reverse((price, vertex)));
         }
     }
     while let Some(Reverse((price, vertex))) = heap.pop() {
-        let Some((now, to)) = cheapest_repair(parts, vertex, &mut sums) else { continue };
+        let Some((now, to)) = cheapest_repair(parts, &by_surplus, vertex, &mut sums) else {
+            continue;
+        };
         if now > price {
             heap.push(Reverse((now, vertex)));
             continue;
         }
         excess += parts.excess_of_move(vertex, to);
+        let from = parts.of(vertex);
         parts.shift(vertex, to);
+        by_surplus.update(from, parts.surplus(from));
+        by_surplus.update(to, parts.surplus(to));
         if excess <= 0 {
             return;
         }
@@ -52,6 +59,7 @@ fn round(parts: &mut Parts<'_>, mut excess: i64) {
 /// part that is furthest below its target.
 fn cheapest_repair(
     parts: &Parts<'_>,
+    by_surplus: &Ranking<i64>,
     vertex: u32,
     sums: &mut SparseAccumulator,
 ) -> Option<RepairMove> {
@@ -61,10 +69,8 @@ fn cheapest_repair(
     }
     parts.sum_connections(vertex, sums);
     let inside = sums.of(from);
-    let limits = parts.limits();
-    let headroom = |part: u32| limits.target[part as usize] - parts.load(part);
-    let allowed = (0..parts.count()).filter(|part| parts.is_allowed(vertex, *part));
-    let emptiest = allowed.max_by_key(|part| (headroom(*part), Reverse(*part)));
+    let width = shortlist::width(parts.graph.len() as usize);
+    let emptiest = by_surplus.iter().take(width).find(|part| parts.is_allowed(vertex, *part));
     let next_to = sums.iter().chain(emptiest.map(|part| (part, sums.of(part))));
     let price = |(to, outside): (u32, i64)| {
         if to == from || !parts.is_allowed(vertex, to) {

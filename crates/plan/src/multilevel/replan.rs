@@ -9,7 +9,7 @@
 
 use super::{
     effort, fill_empty,
-    graph::Graph,
+    graph::{Graph, SparseAccumulator},
     limits::Limits,
     parts::Parts,
     refine::refine_some,
@@ -17,7 +17,7 @@ use super::{
     rng::Rng,
     rules::{assign_conflicting, rank},
 };
-use crate::{constrained::NoPlace, view::NetworkView};
+use crate::{constrained::NoPlace, shortlist::Ranking, view::NetworkView};
 
 /// Assigns each vertex to a part, starting from the `current` assignment.
 pub(super) fn replan(
@@ -49,13 +49,22 @@ pub(super) fn replan(
 /// Assigns the vertices that are still in limbo, because no part had capacity or they have no load,
 /// to their best part.
 fn leave_limbo(parts: &mut Parts<'_>, limbo: u32) {
+    let mut sums = SparseAccumulator::new(parts.count());
+    let mut by_surplus = Ranking::new(limbo, |part| parts.surplus(part));
     for vertex in 0..parts.graph.len() {
         if parts.of(vertex) != limbo {
             continue;
         }
-        let allowed = (0..limbo).filter(|part| parts.is_allowed(vertex, *part));
-        if let Some(part) = allowed.max_by_key(|part| rank(parts, vertex, *part)) {
+        // Of the parts that it is not connected to, the emptiest ranks best.
+        parts.sum_connections(vertex, &mut sums);
+        let is_allowed = |part: &u32| *part != limbo && parts.is_allowed(vertex, *part);
+        let connected = sums.iter().map(|(part, _)| part).filter(is_allowed);
+        let candidates = connected.chain(by_surplus.iter().find(is_allowed));
+        let best = candidates.max_by_key(|part| rank(parts, vertex, *part, sums.of(*part)));
+        sums.clear();
+        if let Some(part) = best {
             parts.shift(vertex, part);
+            by_surplus.update(part, parts.surplus(part));
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
 use super::{
@@ -67,7 +67,15 @@ impl PartialAssignment for PartialParts<'_> {
     type Rank = Rank;
 
     fn rank(&self, vertex: u32, part: u32) -> Rank {
-        rank(&self.0, vertex, part)
+        rank(&self.0, vertex, part, self.0.connections(vertex, part).1)
+    }
+
+    fn fullness(&self, part: u32) -> i128 {
+        self.0.surplus(part).into()
+    }
+
+    fn resources(&self) -> usize {
+        self.0.graph.resources()
     }
 
     fn put(&mut self, vertex: u32, part: u32) {
@@ -79,9 +87,8 @@ type Rank = (bool, i64, i64, Reverse<u32>);
 
 /// Ranks a part for an unassigned vertex: the best connected part with enough capacity wins, and
 /// ties go to the most free capacity.
-pub(super) fn rank(parts: &Parts<'_>, vertex: u32, part: u32) -> Rank {
-    let headroom = parts.limits().target[part as usize] - parts.load(part);
-    let (_, connection) = parts.connections(vertex, part);
+pub(super) fn rank(parts: &Parts<'_>, vertex: u32, part: u32, connection: i64) -> Rank {
+    let headroom = -parts.surplus(part);
     let fits = headroom >= parts.graph.size(vertex);
     (fits, if fits { connection } else { 0 }, headroom, Reverse(part))
 }
@@ -93,11 +100,17 @@ fn claims(
     view: &NetworkView<'_>,
     homes: &[Option<u32>],
 ) -> BTreeSet<(u32, Tag)> {
+    let tagged = view.numbers().flat_map(|it| view.tags(it).iter().map(move |tag| (*tag, it)));
+    let is_label = |tag: Tag| matches!(view.tag_keys()[tag.key as usize], TagKey::Label(_));
+    let mut tagged: Vec<(Tag, u32)> = tagged.filter(|(tag, _)| is_label(*tag)).collect();
+    tagged.sort_unstable();
+
+    let count = limits.target.len();
+    let whole: i64 = limits.target.iter().sum();
+    let average = (whole / i64::try_from(count).unwrap_or(i64::MAX).max(1)).max(1);
     let mut claims = BTreeSet::new();
-    for (key, what) in (0..).zip(view.tag_keys()) {
-        if matches!(what, TagKey::Label(_)) {
-            claim(graph, limits, view, homes, key, &mut claims);
-        }
+    for of_label in tagged.chunk_by(|a, b| a.0.key == b.0.key) {
+        claim(graph, count, average, homes, of_label, &mut claims);
     }
     claims
 }
@@ -106,37 +119,33 @@ fn claims(
 /// long as enough parts remain for the other values.
 fn claim(
     graph: &Graph,
-    limits: &Limits,
-    view: &NetworkView<'_>,
+    count: usize,
+    average: i64,
     homes: &[Option<u32>],
-    key: u32,
+    tagged: &[(Tag, u32)],
     claims: &mut BTreeSet<(u32, Tag)>,
 ) {
-    let count = limits.target.len();
     let mut totals: BTreeMap<Tag, i64> = BTreeMap::new();
     let mut loads: BTreeMap<(u32, Tag), i64> = BTreeMap::new();
-    for vertex in view.numbers() {
-        for tag in view.tags(vertex).iter().filter(|tag| tag.key == key) {
-            *totals.entry(*tag).or_default() += graph.size(vertex);
-            let home = homes[vertex as usize].filter(|home| (*home as usize) < count);
-            if let Some(home) = home {
-                *loads.entry((home, *tag)).or_default() += graph.size(vertex);
-            }
+    for &(tag, vertex) in tagged {
+        *totals.entry(tag).or_default() += graph.size(vertex);
+        if let Some(home) = homes[vertex as usize].filter(|home| (*home as usize) < count) {
+            *loads.entry((home, tag)).or_default() += graph.size(vertex);
         }
     }
-    let mut needs = parts_needed(totals, limits);
+    let mut needs = parts_needed(totals, count, average);
     let mut needed: usize = needs.values().sum();
     let mut free = count;
     let mut loads: Vec<(i64, u32, Tag)> =
         loads.into_iter().map(|((part, tag), load)| (load, part, tag)).collect();
     loads.sort_unstable_by_key(|(load, part, tag)| (Reverse(*load), *part, *tag));
-    let mut claimed = vec![false; count];
+    let mut claimed = BTreeSet::new();
     for (_, part, tag) in loads {
         let own = needs.entry(tag).or_default();
-        if claimed[part as usize] || (*own == 0 && free <= needed) {
+        if claimed.contains(&part) || (*own == 0 && free <= needed) {
             continue;
         }
-        claimed[part as usize] = true;
+        claimed.insert(part);
         claims.insert((part, tag));
         free -= 1;
         needed -= usize::from(*own > 0);
@@ -146,19 +155,13 @@ fn claim(
 
 /// Returns how many parts the vertices of each tag fill: at least 1 each, and in total no more than
 /// exist.
-fn parts_needed(totals: BTreeMap<Tag, i64>, limits: &Limits) -> BTreeMap<Tag, usize> {
-    let count = limits.target.len();
-    let whole: i64 = limits.target.iter().sum();
-    let average = (whole / i64::try_from(count).unwrap_or(i64::MAX).max(1)).max(1);
+fn parts_needed(totals: BTreeMap<Tag, i64>, count: usize, average: i64) -> BTreeMap<Tag, usize> {
     let rounded = |load: i64| usize::try_from((load + average / 2) / average).unwrap_or(0);
-    let need = |(tag, load)| (tag, rounded(load).clamp(1, count));
-    let mut needs: BTreeMap<Tag, usize> = totals.into_iter().map(need).collect();
-    let mut beyond = needs.values().sum::<usize>().saturating_sub(count);
-    while beyond > 0 {
-        let most = needs.values_mut().max_by_key(|need| **need).filter(|need| **need > 1);
-        let Some(most) = most else { break };
-        *most -= 1;
-        beyond -= 1;
+    let need = |(tag, load)| (rounded(load).clamp(1, count), tag);
+    let mut needs: BinaryHeap<(usize, Tag)> = totals.into_iter().map(need).collect();
+    for _ in count..needs.iter().map(|(need, _)| need).sum() {
+        let Some(mut most) = needs.peek_mut().filter(|most| most.0 > 1) else { break };
+        most.0 -= 1;
     }
-    needs
+    needs.into_iter().map(|(need, tag)| (tag, need)).collect()
 }
