@@ -63,11 +63,25 @@ impl Visible {
         self.0.as_ref().is_none_or(|it| it.lists(state, key, state.revision()))
     }
 
+    /// Returns whether the account may read any key that starts with `prefix`.
+    #[must_use]
+    pub fn reaches(&self, prefix: &str) -> bool {
+        self.0.as_ref().is_none_or(|it| it.permissions.iter().any(|it| it.reaches(prefix)))
+    }
+
+    /// Returns whether it shows the sessions of an account.
+    #[must_use]
+    pub fn shows_sessions_of(&self, account: &AccountName) -> bool {
+        self.0.as_ref().is_some_and(|it| it.account == *account)
+            || self.covers(&[Need::read(KeyRange::all(Kind::Session))])
+    }
+
     /// Returns whether it shows any record that a need's range could have.
     pub(super) fn overlaps(&self, need: &Need) -> bool {
         let Some((viewer, range)) = self.0.as_ref().zip(need.range.as_ref()) else { return false };
         let has = |name: String| range.contains(&Key { kind: range.kind(), bytes: name.into() });
         range.kind() == Kind::Session
+            || range.kind() == Kind::Quota && self.reaches("")
             || viewer.permissions.iter().any(|it| {
                 let stem = it.names.trim_end_matches('*');
                 it.covers(need) || (it.area == need.area && has(stem.to_owned()))

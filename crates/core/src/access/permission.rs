@@ -108,6 +108,18 @@ impl Permission {
         is_there && self.right >= need.right
     }
 
+    /// Returns whether this permission covers any key that starts with `prefix`.
+    pub(super) fn reaches(&self, prefix: &str) -> bool {
+        let overlaps = |stem: &str| stem.starts_with(prefix) || prefix.starts_with(stem);
+        match (self.area, self.names.strip_suffix('*')) {
+            (Area::All, _) => true,
+            (Area::Networks, _) => overlaps(&self.keys_of_networks()),
+            (Area::Keys, Some(stem)) => overlaps(stem),
+            (Area::Keys, None) => self.names.is_empty() || self.names.starts_with(prefix),
+            _ => false,
+        }
+    }
+
     /// Returns the key prefix under which processes of the covered networks store their state.
     fn keys_of_networks(&self) -> String {
         match self.names.strip_suffix('*') {

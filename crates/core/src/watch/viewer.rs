@@ -16,7 +16,7 @@ use crate::{
 /// An account with the permissions that it had at some revision.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Viewer {
-    account: AccountName,
+    pub(crate) account: AccountName,
     pub(crate) permissions: BTreeSet<Permission>,
 }
 

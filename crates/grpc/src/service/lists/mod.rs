@@ -10,6 +10,7 @@
 
 mod networks;
 mod pager;
+mod quotas;
 mod records;
 mod retained;
 mod token;

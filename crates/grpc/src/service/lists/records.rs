@@ -1,11 +1,8 @@
-//! The lists of keys, pools, allocations, alerts, roles, accounts and quotas.
-
-use std::iter;
+//! The lists of keys, pools, allocations, alerts, roles and accounts.
 
 use quorate_core::{
-    Area, Key, KeyRange, Kind, MemberId, Need, Pool, PoolUse, Reason, Record, Rejection, Right,
-    State, Versioned,
-    internal::{QuotaUsage, prefix_quotas, range_need, store_capacity, store_quota},
+    Area, Key, KeyRange, Kind, Need, Pool, PoolUse, Reason, Record, Rejection, Right, State,
+    Versioned, internal::range_need,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,
@@ -18,10 +15,7 @@ use quorate_proto::{
     v1,
 };
 
-use super::{
-    Header, List, Outcome,
-    pager::{Pager, skip_to},
-};
+use super::{Header, List, Outcome, pager::Pager};
 
 impl List for v1::RangeRequest {
     type Response = v1::RangeResponse;
@@ -133,28 +127,6 @@ impl List for v1::ListAccessRequest {
     }
 }
 
-impl List for v1::ListQuotasRequest {
-    type Response = v1::ListQuotasResponse;
-
-    fn range(&self) -> Result<KeyRange, ConvertError> {
-        Ok(KeyRange::all(Kind::Setting))
-    }
-
-    fn need(&self) -> Result<Need, ConvertError> {
-        Ok(Need::of_area(Right::Read, Area::Settings))
-    }
-
-    fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
-        let capacity = store_capacity(state).unwrap_or_default();
-        let all = iter::once(store_quota(state)).chain(prefix_quotas(state));
-        let all = all.map(|usage| (usage.prefix.clone(), quota(usage, &capacity)));
-        let mut response = Self::Response::default();
-        response.header = header;
-        response.quotas = pager.section(|start| skip_to(start, all));
-        Ok(response)
-    }
-}
-
 /// Takes the records of a range as they are stored.
 pub(super) fn plain(state: &State, range: &KeyRange, pager: &mut Pager) -> Vec<v1::Record> {
     pager.records(state, range, |key, found| Some(record(key, found)))
@@ -175,14 +147,4 @@ fn pool(state: &State, key: &Key, found: &Versioned<Record>) -> Option<v1::PoolS
         waiting: in_use.allocations - in_use.grants,
         tenants: tenants.collect(),
     })
-}
-
-fn quota(usage: QuotaUsage, capacity: &(u64, String)) -> v1::Quota {
-    let mut quota = v1::Quota::default();
-    quota.prefix = usage.prefix;
-    quota.used_bytes = usage.used_bytes;
-    quota.bytes_max = usage.bytes_max.unwrap_or(0);
-    quota.derived_from_member = usage.derived_from.map_or(0, MemberId::get);
-    (quota.capacity_bytes, quota.capacity_source) = capacity.clone();
-    quota
 }

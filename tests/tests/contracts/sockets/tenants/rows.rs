@@ -109,7 +109,7 @@ fn of_cluster() -> Vec<Row> {
         Operators "cluster/vitals" {}
         Operators "roster/list-stopped" {}
         Operators "roster/shrink" { "ids": [9] }
-        Operators "quota/list" {}
+        Accounts "quota/list" {}
         Operators "quota/set" { "prefix": "payroll/", "bytes_max": 1 }
         Operators "snapshot/save" {}
         Owner "export/entries" { "prefix": "payroll/" }
