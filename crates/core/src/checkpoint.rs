@@ -15,7 +15,7 @@ use crate::{
     history::{self, History},
     id::{Revision, StateHash},
     key::{Key, Kind},
-    level::Level,
+    level::{Level, WITH_ARCHIVE},
     record::{Record, Versioned},
     restore::writes,
     state::{Identity, State},
@@ -35,7 +35,7 @@ pub struct Summary {
     pub records: u64,
     /// The number of events in the history.
     pub events: u64,
-    /// The revision of the history's first event.
+    /// The revision of the first event from which the history is contiguous. Archived events precede it.
     pub oldest: Revision,
     /// The state's hash.
     pub hash: StateHash,
@@ -113,14 +113,20 @@ impl Builder {
         Ok(())
     }
 
-    /// Adds an event of the history. Events come in order.
+    /// Adds an event of the history. Events come in order, as `history().from(Revision(0))` yields them.
     ///
     /// # Errors
     /// Fails with [`Mismatch`] if the event is out of order or exceeds the summary's count.
     pub fn event(&mut self, event: Arc<Event>) -> Result<(), Mismatch> {
         let events = self.state.history.len() as u64;
-        if events >= self.summary.events {
+        if self.state.history.event_count() >= self.summary.events {
             return Err(Mismatch(format!("more than {} events", self.summary.events)));
+        }
+        let is_archived = self.state.level >= WITH_ARCHIVE
+            && (Revision(1)..self.summary.oldest).contains(&event.revision);
+        if is_archived && self.state.history.from(event.revision).next().is_none() {
+            self.state.history.push_archived(event);
+            return Ok(());
         }
         if self.summary.oldest.0.checked_add(events) != Some(event.revision.0) {
             let (revision, oldest) = (event.revision, self.summary.oldest);
@@ -161,7 +167,7 @@ impl State {
             revision: self.revision,
             time_ms: self.time_ms,
             records: self.count(),
-            events: self.history.len() as u64,
+            events: self.history.event_count(),
             oldest: self.history.first(),
             hash: self.hash(),
         }

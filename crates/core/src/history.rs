@@ -5,23 +5,25 @@
 //! Such events expire together with the first later event that expires.
 //!
 //! A large event can leave a gap behind, so that it does not displace the others (`gaps`).
+//! Changes of ownership outlive those of keys (`archive`).
 //!
-//! Invariants: the revisions are contiguous and end at the state's revision; the newest event is
+//! Invariants: the revisions after the archive are contiguous and end at the state's revision; the newest event is
 //! kept regardless of its size and age; the byte count and hash cover exactly the retained events;
 //! trimming depends only on the events and the clock, not on how the replica obtained its history.
 
+mod archive;
 pub(crate) mod gaps;
 
 use std::sync::Arc;
 
-use self::gaps::is_gap;
+use self::{archive::is_archived, gaps::is_gap};
 use crate::{
     command::Origin,
     etcd::chosen_id,
     event::{Change, Event},
     hash,
     id::{Revision, SessionId},
-    key::{Key, KeyRange},
+    key::{Key, KeyRange, Kind},
     record::{Record, Versioned},
     size,
     watch::EventIndex,
@@ -36,6 +38,9 @@ pub struct History {
     events: imbl::Vector<RetainedEvent>,
     /// The revision of the first of `events`.
     first: Revision,
+    /// What is kept of the events before `first`. The totals and indexes include it.
+    archive: imbl::Vector<RetainedEvent>,
+    archive_bytes: u64,
     bytes: u64,
     sum: u64,
     /// The revision and time of each event whose time is earlier than its predecessor's.
@@ -62,12 +67,16 @@ struct RetainedEvent {
     bytes: u64,
     hash: u64,
     index: Option<Arc<EventIndex>>,
+    /// Whether it changes archived records other than sessions, which also end with the keys of a lease.
+    changes_registry: bool,
 }
 
 impl RetainedEvent {
     fn new(event: Arc<Event>, hash: u64) -> Self {
         let index = (event.changes.len() >= EventIndex::CHANGES_MIN).then(Arc::default);
-        Self { bytes: size::event(&event), event, hash, index }
+        let mut kinds = event.changes.iter().map(|it| it.key.kind);
+        let changes_registry = kinds.any(|it| is_archived(it) && it != Kind::Session);
+        Self { bytes: size::event(&event), event, hash, index, changes_registry }
     }
 }
 
@@ -79,6 +88,8 @@ impl History {
         Self {
             events,
             first,
+            archive: imbl::Vector::new(),
+            archive_bytes: 0,
             bytes: 0,
             sum: 0,
             clock_regressions,
@@ -92,13 +103,13 @@ impl History {
     }
 
     /// The oldest revision from which a stream can start: every change at or after it is here. If it
-    /// follows a large change, streams of other keys can start earlier.
+    /// follows a large change, streams of other keys can start earlier. So can streams without keys and measurements.
     #[must_use]
     pub fn oldest(&self) -> Revision {
-        self.gaps.get_max().map_or(self.first, |gap| gap.next())
+        self.gaps.get_max().map_or(self.first, |gap| gap.next().max(self.first))
     }
 
-    /// Returns the revision of the first event, which may be a gap or precede one.
+    /// Returns the revision of the first event after the archive, which may be a gap or precede one.
     pub(crate) fn first(&self) -> Revision {
         self.first
     }
@@ -124,19 +135,25 @@ impl History {
     /// Returns the event of one revision, if it is retained.
     #[must_use]
     pub fn get(&self, revision: Revision) -> Option<&Arc<Event>> {
-        self.retained(revision).map(|kept| &kept.event).filter(|event| !is_gap(event))
+        let event = &self.retained(revision)?.event;
+        (revision >= self.first && !is_gap(event)).then_some(event)
     }
 
     /// Returns the events from this revision on, in order. The caller must check
-    /// `from >= oldest()`. The cost depends on the events consumed, not on those skipped.
+    /// `from >= oldest()`, since earlier events are incomplete. The cost depends on the events consumed, not on those skipped.
     pub fn from(&self, from: Revision) -> impl Iterator<Item = &Arc<Event>> {
         let skipped = usize::try_from(from.0.saturating_sub(self.first.0)).unwrap_or(usize::MAX);
         let skipped = skipped.min(self.events.len());
-        self.events.focus().narrow(skipped..).into_iter().map(|kept| &kept.event)
+        let (Ok(start) | Err(start)) = self.search_archive(from);
+        let archived = (start..self.archive.len()).map(|at| &self.archive[at]);
+        archived.chain(self.events.focus().narrow(skipped..)).map(|kept| &kept.event)
     }
 
     fn retained(&self, revision: Revision) -> Option<&RetainedEvent> {
-        self.events.get(usize::try_from(revision.0.checked_sub(self.first.0)?).ok()?)
+        match revision.0.checked_sub(self.first.0) {
+            Some(position) => self.events.get(usize::try_from(position).ok()?),
+            None => self.archive.get(self.search_archive(revision).ok()?),
+        }
     }
 
     /// Returns the index of a retained event, if it is large enough to have one.
@@ -168,9 +185,10 @@ impl History {
         self.ended_leases.get(&session).copied()
     }
 
-    /// Returns the time of the oldest event that is slow to remove, and the bytes of the events from it on.
+    /// Returns the time of the oldest event that is slow to remove, and the history's size once that event is first.
     pub(crate) fn oldest_slow(&self) -> Option<(u64, u64)> {
-        self.slow.front().map(|(_, time_ms, before)| (*time_ms, self.appended - before))
+        let (_, time_ms, before) = self.slow.front()?;
+        Some((*time_ms, self.archive_bytes + self.appended - before))
     }
 
     /// The sum of the events' hashes.
@@ -185,7 +203,7 @@ impl History {
 
     /// Recomputes the byte count and hash sum from the events.
     pub(crate) fn recomputed_totals(&self) -> (u64, u64) {
-        self.events.iter().fold((0, 0), |(bytes, sum): (u64, u64), kept| {
+        self.archive.iter().chain(&self.events).fold((0, 0), |(bytes, sum): (u64, u64), kept| {
             (bytes + size::event(&kept.event), sum.wrapping_add(event_hash(&kept.event)))
         })
     }
@@ -200,6 +218,7 @@ impl History {
         }
         let kept = RetainedEvent::new(event, hash);
         self.appended += kept.bytes;
+        self.by_size.extend(kept.may_be_large().then_some((kept.bytes, kept.event.revision)));
         self.note(&kept);
         self.events.push_back(kept);
     }
@@ -229,7 +248,6 @@ impl History {
         self.sum = self.sum.wrapping_add(*hash);
         self.ended_leases.extend(event.changes.iter().filter_map(ended_lease));
         self.deleted.extend(deletions(event));
-        self.by_size.extend(kept.may_be_large().then_some((*bytes, event.revision)));
         self.gaps.extend(is_gap(event).then_some(event.revision));
     }
 

@@ -20,7 +20,7 @@ use crate::{
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
     internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
-    level::{Level, WITH_DELETIONS, WITH_GAPS},
+    level::{Level, WITH_ARCHIVE, WITH_DELETIONS, WITH_GAPS},
     name::Name,
     policy::PolicyRecord,
     pool::{Allocation, Pool},
@@ -390,10 +390,14 @@ impl State {
         let born_ms = self.time_ms.saturating_sub(self.settings.history_age_ms_max);
         let bytes_max = self.history_bytes_max();
         loop {
+            self.history.trim_archive(self.time_ms, self.settings.history_age_ms_max, bytes_max);
             let limit = self.bound_large_events(bytes_max);
             let Some(event) = self.history.pop_expired(born_ms, limit) else { return };
             if self.level >= WITH_DELETIONS {
                 self.summarize(&event);
+            }
+            if self.level >= WITH_ARCHIVE {
+                self.history.archive(&event);
             }
         }
     }

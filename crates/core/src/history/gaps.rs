@@ -15,12 +15,12 @@
 
 use std::sync::Arc;
 
-use super::{History, RetainedEvent, ended_lease, event_hash};
+use super::{History, RetainedEvent, archive::HISTORY_PER_ARCHIVE_BYTE, ended_lease, event_hash};
 use crate::{
     event::{Change, Event},
     id::Revision,
     key::{KeyRange, Kind},
-    level::WITH_GAPS,
+    level::{WITH_ARCHIVE, WITH_GAPS},
     quota::disk::disk_history_bytes_max,
     record::Versioned,
     state::State,
@@ -39,12 +39,14 @@ const GRACE_MS: u64 = 5_000;
 /// Returns the oldest revision from which the history has every change in `ranges`.
 #[must_use]
 pub fn oldest_in(state: &State, ranges: impl IntoIterator<Item = KeyRange>) -> Revision {
-    let History { first, .. } = state.history;
-    let gaps = ranges.into_iter().filter_map(|range| state.history.last_gap(&range, first));
-    gaps.max().map_or(first, Revision::next)
+    let oldest = |range: KeyRange| {
+        let first = state.history.first_of(range.kind());
+        state.history.last_gap(&range, first).map_or(first, Revision::next)
+    };
+    ranges.into_iter().map(oldest).max().unwrap_or(state.history.first)
 }
 
-/// Returns the revision of the history's first event, which may be a gap or precede one.
+/// Returns the revision of the first event after the archive, which may be a gap or precede one.
 #[must_use]
 pub fn first_retained(state: &State) -> Revision {
     state.history.first
@@ -102,6 +104,21 @@ impl History {
         changes.take_while(|it| it.key.kind == Kind::Deletions)
     }
 
+    /// Removes the newest changes of the registry from `large`, as far as they fit into the archive, so that
+    /// batches of keys cannot erase a large failover. The newest event stays too, for its watchers.
+    fn exempt_from_gaps(&self, large: &mut Vec<(u64, Revision)>, bytes_max: u64) {
+        let mut bytes_left = bytes_max / HISTORY_PER_ARCHIVE_BYTE;
+        large.pop_if(|(bytes, _)| *bytes <= bytes_max / 2);
+        for at in (0..large.len()).rev() {
+            let (bytes, revision) = large[at];
+            if bytes <= bytes_left && self.retained(revision).is_some_and(|it| it.changes_registry)
+            {
+                bytes_left -= bytes;
+                large.remove(at);
+            }
+        }
+    }
+
     /// Replaces a retained event by its placeholder.
     fn make_gap(&mut self, revision: Revision, now: Revision) {
         let old = self.retained(revision).expect("large events are retained").clone();
@@ -134,6 +151,9 @@ impl State {
         // One that exceeds the share alone goes first, so that the others can stay.
         large.sort_by_key(|(bytes, _)| *bytes <= bytes_max / 2);
         let mut large_bytes: u64 = large.iter().map(|(bytes, _)| bytes).sum();
+        if self.level >= WITH_ARCHIVE && large_bytes > bytes_max / 2 {
+            self.history.exempt_from_gaps(&mut large, bytes_max);
+        }
         for (bytes, revision) in large {
             // The first event displaces nothing, and is trimmed as usual.
             let displaces = revision > self.history.first;

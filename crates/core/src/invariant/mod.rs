@@ -204,7 +204,8 @@ fn check_history(state: &State, report: &mut Report) {
     let ordered = times.is_sorted() || state.level > Level::RELEASED;
     require(ordered, format_args!("its times are in order, up to the clock"));
     history
-        .from(oldest)
+        .from(Revision(0))
+        .skip_while(|event| event.revision < oldest && event.changes.is_empty())
         .filter(|event| !is_gap(event))
         .for_each(|event| check_event(event, report));
     check_newest_changes(state, report);

@@ -89,7 +89,8 @@ pub const LEVELS: &[(Level, &str)] = &[
         Level(11),
         "a network loses the pools that its team loses; \
          accounts share sessions and cached responses fairly; \
-         the state records the last write of data, which decides between rival clusters; a failed save postpones a \
+         the state records the last write of data, which decides between rival clusters; the history of ownership \
+         outlives that of keys; operators' actions are recorded; a failed save postpones a \
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
     ),
@@ -158,6 +159,8 @@ pub(crate) const WITH_REPLICAS: Level = Level(10);
 pub(crate) const WITH_SHARES: Level = Level(11);
 /// From this level, the state records the last write of data.
 pub(crate) const WITH_LAST_WRITE: Level = Level(11);
+/// From this level, the history of ownership outlives that of keys.
+pub(crate) const WITH_ARCHIVE: Level = Level(11);
 /// From this level, a failed save postpones a move that it cannot cancel, and is recorded outside of moves too.
 pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
 /// From this level, a shard set that is deleted and created again keeps its lineage.

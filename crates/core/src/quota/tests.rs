@@ -59,7 +59,7 @@ fn reloaded(state: &State) -> State {
         let (key, record) = codec::decode(&codec::encode(&(key, record))).unwrap();
         builder.record(key, record).unwrap();
     }
-    let mut events = state.history().from(state.history().oldest());
+    let mut events = state.history().from(Default::default());
     events.try_for_each(|event| builder.event(Arc::clone(event))).unwrap();
     builder.finish().unwrap()
 }

@@ -52,13 +52,21 @@ pub fn missed_nothing(
     ranges: impl IntoIterator<Item = KeyRange>,
     from: Revision,
 ) -> bool {
-    let (history, mut ranges) = (&state.history, ranges.into_iter());
-    if from >= history.first() {
-        return from >= history.oldest() || ranges.all(|it| history.last_gap(&it, from).is_none());
+    let history = &state.history;
+    if from >= history.oldest() {
+        return true;
     }
     let horizon = state.deletions.get(&HORIZON).and_then(Deletions::of);
-    let (before_history, mut budget) = (Revision(history.first().0 - 1), 0..RECORDS_MAX);
-    let is_unchanged = |range: KeyRange| {
+    let mut budget = 0..RECORDS_MAX;
+    let is_complete = |range: KeyRange| {
+        if from >= history.first_of(range.kind()) {
+            return history.last_gap(&range, from).is_none();
+        }
+        if horizon.is_none_or(|it| it.revision > from) {
+            return false;
+        }
+
+        let before_history = history.readable(range.kind(), from);
         let Some(records) = records_at(state, &range, before_history) else { return false };
         let mut records = records.peekable();
         // A key that is as it was needs no summary.
@@ -66,7 +74,7 @@ pub fn missed_nothing(
         (is_present || !may_have_deletions(state, &range, from))
             && records.all(|(_, record)| record.modified < from && budget.next().is_some())
     };
-    horizon.is_some_and(|it| it.revision <= from) && ranges.all(is_unchanged)
+    ranges.into_iter().all(is_complete)
 }
 
 /// Returns at most [`RUNS_MAX`] intervals that cover all keys of an event, as keys and records.

@@ -24,7 +24,7 @@ pub(crate) fn records_at<'a>(
     revision: Revision,
 ) -> Option<impl Iterator<Item = Found<'a>> + use<'a>> {
     if revision > state.revision
-        || revision.next() < state.history.first()
+        || revision.next() < state.history.first_of(range.kind())
         || state.history.last_gap(range, revision.next()).is_some()
     {
         return None;

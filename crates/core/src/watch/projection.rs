@@ -95,8 +95,7 @@ impl<'a> Projection<'a> {
         since: Revision,
         position: Revision,
     ) -> bool {
-        let history = &self.state.history;
-        let later = history.from(since.next().max(history.first()));
+        let later = self.state.history.from(since.next());
         let of_access =
             later.filter(|event| event.changes.iter().any(|it| it.key.kind.area() == Area::Access));
         let mut revisions = [since].into_iter().chain(of_access.map(|event| event.revision));
@@ -115,10 +114,10 @@ impl<'a> Projection<'a> {
         if !selection.can_start_at(position.next(), state) {
             return true;
         }
-        let position = position.max(Revision(state.history.first().0 - 1));
+        let position = state.history.readable(Kind::Partition, position);
         let other = Self { viewer, ..Self::new(selection, state) };
         let differs = |key: &Key| {
-            record_at(state, key, position).is_some_and(|it| {
+            record_at(state, key, state.history.readable(key.kind, position)).is_some_and(|it| {
                 self.shows(key, &it.value, position) != other.shows(key, &it.value, position)
             })
         };
@@ -190,7 +189,9 @@ impl<'a> Projection<'a> {
 
     /// Returns the put or deletion for a record that enters or leaves the view at a revision without changing.
     fn moved(&self, key: Key, revision: Revision) -> Option<Change> {
-        let record = record_at(self.state, &key, revision).filter(|it| it.modified < revision)?;
+        // A stream of measurements reaches into the archive only if they have not changed in it.
+        let readable = self.state.history.readable(key.kind, revision);
+        let record = record_at(self.state, &key, readable).filter(|it| it.modified < revision)?;
         let was_shown = self.shows(&key, &record.value, Revision(revision.0 - 1));
         let is_shown = self.shows(&key, &record.value, revision);
         (was_shown != is_shown)

@@ -133,7 +133,18 @@ impl Selection {
     pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
         from >= state.history.oldest()
             || (missed_nothing(state, self.dependencies().into_values(), from)
-                && missed_nothing(state, self.sessions(), from.max(state.history.first())))
+                && missed_nothing(
+                    state,
+                    self.sessions(),
+                    from.max(state.history.first_of(Kind::Session)),
+                ))
+    }
+
+    /// Returns the revision before which the history has nothing for a stream.
+    #[must_use]
+    pub fn first(&self, state: &State) -> Revision {
+        let has_only_keys = self.filter.kinds == [Kind::Entry];
+        state.history.first_of(if has_only_keys { Kind::Entry } else { Kind::Partition })
     }
 
     /// Returns the oldest revision from which the history itself has all that a stream needs.

@@ -121,6 +121,6 @@ fn value_at<T: RecordValue + Clone>(
     if !is_unchanged && !missed_nothing(state, [KeyRange::Single(key.clone())], at.next()) {
         return Err(Compacted);
     }
-    let before_history = Revision(state.history.first().0 - 1);
-    Ok(record_at(state, &key, at.max(before_history)).and_then(|it| T::of(&it.value).cloned()))
+    let at = state.history.readable(key.kind, at);
+    Ok(record_at(state, &key, at).and_then(|it| T::of(&it.value).cloned()))
 }

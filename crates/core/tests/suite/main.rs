@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod allocations;
+mod archive;
 mod checkpoint;
 mod clock;
 mod connections;

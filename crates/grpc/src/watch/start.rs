@@ -6,10 +6,7 @@
 use std::sync::Arc;
 
 use quorate_control::coordinator::HasStore;
-use quorate_core::{
-    Identity as ClusterIdentity, Revision,
-    internal::{gaps::first_retained, watch::Selection},
-};
+use quorate_core::{Identity as ClusterIdentity, Revision, internal::watch::Selection};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{ResumeToken, Start, WatchSpec},
@@ -82,7 +79,7 @@ impl Hub {
                 self.metrics.compacted.inc();
                 return Err(compacted(selection.oldest(state)));
             }
-            *from = first_retained(state).max(*from);
+            *from = selection.first(state).max(*from);
         }
 
         let stream_filter =

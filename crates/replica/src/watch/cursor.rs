@@ -17,10 +17,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     AccountName, Revision, State,
-    internal::{
-        gaps::first_retained,
-        watch::{Candidates, Projection, Topic},
-    },
+    internal::watch::{Candidates, Projection, Topic},
     mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
@@ -145,8 +142,8 @@ impl Cursor {
         }
         self.roles_since = view.state.revision();
 
-        let (stream_filter, first) =
-            (self.group_handle.stream_filter(), first_retained(&view.state));
+        let stream_filter = self.group_handle.stream_filter();
+        let first = stream_filter.selection.first(&view.state);
         match &mut self.phase {
             Phase::Walk(walk) => match walk.next(stream_filter, self.group_handle.member()) {
                 Chunk::Part(frame) => Step::Send(frame),

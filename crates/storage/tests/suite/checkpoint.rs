@@ -196,6 +196,31 @@ async fn a_gap_in_the_history_reaches_the_next_checkpoint() {
     assert!(state.summary().oldest < state.history().oldest(), "there is no gap");
 }
 
+/// Archived events lose their keys, so the blocks that an earlier checkpoint has of them are outdated.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_reaches_each_checkpoint() {
+    let (_, mut store) = memory();
+    let propose =
+        |command: Command| Proposal::new(&Batch { time_ms: 0, requests: vec![command.into()] });
+    let setting = Key::setting(&Name::new("history_bytes_max").unwrap());
+    store.apply_entries(vec![logged(1, propose(Command::RaiseLevel { to: Level::NEWEST }))]).await;
+    for index in 2..400 {
+        let limit = Record::Setting((200_000 + index).to_string().into());
+        let proposal = match index % 2 {
+            0 => propose(quorate_core::fixtures::put(setting.clone(), limit)),
+            _ => put("k", vec![1; 4_000]),
+        };
+        store.apply_entries(vec![logged(index, proposal)]).await;
+        if index % 17 == 0 {
+            let (_, mut other) = memory();
+            transfer(&store.checkpoint().await, &mut other).await.unwrap();
+            same(&other.published.load().state, &store.published.load().state);
+        }
+    }
+    let state = &store.published.load().state;
+    assert!(state.summary().events > state.history().len() as u64 + 100, "the archive is not full");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_is_copied_only_while_somebody_holds_it() {
     let (_, mut store) = memory();
