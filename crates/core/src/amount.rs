@@ -8,8 +8,9 @@
 
 use crate::{name::Name, resources::Resources};
 
-/// Byte units. A unit comes before any shorter unit that is its suffix.
-const BYTE_UNITS: [(&str, u64); 14] = [
+/// Byte units. A unit comes before any shorter unit that is its suffix. `M` is decimal and `Mi` binary, as in
+/// Kubernetes.
+const BYTE_UNITS: [(&str, u64); 21] = [
     ("kib", 1 << 10),
     ("mib", 1 << 20),
     ("gib", 1 << 30),
@@ -19,10 +20,17 @@ const BYTE_UNITS: [(&str, u64); 14] = [
     ("mi", 1 << 20),
     ("gi", 1 << 30),
     ("ti", 1 << 40),
+    ("pi", 1 << 50),
     ("kb", 1_000),
     ("mb", 1_000_000),
     ("gb", 1_000_000_000),
     ("tb", 1_000_000_000_000),
+    ("pb", 1_000_000_000_000_000),
+    ("k", 1_000),
+    ("m", 1_000_000),
+    ("g", 1_000_000_000),
+    ("t", 1_000_000_000_000),
+    ("p", 1_000_000_000_000_000),
     ("b", 1),
 ];
 
@@ -199,6 +207,8 @@ mod tests {
             ("memory", "1.3 kib", "memory_bytes=1332"),
             ("memory_bytes", "256MiB", "memory_bytes=268435456"),
             ("memory", "512 B", "memory_bytes=512"),
+            ("memory", "64M", "memory_bytes=64000000"),
+            ("memory", "1.5 g", "memory_bytes=1500000000"),
             ("gpu", "2", "gpu=2"),
             ("GPU", "2.0", "GPU=2"),
         ] {
@@ -216,7 +226,7 @@ mod tests {
             ("cpu", "1.2345"),
             ("cpu", "4 cores"),
             ("cpu", "1e99"),
-            ("memory", "8G"),
+            ("memory", "8X"),
             ("memory", "1.5"),
             ("memory", "GiB"),
             ("memory", "99999999999TiB"),
@@ -228,7 +238,7 @@ mod tests {
         ] {
             assert_eq!(amount(name, text), None, "{name} = {text}");
         }
-        let message = read("memory", "8G").unwrap_err().to_string();
+        let message = read("memory", "8X").unwrap_err().to_string();
         assert_eq!(message, "must be a number of bytes, such as 1048576, 256MiB or 32GB");
     }
 

@@ -34,7 +34,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses the time to live of a key, which may be longer than other durations.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    let rule = "must be whole milliseconds, as one number with the unit ms, s, m, h or d";
+    let rule = "must be whole milliseconds, with the units ms, s, m, h or d, such as 90s or 1h30m";
     match duration::millis(text, 1_000).ok_or(rule)? {
         0 => Err("must be more than 0".to_owned()),
         millis if millis > TTL_MS_MAX => Err("must be at most 100 years".to_owned()),
@@ -225,7 +225,7 @@ mod tests {
             "cpu=-1",
             "cpu=1.2345",
             "cpu=.",
-            "memory=8G",
+            "memory=8X",
             "a b=1",
             "x=1.5",
             "cpu=1,CPU=1",
