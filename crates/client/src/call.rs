@@ -102,6 +102,9 @@ pub trait Operation: Clone + Send + Sync + 'static {
     /// Whether the operation is long-running, like planning. If so, one attempt may use the call's
     /// whole timeout.
     const IS_LONG: bool = false;
+    /// Whether the label and reason travel in a header, because the request has no field for them.
+    #[doc(hidden)]
+    const HAS_CONTEXT_HEADER: bool = false;
     /// The request message.
     type Request: Send + 'static;
     /// The response message.

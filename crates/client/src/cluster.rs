@@ -363,7 +363,10 @@ pub struct TransferLeader {
     target: Option<MemberId>,
 }
 
+impl Audited for TransferLeader {}
+
 impl Operation for TransferLeader {
+    const HAS_CONTEXT_HEADER: bool = true;
     type Output = MemberId;
     rpc!(
         Control,

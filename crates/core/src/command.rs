@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::AccessChange,
+    action::MemberAction,
     alert::{AlertContent, AlertId},
     apply::{definition::DefineNetwork, eviction::Eviction},
     codec,
@@ -216,7 +217,7 @@ pub enum Command {
     ReshapeNetwork(ReshapeNetwork),
     /// Creates or replaces a network together with its options.
     DefineNetwork(Box<DefineNetwork>),
-    /// Sets or removes a quota, or reports a member's memory. Creates no revision.
+    /// Sets or removes a quota, or reports a member's memory. A report creates no revision.
     SetQuota(SetQuota),
     /// Stops the renewal of a session, which then expires after its TTL.
     Evict(Eviction),
@@ -230,6 +231,8 @@ pub enum Command {
     Pool(PoolCommand),
     /// Reports on links between workers, or forgets their failures.
     Link(LinkCommand),
+    /// Records an operator's action on a coordinator, with the request's author and reason.
+    RecordAction(MemberAction),
 }
 
 /// A network whose partitions the leader splits or merges.

@@ -5,6 +5,7 @@ pub use crate::{
     access::isolation::{authorize, authorize_holdings, authorize_renewal},
     access::listing::{Visible, partial, range_need},
     access::lost_pools::has_lost_pool,
+    action::MemberAction,
     apply::{
         definition::{changes_options, define_network},
         eviction::{Eviction, is_evicted},

@@ -34,6 +34,7 @@
 mod named;
 
 pub mod access;
+mod action;
 mod adjacency;
 pub mod alert;
 pub mod amount;
@@ -111,6 +112,7 @@ pub use compat::{Due, Raised, Seen};
 pub use access::{
     AccessChange, Account, AccountName, Area, Attribution, Need, Permission, Right, Role, Token,
 };
+pub use action::Action;
 pub use alert::{Alert, AlertContent, AlertId, Severity};
 pub use apply::{Applied, Stamp, apply, apply_request};
 pub use command::{

@@ -57,6 +57,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     // In a file whose other messages were released without it.
     for message in [
+        "Action",
         "AllocationStatus",
         "Job",
         "Link",

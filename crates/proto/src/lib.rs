@@ -7,6 +7,7 @@
 //! Names of services end in `Service`: a service and a message of one package cannot share a name.
 
 mod codec;
+mod context_header;
 pub mod convert;
 pub mod decoded;
 pub mod encoded;
@@ -28,9 +29,11 @@ pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
-/// Lists that the build derives from the descriptors, for Quorate's own crates. Not part of the released API.
+/// A header, and lists that the build derives from the descriptors, for Quorate's own crates. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::context_header::{insert_context, read_context};
+
     include!(concat!(env!("OUT_DIR"), "/lists.rs"));
 }
 

@@ -48,7 +48,11 @@ impl<O: Operation> Exchange for TypedExchange<O> {
 
     fn send(&mut self, carried: Carried, channel: MarkingChannel, bytes_max: usize) -> Sending<'_> {
         Box::pin(async move {
-            let request = tonic::Request::new(self.operation.request(carried));
+            let context = carried.context.as_ref().filter(|_| O::HAS_CONTEXT_HEADER).cloned();
+            let mut request = tonic::Request::new(self.operation.request(carried));
+            if let Some(context) = context {
+                quorate_proto::internal::insert_context(request.metadata_mut(), &context);
+            }
             let response = O::send(channel, bytes_max, request).await?.into_inner();
             Ok(O::header(self.response.insert(response)))
         })

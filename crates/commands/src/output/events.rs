@@ -129,6 +129,10 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             format!("{}, {}", text::count(resources, "resource"), text::count(tenants, "tenant"))
         }
         TypedRecord::Allocation(_, allocation) => allocation_summary(allocation),
+        TypedRecord::Action(_, action) => {
+            let text = format!("{} {}", action.subjects.join(", "), action.detail);
+            text::short_cell(text.trim().as_bytes())
+        }
         TypedRecord::Alert(_, alert) => format!("{}: {}", alert.severity, alert.message),
         TypedRecord::Window(..)
         | TypedRecord::Reply(..)

@@ -180,6 +180,7 @@ impl Command {
             | Self::SetAlerts { .. }
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
+            | Self::RecordAction(_)
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
         }
     }

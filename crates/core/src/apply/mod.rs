@@ -11,6 +11,7 @@
 //! record does not advance the revision.
 
 mod access;
+mod action;
 mod alert;
 mod allocation;
 mod anti_affinity;
@@ -161,10 +162,12 @@ fn run(
             None => Ok(()),
         })
         .and_then(|()| evaluate(state, at, command, origin));
-    let (reply, Effects { changes, policies, deadlines }) = match evaluated {
+    let (reply, mut effects) = match evaluated {
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
     };
+    action::record(state, command, &mut effects);
+    let Effects { changes, policies, deadlines } = effects;
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };
     if let Some(Err(rejection)) =
@@ -267,6 +270,7 @@ fn evaluate(
         Command::RequireAllocations { partitions } => requirement::require(&mut draft, partitions),
         // `run` raises the level.
         Command::RaiseLevel { to } => migrate(&mut draft, *to),
+        Command::RecordAction(_) => Reply::Done,
         Command::Link(command) => link::run(&mut draft, command)?,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),

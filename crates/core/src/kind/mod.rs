@@ -25,6 +25,7 @@ pub use value::{RecordId, RecordValue};
 
 use crate::{
     access::{Account, AccountName, Area, Role},
+    action::Action,
     alert::{Alert, AlertId},
     connection::{Connection, ConnectionStatus},
     described::DescribedPartitions,
@@ -33,9 +34,9 @@ use crate::{
     key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
     lease::{AllocationStatus, PoolUnits},
     level::{
-        Level, WITH_ACCESS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY, WITH_LAST_WRITE,
-        WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS,
-        WITH_THROUGHPUT,
+        Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
+        WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS,
+        WITH_REPORTS, WITH_THROUGHPUT,
     },
     link::{Link, LinkId},
     name::Name,
@@ -465,6 +466,21 @@ define_kinds! {
         worker: None,
         session: None,
         size: |_| 0,
+        notice: None,
+    }
+
+    /// The last action of one type that an operator took.
+    Action(Arc<Action>) = 26 {
+        name: "action",
+        since: WITH_ACTIONS,
+        area: Area::Members,
+        id: Name,
+        value: Action,
+        network: None,
+        worker: None,
+        session: None,
+        size: Action::size,
+        // It has several: see `notice::action`.
         notice: None,
     }
 }

@@ -161,6 +161,8 @@ pub(crate) const WITH_SHARES: Level = Level(11);
 pub(crate) const WITH_LAST_WRITE: Level = Level(11);
 /// From this level, the history of ownership outlives that of keys.
 pub(crate) const WITH_ARCHIVE: Level = Level(11);
+/// From this level, operators' actions are recorded.
+pub(crate) const WITH_ACTIONS: Level = Level(11);
 /// From this level, a failed save postpones a move that it cannot cancel, and is recorded outside of moves too.
 pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
 /// From this level, a shard set that is deleted and created again keeps its lineage.

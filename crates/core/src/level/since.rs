@@ -3,9 +3,9 @@
 //! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS, WITH_ETCD,
-    WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS, WITH_POLICIES,
-    WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
+    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS,
+    WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     alert::{AlertContent, Severity},
@@ -87,6 +87,7 @@ impl Command {
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
             Self::Pool(command) => command.since(),
             Self::Link(_) => WITH_LINKS,
+            Self::RecordAction(_) => WITH_ACTIONS,
         }
     }
 }

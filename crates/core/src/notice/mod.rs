@@ -12,6 +12,7 @@
 //! Invariant: notices depend only on the changes of one revision, so every reader derives the same
 //! ones, at any time and on any member. Must not know how they are displayed or counted.
 
+mod action;
 mod partition;
 pub(crate) mod record;
 #[cfg(test)]
@@ -74,7 +75,7 @@ kinds! {
     PartitionAssigned = "partition_assigned",
     /// The owner of a partition was asked to release it.
     PartitionReleaseRequested = "partition_asked_back",
-    /// The owner of a partition keeps it, although it was asked to release it.
+    /// The owner of a partition keeps it, although it was to move or to be released.
     PartitionKept = "partition_kept",
     /// The owner of a partition released it.
     PartitionReleased = "partition_released",
@@ -110,6 +111,50 @@ kinds! {
     AccountChanged = "account_changed",
     /// A session was evicted, and expires after its TTL.
     SessionEvicted = "session_evicted",
+    /// A partition is to move to a worker, and no owner has been asked to release it yet.
+    PartitionMovePlanned = "partition_move_planned",
+    /// A worker was cordoned.
+    WorkerCordoned = "worker_cordoned",
+    /// A worker's cordon was removed.
+    WorkerUncordoned = "worker_uncordoned",
+    /// A partition was pinned to a worker.
+    PartitionPinned = "partition_pinned",
+    /// A partition's pin was removed.
+    PartitionUnpinned = "partition_unpinned",
+    /// A partition's holds were ended.
+    PartitionResumed = "partition_resumed",
+    /// A connection was asked to reconnect.
+    ConnectionRetried = "connection_retried",
+    /// The parallelism of a network's processes was changed.
+    ProcessesScaled = "processes_scaled",
+    /// Only the options of a network were changed.
+    NetworkOptionsChanged = "network_options_changed",
+    /// A network change was accepted, and waits for a drain.
+    NetworkChangeRequested = "network_change_requested",
+    /// A network was paused.
+    NetworkPaused = "network_paused",
+    /// A network was resumed.
+    NetworkResumed = "network_resumed",
+    /// A rewind, reset or rename began to change a network's saved state.
+    NetworkStateChanged = "network_state_changed",
+    /// A failed message was retried or dropped.
+    DeadLetterRemoved = "dead_letter_removed",
+    /// A pool was created.
+    PoolCreated = "pool_created",
+    /// A pool was changed.
+    PoolChanged = "pool_changed",
+    /// A pool was deleted.
+    PoolDeleted = "pool_deleted",
+    /// An allocation was released or withdrawn, by its holder or an operator.
+    AllocationReleased = "allocation_released",
+    /// A quota was set. The subject is its prefix, which is empty for the store.
+    QuotaSet = "quota_set",
+    /// A quota was removed, or returned to its default.
+    QuotaReset = "quota_reset",
+    /// An operator transferred leadership to a coordinator.
+    LeaderTransferred = "leader_transferred",
+    /// An operator promoted a learner.
+    MemberPromoted = "member_promoted",
 }
 
 impl NoticeKind {
@@ -171,6 +216,8 @@ impl<'a> From<&'a Change> for ChangedRecord<'a> {
 
 /// Returns the record kinds that have notices. [`of_changes`] needs the changes of all of them,
 /// because a partition's notice depends on what happened to its worker.
+///
+/// [`Kind::Action`] has notices too. It is not listed, because older clusters reject a filter that names it.
 pub fn kinds() -> impl Iterator<Item = Kind> {
     crate::kind::KINDS.into_iter().filter(|kind| kind.notice().is_some())
 }
@@ -192,7 +239,10 @@ pub fn of_changes<'a>(
 ) -> Vec<Notice> {
     let context = Context::of(changes.clone());
     let (revision, time_ms) = at;
-    let bodies = changes.filter_map(|change| change.key.kind.notice()?(change, &context));
+    let bodies = changes.flat_map(|change| {
+        let own = change.key.kind.notice().and_then(|make| make(change, &context));
+        own.into_iter().chain(action::bodies(change))
+    });
     bodies
         .map(|NoticeBody { kind, subject, text, network, worker }| {
             let origin = origin.clone();

@@ -24,7 +24,7 @@ pub(crate) fn partition(change: ChangedRecord<'_>, context: &Context) -> Option<
         (Some(owner), Some(_)) => stayed(before?, after?, &owner.worker)?,
         // Unowned before and after. The network's notice covers partitions that are created or
         // deleted with it.
-        _ => return None,
+        _ => planned(before?, after?)?,
     };
     let network = change.key.as_partition().map(|id| id.network);
     let subject = change.key.text().into_owned();
@@ -70,6 +70,13 @@ fn granted(before: Option<&Partition>, worker: &Name) -> (NoticeKind, Name, Stri
     (kind, worker.clone(), text)
 }
 
+/// Describes a new target that is set without a request to release the partition.
+fn planned(before: &Partition, after: &Partition) -> Option<(NoticeKind, Name, String)> {
+    let target = after.target.clone().filter(|_| before.target != after.target)?;
+    let text = format!("is to move to worker {target}");
+    Some((NoticeKind::PartitionMovePlanned, target, text))
+}
+
 /// Describes a change that kept the same owner, if it deserves a notice.
 fn stayed(
     before: &Partition,
@@ -91,7 +98,10 @@ fn stayed(
             asked,
             format!("worker {worker} was asked to release it, because its network removed it"),
         ),
-        (Releasing | Deleted, Assigned) => {
+        (Assigned, Assigned) if before.target.is_none() || after.target.is_some() => {
+            return planned(before, after);
+        }
+        (Assigned | Releasing | Deleted, Assigned) => {
             (NoticeKind::PartitionKept, format!("worker {worker} keeps it"))
         }
         _ => return None,

@@ -226,6 +226,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Evict(_)
         | Command::Policy(_)
         | Command::Link(_)
+        | Command::RecordAction(_)
         | Command::Pool(
             PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
         )

@@ -148,6 +148,16 @@ pub fn last_backup_ms(state: &State) -> Option<u64> {
 }
 
 impl SetQuota {
+    /// Returns the prefix and its new limit, if this changes a quota. The store's prefix is empty.
+    pub(crate) fn changed_limit(&self, state: &State) -> Option<(&str, Option<u64>)> {
+        let prefix = match &self.id {
+            QuotaId::Store => "",
+            QuotaId::Prefix(prefix) => prefix,
+            _ => return None,
+        };
+        (value(state, &self.id) != self.bytes).then_some((prefix, self.bytes))
+    }
+
     /// Returns the area whose administrators may send this command.
     pub(crate) fn area(&self) -> Area {
         match self.id {

@@ -6,6 +6,7 @@
 //! `UPDATE_GOLDEN=1` writes the file anew.
 
 mod access;
+mod actions;
 mod bounds;
 mod connections;
 mod definition;
@@ -461,6 +462,7 @@ fn stored_bytes_stay_the_same() {
     links::add(&mut golden);
     replicas::add(&mut golden);
     last_write::add(&mut golden);
+    actions::add(&mut golden);
     gate::add(&mut golden);
     golden.add("event", &event());
     golden.add("summary", &summary());

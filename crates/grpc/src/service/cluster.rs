@@ -4,15 +4,18 @@ use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream, stream::BoxStream};
 use quorate_control::coordinator::HasStore;
-use quorate_core::{Area, KeyRange, Kind, LogIndex, MemberId, Need, Right};
+use quorate_core::{
+    Area, Command, KeyRange, Kind, LogIndex, MemberId, Need, Origin, Right, internal::MemberAction,
+};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     convert::write::origin,
+    internal::read_context,
     v1::{self, cluster_service_server::ClusterService},
 };
 use quorate_replica::{
     consensus::membership::to_member,
-    header,
+    header, log,
     members::{self, MemberChange, MemberContact},
     vitals::{Vitals, leader_id, role},
 };
@@ -139,15 +142,17 @@ impl ClusterService for Cluster {
         &self,
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+        let context = read_context(request.metadata())?;
         let (request, caller) = self.reader.open(request);
         let target = match request.target_id {
             0 => None,
             id => Some(MemberId(id)),
         };
-        let (view, _) = self.reader.view(None, &caller, &[administers()]).await?;
+        let (view, origin) = self.authorize(context, &caller).await?;
         let target = target.map(|id| voter(&view, id)).transpose()?;
         let leader = self.reader.coordinator().transfer_leader(target, caller.deadline).await;
         let leader = leader.map_err(|unanswered| status::write(&unanswered))?;
+        self.record(MemberAction::Transferred(leader), origin, &caller).await;
         let view = self.reader.coordinator().view();
         let header = header::of_view(self.reader.coordinator().member_id(), &view);
         Ok(Response::new(v1::TransferLeaderResponse {
@@ -205,18 +210,48 @@ impl Cluster {
         context: Option<v1::WriteContext>,
         caller: &Caller,
     ) -> Result<(Option<v1::ResponseHeader>, Option<v1::Member>), Status> {
-        let origin = origin(context)?;
-        not_attributed(&origin)?;
-        let (view, _) = self.reader.view(None, caller, &[administers()]).await?;
-        let who = caller.identity.attribution(&view.state)?.filter(|_| view.state.has_access());
-        let origin = who.map_or(origin.clone(), |who| origin.by(&who));
+        let (view, origin) = self.authorize(context, caller).await?;
         let changed =
             self.reader.coordinator().change_members(change, &origin, caller.deadline).await;
         let changed = changed.map_err(|unanswered| status::write(&unanswered))?;
         let member = changed.map_err(ErrorDetails::from)?;
+        if let MemberChange::Promote { id } = *change
+            && view.membership.voter_ids().all(|voter| voter != id.get())
+        {
+            self.record(MemberAction::Promoted(id), origin, caller).await;
+        }
         let view = self.reader.coordinator().view();
         let header = header::of_view(self.reader.coordinator().member_id(), &view);
         Ok((Some(header.into()), Some(to_member(&member))))
+    }
+
+    /// Checks that the caller administers the members, and returns the origin to record.
+    async fn authorize(
+        &self,
+        context: Option<v1::WriteContext>,
+        caller: &Caller,
+    ) -> Result<(Arc<View>, Origin), Status> {
+        let origin = origin(context)?;
+        not_attributed(&origin)?;
+        let (view, _) = self.reader.view(None, caller, &[administers()]).await?;
+        let who = caller.identity.attribution(&view.state)?.filter(|_| view.state.has_access());
+        Ok((view, who.map_or(origin.clone(), |who| origin.by(&who))))
+    }
+
+    /// Leaves an event for an action. The action has taken effect, so a failure is only logged.
+    async fn record(&self, action: MemberAction, origin: Origin, caller: &Caller) {
+        let coordinator = self.reader.coordinator();
+        let command = Command::RecordAction(action);
+        if coordinator.view().state.admits(&command).is_err() {
+            return;
+        }
+
+        let request = quorate_core::Request { origin: origin.clone(), ..command.into() };
+        let result =
+            coordinator.propose(request, caller.deadline).await.map(|it| it.outcome.result);
+        if !matches!(result, Ok(Ok(_))) {
+            log::warn!(?action, ?origin, ?result, "an operator's action may have left no event");
+        }
     }
 }
 

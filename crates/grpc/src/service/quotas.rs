@@ -35,7 +35,7 @@ impl QuotaService for Quotas {
         let command = limit_prefix(&prefix, (bytes_max > 0).then_some(bytes_max));
         let sender = Sender::new(context, &command, caller)?;
         let (header, _) = self.writer.commit(command, &sender).await?;
-        // The change has no revision, so the history does not show it.
+        // Below feature level 11, the history does not show the change.
         let (label, reason) = (&*sender.origin.label, &*sender.origin.reason);
         log::info!(prefix, bytes_max, label, reason, "a quota was set");
         let capacity = store_capacity(&self.writer.coordinator().view().state);

@@ -68,6 +68,13 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "client": member.client,
             "state": member.state.as_str(),
         }),
+        TypedRecord::Action(_, action) => json!({
+            "type": text,
+            "subjects": action.subjects,
+            "omitted": action.omitted,
+            "worker": action.worker,
+            "detail": action.detail,
+        }),
         TypedRecord::Alert(id, alert) => {
             id.map_or(Value::Null, |id| json!(AlertRow::new(&id, alert)))
         }

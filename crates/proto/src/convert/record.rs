@@ -6,8 +6,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
-    DescribedPartitions, Entry, Generation, Key, KeyedRecord, Load, Member, MemberState, Name,
-    Network, Owner, OwnerState, Partition, PartitionId, PartitionState, PartitionStatus,
+    Action, DescribedPartitions, Entry, Generation, Key, KeyedRecord, Load, Member, MemberState,
+    Name, Network, Owner, OwnerState, Partition, PartitionId, PartitionState, PartitionStatus,
     PlacedProcess, Record, Resources, Revision, Session, TypedRecord, Versioned, Worker,
     WorkerState,
 };
@@ -133,6 +133,12 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
             client_address: member.client.clone(),
             active: member.state == MemberState::Active,
         }),
+        TypedRecord::Action(_, action) => Value::Action(v1::Action {
+            subjects: action.subjects.clone(),
+            omitted: action.omitted,
+            worker: name_or_empty(action.worker.as_ref()),
+            detail: action.detail.clone(),
+        }),
         TypedRecord::Alert(_, alert) => Value::Alert(alert.into()),
         TypedRecord::Role(_, role) => Value::Role(role.into()),
         TypedRecord::Account(_, account) => Value::Account(account.into()),
@@ -168,6 +174,15 @@ pub(super) fn placed_message(process: &PlacedProcess) -> v1::PlacedProcess {
 
 pub(super) fn read_placed(process: v1::PlacedProcess) -> Result<PlacedProcess, ConvertError> {
     Ok(PlacedProcess { id: name(&process.id, "id")?, parallelism: process.parallelism })
+}
+
+fn read_action(message: v1::Action) -> Result<Action, ConvertError> {
+    let mut action = Action::default();
+    action.subjects = message.subjects;
+    action.omitted = message.omitted;
+    action.worker = optional_name(&message.worker, "worker")?;
+    action.detail = message.detail;
+    Ok(action)
 }
 
 fn read_status(message: v1::PartitionStatus) -> Result<PartitionStatus, ConvertError> {
@@ -212,6 +227,7 @@ fn read_value(
             client: member.client_address,
             state: if member.active { MemberState::Active } else { MemberState::Removed },
         })),
+        Value::Action(it) => Record::Action(Arc::new(read_action(it).within("action")?)),
         Value::Alert(alert) => Record::Alert(Arc::new(alert.try_into().within("alert")?)),
         Value::Role(role) => Record::Role(Arc::new(role.try_into().within("role")?)),
         Value::Account(account) => Record::Account(Arc::new(account.try_into().within("account")?)),

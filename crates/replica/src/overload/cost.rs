@@ -142,6 +142,7 @@ fn is_control(command: &Command) -> bool {
             | Command::ReleaseAllocation { .. }
             | Command::ReportConnections { .. }
             | Command::Link(_)
+            | Command::RecordAction(_)
             | Command::SetAlerts { .. }
             | Command::SetAccess(_)
             | Command::SetQuota(_)

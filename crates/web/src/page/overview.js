@@ -1,6 +1,6 @@
 // The overview: the health of networks, and for operators also members, alerts, traffic and recent events.
 
-import { call, callList, follow, otherPages, retry, setPages } from "./api.js";
+import { call, callList, follow, ifUnknownKind, otherPages, retry, setPages } from "./api.js";
 import { bytes, el, number, soon, svg, update } from "./dom.js";
 import { networkTable } from "./networks.js";
 import { Records } from "./records.js";
@@ -51,11 +51,12 @@ async function events(place, signal) {
   const [{ networks, revision }, { oldest_revision: oldest }] = await retry(read, signal);
   const partitions = networks.reduce((sum, it) => sum + it.partitions, 0);
   const from = partitions > PARTITIONS_MAX ? revision + 1 : Math.max(1, oldest, revision - REVISIONS);
-  await follow("watch", { from_revision: from, with_previous: true, resync: true, filter: { kinds: KINDS } }, (step) => {
+  const watch = (kinds) => follow("watch", { from_revision: from, with_previous: true, resync: true, filter: { kinds } }, (step) => {
     notices.unshift(...(step.notices ?? []).slice(-NOTICES).reverse());
     notices.length = Math.min(notices.length, NOTICES);
     show();
   }, signal);
+  await watch([...KINDS, "action"]).catch(ifUnknownKind(() => watch(KINDS)));
 }
 
 const alert = ({ severity, message, subject, since }) => el("li", {},

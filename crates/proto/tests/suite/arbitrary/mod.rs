@@ -303,6 +303,7 @@ fn value() -> impl Strategy<Value = (Key, Record)> {
         lease_record(),
         link_record(),
         replicas_record(),
+        action_record(),
         (name(), pool()).prop_map(|(id, it)| (Key::pool(&id), Record::Pool(Arc::new(it)))),
         (allocation_id(), allocation())
             .prop_map(|(id, it)| (Key::allocation(&id), Record::Allocation(Arc::new(it)))),
@@ -357,6 +358,16 @@ fn link_record() -> impl Strategy<Value = (Key, Record)> {
             (Key::of::<Link>(&LinkId::new(from, to)), Record::Link(Arc::new(link)))
         },
     )
+}
+
+fn action_record() -> impl Strategy<Value = (Key, Record)> {
+    use quorate_core::Action;
+    let fields = (vec(".{0,12}", 0..3), any::<u64>(), option::of(name()), ".{0,12}");
+    (name(), fields).prop_map(|(id, fields)| {
+        let mut it = Action::default();
+        (it.subjects, it.omitted, it.worker, it.detail) = fields;
+        (Key::of::<Action>(&id), Record::Action(Arc::new(it)))
+    })
 }
 
 fn replicas_record() -> impl Strategy<Value = (Key, Record)> {
