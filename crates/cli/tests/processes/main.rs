@@ -14,6 +14,7 @@ mod follow;
 mod guard;
 mod harness;
 mod health;
+mod history;
 mod kv;
 mod limits;
 mod lock;

@@ -35,9 +35,10 @@ fn notice_kind(text: &str) -> Result<NoticeKind, String> {
 
 const EVENTS_EXAMPLES: &str = "\
 Lists workers and coordinators that joined or left, partitions that changed their owner, changed
-networks and settings, and alerts: oldest first, with who caused them and why. Events are
-derived from the history of changes and go back as far as it does (settings history_*). If you
-give several filters, an event must match all of them.
+networks and settings, operators' actions, and alerts: oldest first, with who caused them and why.
+Events are derived from the history of changes (settings history_*), and writes of keys do not
+displace them. A note on standard error says where they are cut. If you give several filters, an
+event must match all of them.
 
 Examples:
   quorate events

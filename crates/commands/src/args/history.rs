@@ -9,7 +9,7 @@ use super::values;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct History {
-    /// Show only changes of this key [default: every change]
+    /// Show only changes of this key or partition [default: every change]
     #[arg(value_name = "KEY", conflicts_with = "prefix")]
     pub(crate) key: Option<String>,
     /// Show only changes of keys that begin with this prefix
@@ -23,11 +23,13 @@ pub(crate) struct History {
 const EXAMPLES: &str = "\
 Prints one line per revision, oldest first: the first change, the number of further changes, who
 made them and why. JSON output has all changes, in the format of `quorate watch`. The settings
-history_age_ms_max and history_bytes_max limit how far the history goes back.
+history_age_ms_max and history_bytes_max limit how far the history goes back; a note on standard
+error says where it is cut. The history of a partition outlives that of keys.
 
 With KEY or --prefix, a deletion shows the deleted value. JSON output has it in full.
 
 Examples:
   quorate history greeting
+  quorate history carts/0
   quorate history --prefix config/ --from 120
   quorate history --output json | jq 'select(.reason)'";

@@ -7,6 +7,7 @@ use quorate_client::{Client, Error, Reason, Start, WatchEvent, WatchOptions};
 use quorate_core::{Filter, Key, KeyRange, Kind, Revision};
 
 use super::Context;
+use crate::output::note;
 
 /// The interval of progress events, by which an idle stream shows that it has reached `end`.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,46 +32,68 @@ pub(super) async fn now(client: &Client) -> Result<Revision, Error> {
     Ok(client.count(nothing).await?.revision())
 }
 
+/// Says on standard error that the history of `what` is cut.
+pub(super) fn note_cut(what: &str, oldest: Revision) {
+    note(&format!(
+        "note: the history of {what} begins at revision {oldest}; earlier changes were compacted \
+         (settings history_age_ms_max and history_bytes_max)"
+    ));
+}
+
+/// Adds an exit code and hints to the error of a replay.
+pub(super) fn explain(context: &Context, error: anyhow::Error) -> anyhow::Error {
+    error.downcast::<Error>().map_or_else(|it| it, |it| context.explain(&it))
+}
+
 impl Changes {
-    /// Passes every event up to `end` to `show`. Stops at the first error.
+    /// Passes every event up to `end` to `show`. If earlier changes may have been compacted, first passes
+    /// the start to `on_cut`. Stops at the first error, which the caller must [`explain`].
     pub(super) async fn each(
-        &self,
+        mut self,
         context: &Context,
         client: &Client,
+        mut on_cut: impl FnMut(Revision),
         mut show: impl FnMut(WatchEvent) -> Result<()>,
     ) -> Result<()> {
         if self.end == Some(Revision(0)) {
             return Ok(());
         }
-        let (mut from, mut shown) = (self.from.unwrap_or(Revision(1)), false);
+        let mut from = self.from.unwrap_or(Revision(1));
+        let mut may_skip = self.from.is_none();
         let mut stream = client.watch(self.options(context, from));
         loop {
             let event = match stream.next().await {
                 Ok(event) => event,
-                Err(error) => match error.oldest().filter(|oldest| *oldest > from) {
-                    // No start was requested and nothing was shown yet, so skipping to the oldest
-                    // retained revision leaves no gap.
-                    Some(oldest)
-                        if self.from.is_none()
-                            && !shown
-                            && error.reason() == Some(Reason::Compacted) =>
-                    {
-                        from = oldest;
-                        stream = client.watch(self.options(context, from));
-                        continue;
+                Err(error) => {
+                    let is_compacted = error.reason() == Some(Reason::Compacted);
+                    match error.oldest() {
+                        Some(oldest) if is_compacted && may_skip && oldest > from => from = oldest,
+                        // A coordinator that does not know this kind has no such records.
+                        _ if error.field().contains("kind")
+                            && self.filter.kinds.contains(&Kind::Action) =>
+                        {
+                            self.filter.kinds.retain(|kind| *kind != Kind::Action);
+                        }
+                        _ => return Err(error.into()),
                     }
-                    _ => return Err(context.explain(&error)),
-                },
+                    stream = client.watch(self.options(context, from));
+                    continue;
+                }
             };
+            if may_skip && from > Revision(1) {
+                on_cut(from);
+            }
+            may_skip = false;
+
             let revision = event.revision();
             if self.end.is_some_and(|end| revision > end) {
                 return Ok(());
             }
             show(event)?;
-            shown = true;
             if Some(revision) == self.end {
                 return Ok(());
             }
+            from = revision.next();
         }
     }
 

@@ -37,14 +37,16 @@ pub(super) async fn recent(
     let filter = Filter { kinds: vec![Kind::Partition], ..filter };
     let kept = Changes { from: None, end: Some(end), filter, with_previous: false };
     let mut found: Vec<Decision> = Vec::new();
-    kept.each(context, client, |event| {
+    let collect = |event| {
         found.extend(decision(&event));
         if found.len() > 2 * SHOWN {
             found.drain(..SHOWN);
         }
         Ok(())
-    })
-    .await?;
+    };
+    kept.each(context, client, |_| (), collect)
+        .await
+        .map_err(|it| changes::explain(context, it))?;
     found.drain(..found.len().saturating_sub(SHOWN));
     Ok(found)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use quorate_client::WatchEvent;
-use quorate_core::{Filter, Notice, notice};
+use quorate_core::{Filter, Kind, Notice, notice};
 use quorate_json::notices::NoticeRow;
 
 use super::{
@@ -18,14 +18,16 @@ pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
         true => None,
         false => Some(changes::now(&client).await.map_err(|error| context.explain(&error))?),
     };
-    let filter = Filter { kinds: notice::kinds().collect(), ..Filter::default() };
+    let filter =
+        Filter { kinds: notice::kinds().chain([Kind::Action]).collect(), ..Filter::default() };
     let kept = Changes { from: args.from, end, filter, with_previous: true };
     let show = |event: WatchEvent| {
         let found = found(&event);
         let mut wanted = found.iter().filter(|notice| is_wanted(&args, notice));
         wanted.try_for_each(|notice| write(context, notice))
     };
-    kept.each(context, &client, show).await
+    let on_cut = |oldest| changes::note_cut("events", oldest);
+    kept.each(context, &client, on_cut, show).await.map_err(|it| changes::explain(context, it))
 }
 
 fn found(event: &WatchEvent) -> Vec<Notice> {

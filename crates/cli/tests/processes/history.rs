@@ -1,0 +1,40 @@
+//! `events` and `history`: what outlives key traffic, and what they say about the rest.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::harness::{Cluster, NETWORK};
+
+#[test]
+#[ignore = "slow"]
+fn actions_and_partitions_outlive_key_traffic_and_a_cut_is_named() {
+    let cluster = Cluster::start();
+    let file = cluster.dir().join("net.toml");
+    fs::write(&file, NETWORK).unwrap();
+    cluster.json(&["network", "apply", file.to_str().unwrap()]);
+    cluster.json(&["kv", "put", "net/0", "a key of the same name"]);
+    cluster.json(&["member", "transfer", "--label", "operator", "--reason", "new disk, größer"]);
+    let both = cluster.run(&["history", "net/0"]);
+    assert!(both.text(0).contains("+ partition") && both.text(0).contains("+ entry"), "{both:?}");
+    assert!(!both.stderr.contains("compacted"), "{both:?}");
+
+    // A small history, so that few puts fill it.
+    cluster.json(&["settings", "set", "history_bytes_max", "1M"]);
+    for _ in 0..4 {
+        cluster.run_with(&["kv", "put", "k", "-"], &vec![b'x'; 200_000]).text(0);
+    }
+    let events = cluster.run(&["events", "--type", "leader_transferred", "--output", "json"]);
+    let origins: Vec<_> = events.json().iter().map(|it| json!([it["by"], it["reason"]])).collect();
+    assert_eq!(origins, [json!(["operator", "new disk, größer"])]);
+    assert!(!events.stderr.contains("compacted"), "{events:?}");
+    let partition = cluster.run(&["history", "net/0"]);
+    assert!(partition.text(0).contains("+ partition"), "{partition:?}");
+    assert!(partition.stderr.contains("the history of keys begins at revision"), "{partition:?}");
+
+    cluster.json(&["settings", "set", "history_bytes_max", "0"]);
+    for (args, what) in [(&["events"][..], "events"), (&["history", "net/0"], "partition net/0")] {
+        let cut = cluster.run(args);
+        assert!(cut.stderr.contains(&format!("the history of {what} begins at")), "{cut:?}");
+    }
+}
