@@ -15,6 +15,7 @@ mod guard;
 mod harness;
 mod health;
 mod history;
+mod import;
 mod kv;
 mod limits;
 mod lock;

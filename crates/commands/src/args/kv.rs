@@ -29,13 +29,8 @@ pub(crate) enum KvCommand {
         #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
         prefix: String,
     },
-    /// Write the keys of an export
-    #[command(after_help = IMPORT_EXAMPLES)]
-    Import {
-        /// The export; `-` reads standard input
-        #[arg(value_name = "FILE", default_value = "-")]
-        file: PathBuf,
-    },
+    /// Write the keys of an export from Quorate, etcd or Consul
+    Import(KvImport),
     /// Show which prefixes take the most space
     #[command(after_help = USAGE_EXAMPLES)]
     Usage {
@@ -53,13 +48,31 @@ session or lease are left out.
 Examples:
   quorate kv export config/ > config.jsonl";
 
+/// Imports keys.
+#[derive(Debug, Args)]
+#[command(after_help = IMPORT_EXAMPLES)]
+pub(crate) struct KvImport {
+    /// The export; `-` reads standard input
+    #[arg(value_name = "FILE", default_value = "-")]
+    pub(crate) file: PathBuf,
+    /// Also write the reserved keys of networks, locks and elections that are in use
+    #[arg(long)]
+    pub(crate) overwrite_reserved: bool,
+}
+
 const IMPORT_EXAMPLES: &str = "\
 The whole file is parsed before anything is written. Existing keys are overwritten,
 others stay, and expired ones are skipped. Up to 500 keys and 1 MiB are written
 atomically; if a larger import is interrupted, run it again.
 
+Keys below networks/NAME/, lock/NAME/ and elections/NAME/ are reserved. They are
+skipped if the cluster has that network, or any key below that prefix.
+Keys with a lease of etcd are skipped, and Consul's flags are dropped.
+
 Examples:
-  quorate kv import config.jsonl";
+  quorate kv import config.jsonl
+  etcdctl get --prefix config/ -w json | quorate kv import
+  consul kv export config/ | quorate kv import";
 
 const USAGE_EXAMPLES: &str = "\
 Groups the keys by their next segment, and counts them as quotas do. It reads all

@@ -46,7 +46,7 @@ pub(crate) use self::{
     health::Events,
     history::History,
     import::{EtcdSource, ImportCommand, ImportEtcd},
-    kv::{KvCommand, KvDelete, KvGet, KvList, KvPut, KvTxn},
+    kv::{KvCommand, KvDelete, KvGet, KvImport, KvList, KvPut, KvTxn},
     lock::Lock,
     member::{MemberCommand, Rejoin, Replace},
     messages::{NetworkFailed, NetworkRequest, NetworkSend},

@@ -44,7 +44,7 @@ pub(super) async fn run(context: &Context, command: KvCommand) -> Result<()> {
         KvCommand::Delete(args) => delete(context, args).await,
         KvCommand::Txn(args) => txn::run(context, args).await,
         KvCommand::Export { prefix } => export::run(context, prefix).await,
-        KvCommand::Import { file } => import::run(context, &file).await,
+        KvCommand::Import(args) => import::run(context, args).await,
         KvCommand::Usage { prefix } => usage::run(context, prefix).await,
     }
 }
