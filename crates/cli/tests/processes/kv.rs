@@ -15,6 +15,7 @@ fn keys_and_values() {
     delete(&cluster);
     txn(&cluster);
     limits(&cluster);
+    wildcards(&cluster);
 }
 
 #[test]
@@ -61,6 +62,19 @@ fn an_export_is_imported_whole_and_a_bad_file_writes_nothing() {
     let usage: Vec<_> =
         cluster.json(&["kv", "usage"]).iter().map(|it| json!([it["prefix"], it["keys"]])).collect();
     assert_eq!(usage, [json!(["a/", 1_201]), json!(["b/", 2])]);
+}
+
+fn wildcards(cluster: &Cluster) {
+    for args in [
+        &["kv", "export", "a/*"][..],
+        &["kv", "list", "a/*"],
+        &["kv", "delete", "--prefix", "a/*"],
+        &["kv", "txn", "then get prefix a/*"],
+        &["quota", "set", "1G", "--prefix", "a/*"],
+    ] {
+        let ran = cluster.run(args);
+        assert!(ran.code == Some(0) && ran.stderr.contains("did you mean 'a/'?"), "{ran:?}");
+    }
 }
 
 fn put_and_get(cluster: &Cluster) {

@@ -32,7 +32,7 @@ pub(crate) enum QuotaCommand {
 pub(crate) struct QuotaScope {
     /// The keys that start with this text, instead of the whole store
     #[arg(long, value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
-    prefix: Option<String>,
+    pub(crate) prefix: Option<String>,
     /// A network's state, offsets and dead letters: the prefix networks/NAME/
     #[arg(long, value_name = "NAME", value_parser = values::name, conflicts_with = "prefix")]
     network: Option<Name>,

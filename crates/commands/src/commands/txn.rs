@@ -10,10 +10,12 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quorate_client::{Client, TransactionBuilder};
-use quorate_core::{Operation, OperationReply, Record, Transaction, TransactionReply, text_file};
+use quorate_core::{
+    KeyRange, Operation, OperationReply, Record, Transaction, TransactionReply, text_file,
+};
 use serde::Serialize;
 
-use super::{Context, kv::TTLS};
+use super::{Context, kv::TTLS, wildcard};
 use crate::{
     args::KvTxn,
     failure::Failure,
@@ -48,6 +50,7 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
         Failure::usage(format!("line {}: {}", error.line, error.message))
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;
+    check_prefixes(&transaction);
     let has_else = !transaction.failure.is_empty();
     let builder = match args.ttl {
         Some(ttl) => expiring(&context.client()?, transaction, ttl),
@@ -68,6 +71,19 @@ pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
         "an `if` line is false and there is no `else`: nothing was changed [PRECONDITION_FAILED]",
     )
     .into())
+}
+
+fn check_prefixes(transaction: &Transaction) {
+    let operations = transaction.success.iter().chain(&transaction.failure);
+    let ranges = operations.filter_map(|operation| match operation {
+        Operation::Get { range, .. } | Operation::Delete { range, .. } => Some(range),
+        Operation::Put { .. } => None,
+    });
+    for range in transaction.preconditions.iter().map(|it| &it.target).chain(ranges) {
+        if let KeyRange::Prefix(_, prefix) = range {
+            wildcard::check_prefix(prefix);
+        }
+    }
 }
 
 /// Gives a TTL to every put of a parsed transaction.

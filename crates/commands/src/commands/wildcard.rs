@@ -1,0 +1,35 @@
+//! Warns of a `*` in a key prefix. Roles spell a prefix that way, but everywhere else it is an ordinary character.
+
+use crate::{
+    args::{Command, KvCommand, QuotaCommand},
+    output::{note, text::cell},
+};
+
+/// Warns if the prefix among a command's arguments has a `*`.
+pub(super) fn check_command(command: &Command) {
+    let prefix = match command {
+        Command::Kv(KvCommand::Export { prefix } | KvCommand::Usage { prefix }) => Some(prefix),
+        Command::Kv(KvCommand::List(args)) => Some(&args.prefix),
+        Command::Kv(KvCommand::Delete(args)) => args.prefix.as_ref(),
+        Command::Watch(args) => Some(&args.prefix),
+        Command::History(args) => args.prefix.as_ref(),
+        Command::Quota(QuotaCommand::Set { scope, .. }) => scope.prefix.as_ref(),
+        _ => None,
+    };
+    if let Some(prefix) = prefix {
+        check_prefix(prefix.as_bytes());
+    }
+}
+
+/// Warns if a prefix has a `*`. That is no error, since keys may contain one.
+pub(super) fn check_prefix(prefix: &[u8]) {
+    let advice = match prefix.iter().position(|byte| *byte == b'*') {
+        None => return,
+        Some(0) => "for all keys, give no prefix".to_owned(),
+        Some(at) => format!("did you mean '{}'?", cell(&prefix[..at])),
+    };
+    note(&format!(
+        "warning: * is not a wildcard here, so the prefix '{}' matches only keys with a literal *; {advice}",
+        cell(prefix)
+    ));
+}
