@@ -114,10 +114,23 @@ impl<T: DeserializeOwned> Values<T> {
     ///
     /// # Errors
     /// Fails with [`Error::Decode`], which names the first invalid key, or with [`Error::Call`].
+    /// [`Values::list_each`] also reads the others.
     pub async fn list(&self) -> Result<BTreeMap<String, T>, Error> {
+        self.list_each().await?.into_iter().collect()
+    }
+
+    /// Like [`Values::list`], with a result for each key, in key order. A value that cannot be decoded
+    /// is an [`Error::Decode`] in its place.
+    ///
+    /// # Errors
+    /// Fails with [`Error::Call`].
+    pub async fn list_each(&self) -> Result<Vec<Result<(String, T), Error>>, Error> {
         let range = self.client.range(entries(self.prefix.to_string()));
         let records = range.consistency(self.consistency).all().await?.value;
-        records.iter().map(|(key, found)| decode_entry(&self.prefix, key, &found.value)).collect()
+        Ok(records
+            .iter()
+            .map(|(key, found)| decode_entry(&self.prefix, key, &found.value))
+            .collect())
     }
 }
 

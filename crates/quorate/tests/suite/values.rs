@@ -32,6 +32,9 @@ async fn values_round_trip_and_invalid_ones_are_errors() {
     for error in [update.err(), prices.get("tea").await.err(), prices.list().await.err()] {
         assert!(matches!(error, Some(Error::Decode { key, .. }) if key == "price/tea"));
     }
+    prices.put("water", &0.5).await.unwrap();
+    let each = prices.list_each().await.unwrap();
+    assert!(matches!(&each[..], [Err(Error::Decode { .. }), Ok((key, _))] if key == "water"));
     assert!(prices.delete("tea").await.unwrap() && !prices.delete("tea").await.unwrap());
 }
 
