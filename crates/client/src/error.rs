@@ -5,7 +5,8 @@
 use std::{error::Error as _, fmt, time::Duration};
 
 use quorate_core::{MemberId, Revision};
-use quorate_proto::{ConvertError, ErrorDetails, Reason, WriteOutcome};
+pub use quorate_proto::ConvertError;
+use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use tonic::{Code, ConnectError, Status};
 
 use crate::config::Endpoint;

@@ -3,8 +3,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use hyper_util::client::legacy::connect::HttpConnector;
-use quorate_tls_core::{Certificates, Connector, Expected};
-pub use quorate_tls_core::{Files, TlsError};
+pub use quorate_tls_core::{Certificate, Certificates, Credentials, Files, TlsError};
+use quorate_tls_core::{Connector, Expected};
 
 use crate::token_file::TokenFile;
 

@@ -2,8 +2,10 @@
 //!
 //! A [`Config`] converts into a [`ServerConfig`] without TLS.
 
+pub use quorate_http::RequestOptions;
 pub use quorate_replica::config::{
     Advertise, Cluster, Config, ConfigError, Health, Http, InitialSettings, Limits, Listen,
     Listeners, Log, LogFormat, Member, Metrics, NameSource, Node, Problem, Raft, RecoveryAction,
     RecoveryActions, ReservedPort, Security, SecurityMode, Seeds, ServerConfig, Storage,
 };
+pub use quorate_tls_core::Mode as TlsMode;

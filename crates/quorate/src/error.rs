@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{LockError, network_file::FileError, security::TlsError};
+use quorate_client::{AcquireError, LockError, network_file::FileError, security::TlsError};
 use quorate_core::{
     access::{InvalidAccountName, InvalidPermission},
     name::InvalidName,
@@ -79,6 +79,18 @@ pub enum Error {
         /// The cause for the first of them. The log has all.
         cause: String,
     },
+    /// A pool granted nothing. A failed call is [`Error::Call`] instead.
+    #[error(transparent)]
+    Acquire(AcquireError),
+}
+
+impl From<AcquireError> for Error {
+    fn from(error: AcquireError) -> Self {
+        match error {
+            AcquireError::Call(error) => Self::Call(error),
+            error => Self::Acquire(error),
+        }
+    }
 }
 
 impl From<LockError> for Error {

@@ -34,6 +34,7 @@
 
 mod background;
 mod blob;
+pub mod calls;
 pub mod cluster;
 mod error;
 mod follow;
@@ -76,7 +77,9 @@ pub mod pools {
     pub use quorate_client::leases::{
         Acquire, AcquireError, PoolGrant, PoolHandle, RevocationNotice, Waiting,
     };
-    pub use quorate_core::{AllocationId, PoolChange, RevocationCause, TenantChange};
+    pub use quorate_core::{
+        AllocationId, PoolChange, RevocationCause, TenantChange, internal::lease::Units,
+    };
 }
 
 pub mod store {
@@ -92,14 +95,16 @@ pub mod store {
         SessionLoss, SessionOptions, Start, TransactionBuilder, Watch, WatchEvent, WatchOptions,
         WatchedChange, WriteOutcome, entries, network_file,
         records::{Count, Delete, Get, Keys, Put, Range},
-        security::{Files, Security, TlsError},
+        security::{Certificate, Certificates, Credentials, Files, Security, TlsError},
+        session::Clock,
         transaction::Commit,
     };
     pub use quorate_core::{
-        ClusterId, Entry, Epoch, Filter, Guard, Key, KeyRange, KeyedRecord, Kind, LogIndex,
-        MemberId, Name, Notice, NoticeKind, Operation, OperationReply, Origin, PartitionId,
-        Precondition, Record, RestoreEpoch, Revision, SessionId, Term, Test, Transaction,
-        TransactionReply, Versioned, name::InvalidName,
+        Attribution, Change, ClusterId, Entry, Epoch, Filter, Guard, Key, KeyRange, KeyedRecord,
+        Kind, LogIndex, MemberId, Name, Notice, NoticeKind, Operation, OperationReply, Origin,
+        PartitionId, Precondition, Reason as RejectionReason, Record, RecordId, RecordValue,
+        Rejection, RestoreEpoch, Revision, SessionId, Term, Test, Transaction, TransactionReply,
+        Versioned, key::UnknownKind, name::InvalidName,
     };
 }
 

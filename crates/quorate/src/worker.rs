@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use quorate_core::Name;
 pub use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerError, CallerOptions, Components, ComponentsError,
-    Failure, Message, Output, Process, Record, RequestError, Sending, Sent, Source, Worker,
-    WorkerError, WorkerEvent, WorkerLimits, WorkerOptions,
+    ControlGroupError, Failure, Message, Output, Process, Record, RequestError, Sending, Sent,
+    Source, Worker, WorkerError, WorkerEvent, WorkerLimits, WorkerOptions,
+    message::{Cause, MessageId, Origin as MessageOrigin},
 };
 
 use crate::{Client, Error};
