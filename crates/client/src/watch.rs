@@ -106,7 +106,7 @@ impl Client {
 #[must_use]
 pub fn filter_problem(filter: &Filter) -> Option<String> {
     let selection = Selection::new(filter.clone(), Level::NEWEST);
-    if !KINDS.into_iter().any(|kind| selection.can_match(kind)) {
+    if !KINDS.iter().chain(&filter.kinds).any(|kind| selection.can_match(*kind)) {
         return Some("no record can match all conditions of the filter".to_owned());
     }
     let excluded = filter.kinds.iter().filter(|kind| !selection.can_match(**kind));

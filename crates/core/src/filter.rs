@@ -17,7 +17,7 @@ use crate::{
 /// everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only these kinds. Empty: all.
+    /// Only these kinds. Empty: all but the [views](crate::view).
     pub kinds: Vec<Kind>,
     /// Only keys that begin with these bytes. Empty: all.
     pub key_prefix: Bytes,
@@ -40,6 +40,11 @@ impl Filter {
             self.kinds = known_kinds(KINDS.map(|kind| (kind, kind.since())), known);
         }
         self
+    }
+
+    /// Returns whether the filter names views and no other kinds.
+    pub(crate) fn has_only_views(&self) -> bool {
+        !self.kinds.is_empty() && self.kinds.iter().all(|kind| kind.is_view())
     }
 
     /// Returns whether a change passes the filter.

@@ -133,6 +133,20 @@ pub mod watch {
     };
 }
 
+/// How the rows of views are computed.
+pub mod view {
+    pub use crate::{
+        view::{
+            grant::bare_grant,
+            join::{View, row, stored_range},
+            path::pending_path,
+            route::{shard_of_key, unowned_route},
+            source::{Source, endpoint},
+        },
+        watch::Rows,
+    };
+}
+
 /// Entries with a time to live.
 pub mod expiry {
     pub use crate::expiry::{

@@ -104,6 +104,7 @@ mod text;
 pub mod text_file;
 mod throughput;
 mod unsettled;
+pub mod view;
 mod watch;
 
 #[expect(deprecated, reason = "the old names stay at their paths")]

@@ -21,6 +21,7 @@ use crate::{
     reply::{KeyedRecord, OperationReply, Outcome, Reply},
     resources::Resources,
     throughput::{ProcessThroughput, Throughput},
+    view::{Endpoint, Grant, Path, Route},
 };
 
 /// The overhead of one change: the change itself, its map entry, its record's revisions.
@@ -108,6 +109,27 @@ pub(crate) fn replicas(replicas: &Replicas) -> u64 {
     let texts =
         replicas.standbys.iter().map(|it| &it.address).chain([&replicas.address, &replicas.error]);
     names.chain(texts.map(String::as_str)).map(|it| 32 + len(it.as_bytes())).sum()
+}
+
+/// Rows are not stored, so their sizes only cut a snapshot into messages.
+pub(crate) fn route(route: &Route) -> u64 {
+    let standbys = route.standbys.iter().flat_map(|it| [it.worker.as_str(), it.address.as_str()]);
+    let texts = standbys.chain([route.error.as_str(), route.standby_error.as_str()]);
+    texts.map(|it| len(it.as_bytes())).chain(route.owner.iter().map(endpoint)).sum()
+}
+
+pub(crate) fn grant(grant: &Grant) -> u64 {
+    allocation(&grant.allocation)
+        + allocation_status(&grant.status)
+        + len(grant.holder_label.as_bytes())
+}
+
+pub(crate) fn path(path: &Path) -> u64 {
+    path.sender.iter().chain(&path.receiver).map(endpoint).sum::<u64>() + len(path.error.as_bytes())
+}
+
+fn endpoint(endpoint: &Endpoint) -> u64 {
+    len(endpoint.worker.as_str().as_bytes()) + len(endpoint.address.as_bytes())
 }
 
 pub(crate) fn member(member: &Member) -> u64 {

@@ -8,7 +8,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 17] = [
+const EXTENSIBLE: [&str; 18] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
@@ -26,6 +26,7 @@ const EXTENSIBLE: [&str; 17] = [
     "quorate/v1/sender.proto",
     "quorate/v1/token.proto",
     "quorate/v1/export.proto",
+    "quorate/v1/view.proto",
 ];
 
 #[expect(clippy::print_stdout, reason = "that is how a build script talks to Cargo")]
@@ -59,14 +60,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     for message in [
         "Action",
         "AllocationStatus",
+        "Endpoint",
+        "Grant",
         "Job",
         "Link",
         "LinkEnd",
         "PartitionStatus",
+        "Path",
         "PoolUnits",
         "Replicas",
         "ReplicationRequest",
         "ReplicationResponse",
+        "Route",
         "Standby",
         "UnitNames",
     ] {
@@ -76,6 +81,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         ".quorate.v1.LinkReport.seen",
         ".quorate.v1.ListPageRequest.list",
         ".quorate.v1.ListPageResponse.list",
+        ".quorate.v1.ListPathsRequest.only",
+        ".quorate.v1.ListRoutesRequest.only",
     ] {
         builder = builder.enum_attribute(oneof, "#[non_exhaustive]");
     }

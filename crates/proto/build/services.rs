@@ -3,7 +3,12 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 1] = [("ClusterService", "Replication")];
+const ADDED: [(&str, &str); 4] = [
+    ("ClusterService", "Replication"),
+    ("ConnectionService", "ListPaths"),
+    ("PartitionService", "ListRoutes"),
+    ("ResourceService", "ListGrants"),
+];
 
 /// The services that clients do not call: those between coordinators, and the one that workers serve.
 const INTERNAL: [&str; 7] = [

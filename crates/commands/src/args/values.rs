@@ -130,8 +130,9 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
 /// Parses a record kind.
 pub(super) fn kind(text: &str) -> Result<Kind, String> {
     Kind::from_text(text).ok_or_else(|| {
+        let views = quorate_core::internal::view::View::ALL.map(|view| view.kind());
         let kinds: Vec<_> =
-            quorate_core::internal::KINDS.iter().map(|kind| kind.as_str()).collect();
+            quorate_core::internal::KINDS.iter().chain(&views).map(|kind| kind.as_str()).collect();
         format!("expected one of {}", kinds.join(", "))
     })
 }

@@ -119,6 +119,9 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         TypedRecord::AllocationStatus(_, status) => lease_summary(status),
         TypedRecord::PoolUnits(_, pool) => super::pools::units(&pool.units),
         TypedRecord::Replicas(_, it) => super::status::copies(it),
+        TypedRecord::Route(_, it) => super::views::route(it),
+        TypedRecord::Grant(_, it) => super::views::grant(it),
+        TypedRecord::Path(_, it) => super::views::path(it),
         TypedRecord::Link(_, link) => {
             let error = link.error().map(|it| format!(": {it}")).unwrap_or_default();
             format!("{} -> {}, {}{error}", link.from.address, link.to.address, link.state())

@@ -32,6 +32,7 @@ pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod text;
+mod views;
 pub(crate) mod workers;
 
 use std::io::{self, IsTerminal as _, Write};

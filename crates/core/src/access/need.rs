@@ -20,6 +20,7 @@ use crate::{
     policy::PolicyCommand,
     pool::Holder,
     record::{Entry, Record},
+    view::join::View,
 };
 
 /// A required access, which one of the caller's permissions must cover.
@@ -96,11 +97,18 @@ impl Filter {
     /// read.
     #[must_use]
     pub fn needs(&self) -> Vec<Need> {
+        // A worker's rows, and a network's grants, can be anywhere. Roles narrow them instead.
+        let is_checked = |view: &View| self.is_listing() || view.scope(self).ends_with(b"/");
+        let views = View::named_by(self).filter(is_checked).map(|view| view.need(self));
+        if self.has_only_views() {
+            return views.collect();
+        }
+
         let worker = self.worker.iter().map(|name| Need::of(Right::Read, Key::worker(name)));
         let is_by_worker_alone =
             self.worker.is_some() && self.network.is_none() && self.partition.is_none();
         let ranges = self.ranges().filter(|_| !is_by_worker_alone);
-        worker.chain(ranges.map(Need::read)).collect()
+        worker.chain(ranges.map(Need::read)).chain(views).collect()
     }
 }
 

@@ -172,7 +172,7 @@ fn check_records(state: &State, report: &mut Report) {
 fn is_canonical(key: &Key) -> bool {
     let loops = key.as_connection().is_some_and(|id| id.from == id.to);
     let has_id = key.kind == Kind::Entry || key.kind.has_id(&key.bytes);
-    !key.kind.is_internal() && !key.bytes.is_empty() && has_id && !loops
+    !key.kind.is_internal() && !key.kind.is_view() && !key.bytes.is_empty() && has_id && !loops
 }
 
 fn check_history(state: &State, report: &mut Report) {

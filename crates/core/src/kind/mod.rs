@@ -36,7 +36,7 @@ use crate::{
     level::{
         Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
         WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS,
-        WITH_REPORTS, WITH_THROUGHPUT,
+        WITH_REPORTS, WITH_THROUGHPUT, WITH_VIEWS,
     },
     link::{Link, LinkId},
     name::Name,
@@ -53,6 +53,7 @@ use crate::{
     size,
     status::PartitionStatus,
     throughput::Throughput,
+    view::{Grant, Path, Route, join::View},
     watch::Deletions,
 };
 
@@ -483,9 +484,51 @@ define_kinds! {
         // It has several: see `notice::action`.
         notice: None,
     }
+
+    /// A view: where the requests for a partition go.
+    Route(Arc<Route>) = 23 {
+        name: "route",
+        since: WITH_VIEWS,
+        area: Area::Networks,
+        id: PartitionId,
+        value: Route,
+        network: Some(Place::Partition),
+        worker: None,
+        session: None,
+        size: size::route,
+        notice: None,
+    }
+
+    /// A view: an allocation with its units and its holder.
+    Grant(Arc<Grant>) = 24 {
+        name: "grant",
+        since: WITH_VIEWS,
+        area: Area::Pools,
+        id: AllocationId,
+        value: Grant,
+        network: None,
+        worker: None,
+        session: None,
+        size: size::grant,
+        notice: None,
+    }
+
+    /// A view: a connection with its state and both ends.
+    Path(Arc<Path>) = 25 {
+        name: "path",
+        since: WITH_VIEWS,
+        area: Area::Networks,
+        id: ConnectionId,
+        value: Path,
+        network: Some(Place::Connection),
+        worker: None,
+        session: None,
+        size: size::path,
+        notice: None,
+    }
 }
 
-/// All kinds that are visible to clients, in key order.
+/// All stored kinds that are visible to clients, in key order.
 pub(crate) const KINDS: [Kind; in_key_order::<255>().1] = in_key_order().0;
 
 impl Kind {
@@ -504,10 +547,17 @@ impl Kind {
         self as u8 >= INTERNAL_FROM
     }
 
+    /// Returns whether this is the kind of a [view](crate::view). Its rows are not stored, and a watch gets them only if
+    /// it names the kind.
+    #[must_use]
+    pub const fn is_view(self) -> bool {
+        matches!(self, Self::Route | Self::Grant | Self::Path)
+    }
+
     /// Returns the visible kind with this name, if any.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        KINDS.into_iter().find(|kind| kind.as_str() == text)
+        KINDS.into_iter().chain(View::ALL.map(View::kind)).find(|kind| kind.as_str() == text)
     }
 }
 
@@ -520,6 +570,7 @@ const fn in_key_order<const ROOM: usize>() -> ([Kind; ROOM], usize) {
     loop {
         if let Some(kind) = Kind::of_number(number)
             && !kind.is_internal()
+            && !kind.is_view()
         {
             kinds[count] = kind;
             count += 1;

@@ -171,6 +171,8 @@ pub(crate) const WITH_KEPT_LINEAGE: Level = Level(11);
 pub(crate) const WITH_TEAMS: Level = Level(11);
 /// From this level, planned moves and drains wait for the scheduler's gate, and only its own operation splits a shard.
 pub(crate) const WITH_GATE: Level = Level(11);
+/// The first release that knows views. They are not stored, so its coordinators serve them at any feature level.
+pub(crate) const WITH_VIEWS: Level = Level(11);
 /// The feature level from which a lease can name its job.
 pub const WITH_JOBS: Level = Level(11);
 

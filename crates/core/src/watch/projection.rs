@@ -6,7 +6,9 @@
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
-use super::{family, past::record_at, selection::Selection, topic::Topic, viewer::Viewer};
+use super::{
+    family, past::record_at, rows::Rows, selection::Selection, topic::Topic, viewer::Viewer,
+};
 use crate::{
     access::{AccountName, Area},
     event::{Change, Event},
@@ -14,7 +16,9 @@ use crate::{
     id::Revision,
     key::{Key, KeyRange, Kind, PartitionId},
     record::{Record, Versioned},
+    reply::KeyedRecord,
     state::State,
+    view::join::View,
 };
 
 /// A selection, applied to a state and its history under the roles of that state.
@@ -26,6 +30,7 @@ pub struct Projection<'a> {
     scope: Filter,
     topic: Topic,
     viewer: Option<Viewer>,
+    rows: Rows<'a>,
 }
 
 impl<'a> Projection<'a> {
@@ -35,7 +40,9 @@ impl<'a> Projection<'a> {
         let viewer = selection.viewer().map(|account| Viewer::current(state, account));
         let Filter { network, partition, worker, .. } = selection.filter.clone();
         let scope = Filter { network, partition, worker, ..Filter::default() };
-        Self { selection, state, scope, topic: selection.topic(), viewer }
+        let account = View::named_by(&selection.filter).next().and(selection.viewer());
+        let rows = Rows::new(state, &selection.filter, account);
+        Self { selection, state, scope, topic: selection.topic(), viewer, rows }
     }
 
     /// Returns whether a record of revision `at` is in the subscriber's view.
@@ -48,9 +55,30 @@ impl<'a> Projection<'a> {
             })
     }
 
+    /// Returns what a snapshot of `kind` has for a current record: the record itself, its row in a view, or nothing.
+    #[must_use]
+    pub fn item(
+        &self,
+        kind: Kind,
+        key: &Key,
+        record: &Arc<Versioned<Record>>,
+    ) -> Option<KeyedRecord> {
+        let now = self.state.revision;
+        match View::of(kind).map(|view| view.key(key)) {
+            Some(key) => self.rows.get(&key, now).map(|row| (key, row)),
+            None => self.shows(key, &record.value, now).then(|| (key.clone(), Arc::clone(record))),
+        }
+    }
+
     /// Returns how an event of the history changes the subscriber's view.
     #[must_use]
     pub fn changes(&self, event: &'a Event) -> Vec<Cow<'a, Change>> {
+        let mut changes = self.stored_changes(event);
+        changes.extend(self.rows.changes(&self.topic, event).into_iter().map(Cow::Owned));
+        changes
+    }
+
+    fn stored_changes(&self, event: &'a Event) -> Vec<Cow<'a, Change>> {
         let filter = &self.selection.filter;
         let candidates = self.topic.changes(self.state, event);
         if self.selection.related.is_empty() && self.viewer.is_none() {
@@ -115,6 +143,10 @@ impl<'a> Projection<'a> {
             return true;
         }
         let position = state.history.readable(Kind::Partition, position);
+        if self.rows.differ_for(viewer.as_ref(), position) {
+            return true;
+        }
+
         let other = Self { viewer, ..Self::new(selection, state) };
         let differs = |key: &Key| {
             record_at(state, key, state.history.readable(key.kind, position)).is_some_and(|it| {
@@ -124,7 +156,8 @@ impl<'a> Projection<'a> {
 
         // What was selected then is either still selected, or has left in a later change.
         let unrestricted = Self { viewer: None, ..Self::new(selection, state) };
-        let mut later = state.history.from(position.next()).flat_map(|it| unrestricted.changes(it));
+        let mut later =
+            state.history.from(position.next()).flat_map(|it| unrestricted.stored_changes(it));
         let ranges = selection.snapshot_ranges(state);
         ranges.iter().flat_map(|it| state.range(it)).any(|(key, _)| differs(key))
             || later.any(|it| differs(&it.key))

@@ -20,6 +20,7 @@ use crate::{
     record::{PartitionState, Record},
     rejection::Rejection,
     state::State,
+    view::join::View,
 };
 
 /// A filter, resolved for one subscriber.
@@ -70,7 +71,10 @@ impl Selection {
     /// Returns whether it can match records that an authorized subscriber may not read.
     #[must_use]
     pub fn depends_on_roles(&self) -> bool {
-        self.filter.worker.is_some() || !self.related.is_empty() || self.filter.is_listing()
+        self.filter.worker.is_some()
+            || !self.related.is_empty()
+            || self.filter.is_listing()
+            || self.filter.kinds.contains(&Kind::Grant)
     }
 
     /// Returns the resolved filter.
@@ -103,7 +107,8 @@ impl Selection {
             range.first().bytes.starts_with(key_prefix)
                 || range.contains(&Key { kind, bytes: key_prefix.clone() })
         };
-        !is_beside_partition && self.ranges().get(&kind).is_some_and(has_prefix)
+        let rows = self.views().find(|it| it.kind() == kind).map(|it| it.range(&self.filter));
+        !is_beside_partition && self.ranges().get(&kind).or(rows.as_ref()).is_some_and(has_prefix)
     }
 
     /// Returns the narrowest topic that covers the selection.
@@ -111,7 +116,7 @@ impl Selection {
     pub fn topic(&self) -> Topic {
         let is_indexed =
             |kind: &Kind| self.filter.worker.is_some() && Topic::BY_OWNER.contains(kind);
-        match self.related.iter().all(is_indexed) {
+        match self.related.iter().all(is_indexed) && self.views().next().is_none() {
             true => Topic::of(&self.filter),
             false => Topic::Ranges(self.dependencies().into_values().collect()),
         }
@@ -120,12 +125,15 @@ impl Selection {
     /// Returns ranges that hold all selected records of a state, in key order.
     #[must_use]
     pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
-        match &self.filter.worker {
+        let mut ranges: Vec<_> = match &self.filter.worker {
             Some(worker) => {
                 self.worker_keys(state, worker).into_iter().map(KeyRange::Single).collect()
             }
             None => self.ranges().into_values().collect(),
-        }
+        };
+        ranges.extend(self.views().map(|it| it.range(&self.filter)));
+        ranges.sort_by_key(KeyRange::kind);
+        ranges
     }
 
     /// Returns whether the history has all that a stream needs from this revision on.
@@ -135,7 +143,7 @@ impl Selection {
             || (missed_nothing(state, self.dependencies().into_values(), from)
                 && missed_nothing(
                     state,
-                    self.sessions(),
+                    self.lookups(),
                     from.max(state.history.first_of(Kind::Session)),
                 ))
     }
@@ -150,7 +158,7 @@ impl Selection {
     /// Returns the oldest revision from which the history itself has all that a stream needs.
     #[must_use]
     pub fn oldest(&self, state: &State) -> Revision {
-        oldest_in(state, self.dependencies().into_values().chain(self.sessions()))
+        oldest_in(state, self.dependencies().into_values().chain(self.lookups()))
     }
 
     /// Returns where the selected records of each kind are.
@@ -166,7 +174,7 @@ impl Selection {
         own.chain(related).map(|range| (range.kind(), range)).collect()
     }
 
-    /// Like [`Self::ranges`], with the records that decide whether related ones are selected.
+    /// Like [`Self::ranges`], with the records that decide whether related ones are selected, and those that change rows.
     fn dependencies(&self) -> BTreeMap<Kind, KeyRange> {
         let mut ranges = self.ranges();
         if self.filter.worker.is_some() && !self.related.is_empty() {
@@ -176,12 +184,24 @@ impl Selection {
         if has(Kind::AllocationStatus) || (has(Kind::Allocation) && has(Kind::Load)) {
             ranges.insert(Kind::Allocation, KeyRange::all(Kind::Allocation));
         }
+        for input in self.views().flat_map(|it| it.triggers(&self.filter)) {
+            let known = ranges.entry(input.kind()).or_insert_with(|| input.clone());
+            if *known != input {
+                *known = KeyRange::all(input.kind());
+            }
+        }
         ranges
     }
 
-    /// Past sessions say which past records were the viewer's own.
-    fn sessions(&self) -> Option<KeyRange> {
-        self.viewer.as_ref().map(|_| KeyRange::all(Kind::Session))
+    /// Returns the records whose past versions are read, although their changes may not concern the stream. Past sessions
+    /// say which past records were the viewer's own.
+    fn lookups(&self) -> impl Iterator<Item = KeyRange> {
+        let sessions = self.viewer.as_ref().map(|_| Kind::Session);
+        self.views().flat_map(View::foreign_kinds).copied().chain(sessions).map(KeyRange::all)
+    }
+
+    fn views(&self) -> impl Iterator<Item = View> {
+        View::named_by(&self.filter)
     }
 
     /// Returns keys that include all records of a worker, so that its snapshot scans no others.

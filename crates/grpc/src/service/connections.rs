@@ -26,6 +26,13 @@ pub(super) struct Connections {
 
 #[async_trait]
 impl ConnectionService for Connections {
+    async fn list_paths(
+        &self,
+        request: Request<v1::ListPathsRequest>,
+    ) -> Result<Response<v1::ListPathsResponse>, Status> {
+        lists::views::paths(&self.reader, request).await
+    }
+
     async fn list(
         &self,
         request: Request<v1::ListConnectionsRequest>,

@@ -33,6 +33,13 @@ pub(super) struct Partitions {
 
 #[async_trait]
 impl PartitionService for Partitions {
+    async fn list_routes(
+        &self,
+        request: Request<v1::ListRoutesRequest>,
+    ) -> Result<Response<v1::ListRoutesResponse>, Status> {
+        lists::views::routes(&self.reader, request).await
+    }
+
     async fn list(
         &self,
         request: Request<v1::ListPartitionsRequest>,

@@ -95,12 +95,7 @@ impl PoolService for Leases {
             Some(id) => (Bound::Included(id.clone()), Bound::Included(id)),
             None => (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded),
         };
-        let mut found = waits.range(range).map(|(id, wait)| {
-            let mut message = v1::Wait::default();
-            (message.allocation, message.position) = (id.to_string(), wait.position);
-            (message.reason, message.message) = (wait.reason.to_owned(), wait.message.clone());
-            message
-        });
+        let mut found = waits.range(range).map(|(id, wait)| wait_message(id, wait));
         let mut response = v1::ListWaitsResponse::default();
         (response.header, response.waits) =
             (Some(header.into()), found.by_ref().take(PAGE_MAX).collect());
@@ -190,4 +185,13 @@ impl Leases {
         let coordinator = &self.context.coordinator;
         coordinator.now_ms().max(coordinator.view().state.time_ms())
     }
+}
+
+pub(super) fn wait_message(id: &AllocationId, wait: &Wait) -> v1::Wait {
+    let mut message = v1::Wait::default();
+    message.allocation = id.to_string();
+    message.position = wait.position;
+    message.reason = wait.reason.into();
+    message.message.clone_from(&wait.message);
+    message
 }

@@ -77,6 +77,10 @@ impl Reader {
         &self.coordinator
     }
 
+    pub(super) fn response_bytes_max(&self) -> usize {
+        self.limits.response_bytes_max
+    }
+
     /// Splits a request into its message and its caller.
     pub fn open<M>(&self, request: Request<M>) -> (M, Caller) {
         Caller::open(request, &self.limits)

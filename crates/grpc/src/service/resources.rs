@@ -28,6 +28,13 @@ pub(super) struct Pools {
 
 #[async_trait]
 impl ResourceService for Pools {
+    async fn list_grants(
+        &self,
+        request: Request<v1::ListGrantsRequest>,
+    ) -> Result<Response<v1::ListGrantsResponse>, Status> {
+        lists::views::grants(&self.reader, request).await
+    }
+
     async fn put_pool(
         &self,
         request: Request<v1::PutPoolRequest>,

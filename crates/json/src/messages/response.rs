@@ -29,7 +29,7 @@ use super::{
 use crate::{
     bytes_field::BASE64_SUFFIX,
     changes::Shown,
-    values::{ConnectionRow, PoolRow, PoolUse, TenantUse, WorkerRow, record_value},
+    values::{ConnectionRow, PoolRow, PoolUse, TenantUse, WorkerRow, record_value, view},
 };
 
 type Object = Map<String, Value>;
@@ -54,6 +54,9 @@ pub(super) fn message(message: &DynamicMessage) -> Result<Value, ConvertError> {
         "Record" => listed(typed(message)?),
         "WorkerSummary" => worker(typed(message)?),
         "PoolSummary" => pool(typed(message)?),
+        "Route" => Ok(view::route(&typed::<v1::Route>(message)?.try_into()?)),
+        "Grant" => Ok(view::grant(&typed::<v1::Grant>(message)?.try_into()?)),
+        "Path" => Ok(view::path(&typed::<v1::Path>(message)?.try_into()?)),
         _ => fields(message),
     }
 }

@@ -8,6 +8,7 @@ mod network;
 mod partition;
 mod pool;
 mod replicas;
+pub(crate) mod view;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -61,6 +62,9 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         }),
         TypedRecord::PoolUnits(_, pool) => json!({ "pool": text, "units": pool.units }),
         TypedRecord::Replicas(_, it) => replicas::value(&text, it),
+        TypedRecord::Route(_, it) => view::route(it),
+        TypedRecord::Grant(_, it) => view::grant(it),
+        TypedRecord::Path(_, it) => view::path(it),
         TypedRecord::Link(id, link) => id.map_or(Value::Null, |id| link::value(&id, link)),
         TypedRecord::Member(_, member) => json!({
             "id": text,

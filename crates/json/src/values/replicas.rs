@@ -3,16 +3,17 @@
 use quorate_core::{Replicas, Standby};
 use serde_json::{Value, json};
 
+pub(super) fn standby(it: &Standby) -> Value {
+    json!({
+        "worker": it.worker,
+        "address": it.address,
+        "since": it.since.to_string(),
+        "ready": it.is_ready,
+        "leaving": it.is_leaving,
+    })
+}
+
 pub(super) fn value(partition: &str, replicas: &Replicas) -> Value {
-    let standby = |it: &Standby| {
-        json!({
-            "worker": it.worker,
-            "address": it.address,
-            "since": it.since.to_string(),
-            "ready": it.is_ready,
-            "leaving": it.is_leaving,
-        })
-    };
     json!({
         "partition": partition,
         "owner": replicas.owner,

@@ -27,8 +27,21 @@ pub(crate) fn kind(number: i32) -> Result<Option<Kind>, ConvertError> {
     }
 }
 
+/// Decodes the kind of a stored record.
 fn kind_or_entry(number: i32) -> Result<Kind, ConvertError> {
-    kind(number).map(|kind| kind.unwrap_or(Kind::Entry)).within("kind")
+    let kind = kind(number).within("kind")?.unwrap_or(Kind::Entry);
+    if kind.is_view() {
+        let rule = format!("{kind}s are not stored: use their own list, or a watch");
+        return Err(ConvertError::new("kind", rule));
+    }
+    Ok(kind)
+}
+
+/// Decodes the required key of a record in a response, which may be a row of a view.
+pub(crate) fn record_key(key: Option<v1::Key>) -> Result<Key, ConvertError> {
+    let key = required(key, "key")?;
+    let kind = kind(key.kind).within("key.kind")?.unwrap_or(Kind::Entry);
+    Ok(Key { kind, bytes: key.key })
 }
 
 impl From<Key> for v1::Key {

@@ -22,6 +22,7 @@ pub mod reshaping;
 pub mod scaling;
 pub mod throughput;
 pub mod transaction;
+mod view;
 pub mod watch;
 pub mod write;
 

@@ -13,7 +13,7 @@ use quorate_core::{
 };
 
 use super::{
-    ConvertError, Within, access, connection, decode_enum, each, key::required_key, link, name,
+    ConvertError, Within, access, connection, decode_enum, each, key::record_key, link, name,
     name_or_empty, optional_name, pool, replicas, required,
 };
 use crate::v1;
@@ -63,7 +63,7 @@ pub fn records(records: &[KeyedRecord]) -> Vec<v1::Record> {
 /// # Errors
 /// [`ConvertError`] if a field is missing or invalid.
 pub fn keyed_record(message: v1::Record) -> Result<KeyedRecord, ConvertError> {
-    let key = required_key(message.key)?;
+    let key = record_key(message.key)?;
     let value = required(message.value, "value")?;
     let versioned = Versioned {
         created: Revision(message.created),
@@ -90,7 +90,7 @@ pub fn keyed_records(
 /// # Errors
 /// [`ConvertError`] if the key is missing or invalid.
 pub fn keyed_revisions(message: v1::Record) -> Result<(Key, Versioned<()>), ConvertError> {
-    let key = required_key(message.key)?;
+    let key = record_key(message.key)?;
     let versioned = Versioned {
         created: Revision(message.created),
         modified: Revision(message.modified),
@@ -127,6 +127,9 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         TypedRecord::AllocationStatus(_, status) => Value::AllocationStatus(status.into()),
         TypedRecord::PoolUnits(_, pool) => Value::PoolUnits(pool.into()),
         TypedRecord::Replicas(_, it) => Value::Replicas(replicas::message(it)),
+        TypedRecord::Route(_, it) => Value::Route(it.into()),
+        TypedRecord::Grant(_, it) => Value::Grant(it.into()),
+        TypedRecord::Path(_, it) => Value::Path(it.into()),
         TypedRecord::Link(id, it) => id.map_or_else(none, |id| Value::Link(link::message(&id, it))),
         TypedRecord::Member(_, member) => Value::Member(v1::MemberRecord {
             peer_address: member.peer.clone(),
@@ -221,6 +224,9 @@ fn read_value(
         }
         Value::PoolUnits(it) => Record::PoolUnits(Arc::new(it.try_into().within("pool_units")?)),
         Value::Replicas(it) => Record::Replicas(Arc::new(replicas::read(it).within("replicas")?)),
+        Value::Route(it) => Record::Route(Arc::new(it.try_into().within("route")?)),
+        Value::Grant(it) => Record::Grant(Arc::new(it.try_into().within("grant")?)),
+        Value::Path(it) => Record::Path(Arc::new(it.try_into().within("path")?)),
         Value::Link(it) => Record::Link(Arc::new(link::read(key, it).within("link")?)),
         Value::Member(member) => Record::Member(Arc::new(Member {
             peer: member.peer_address,

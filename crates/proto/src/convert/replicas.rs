@@ -9,21 +9,24 @@ use super::{
 };
 use crate::v1;
 
-pub(super) fn message(replicas: &Replicas) -> v1::Replicas {
-    let standby = |it: &Standby| v1::Standby {
+pub(super) fn standby_message(it: &Standby) -> v1::Standby {
+    v1::Standby {
         worker: it.worker.to_string(),
         session: Some(it.session.into()),
         address: it.address.clone(),
         since: Some(it.since.into()),
         ready: it.is_ready,
         leaving: it.is_leaving,
-    };
+    }
+}
+
+pub(super) fn message(replicas: &Replicas) -> v1::Replicas {
     v1::Replicas {
         owner: name_or_empty(replicas.owner.as_ref()),
         address: replicas.address.clone(),
         target: name_or_empty(replicas.target.as_ref()),
         processes: replicas.processes.iter().map(placed_message).collect(),
-        standbys: replicas.standbys.iter().map(standby).collect(),
+        standbys: replicas.standbys.iter().map(standby_message).collect(),
         error: replicas.error.clone(),
         shard_counts: replicas.shard_counts.clone(),
         splits_into: replicas.splits_into,
@@ -46,7 +49,7 @@ pub(super) fn read(message: v1::Replicas) -> Result<Replicas, ConvertError> {
     Ok(replicas)
 }
 
-fn read_standby(message: v1::Standby) -> Result<Standby, ConvertError> {
+pub(super) fn read_standby(message: v1::Standby) -> Result<Standby, ConvertError> {
     let (session, since) =
         (required_session(message.session, "session")?, required_epoch(message.since, "since")?);
     let mut standby = standby(name(&message.worker, "worker")?, session, message.address, since);

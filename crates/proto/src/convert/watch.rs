@@ -11,7 +11,7 @@ use quorate_core::{
 
 use super::{
     ConvertError, Within, access, key,
-    key::required_key,
+    key::record_key,
     name,
     record::{keyed_record, keyed_records},
     required,
@@ -280,7 +280,7 @@ impl TryFrom<v1::Change> for WatchedChange {
                 let (key, current) = keyed_record(record).within("record")?;
                 (key, Some(current))
             }
-            Ok(v1::ChangeOp::Delete) => (required_key(record.key).within("record")?, None),
+            Ok(v1::ChangeOp::Delete) => (record_key(record.key).within("record")?, None),
             Ok(v1::ChangeOp::Unspecified) | Err(_) => {
                 return Err(ConvertError::new("op", format!("unknown value {}", change.op)));
             }

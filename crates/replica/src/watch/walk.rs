@@ -6,7 +6,10 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use quorate_core::{Key, KeyRange, KeyedRecord, MemberId, Revision, internal::watch::Projection};
+use quorate_core::{
+    Key, KeyRange, KeyedRecord, MemberId, Revision,
+    internal::{view::stored_range, watch::Projection},
+};
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;
 
@@ -75,15 +78,15 @@ impl Walk {
         let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
         let projection = Projection::new(&stream_filter.selection, &view.state);
         while let Some(range) = self.ranges.pop_front() {
-            for (key, record) in view.state.range(&range) {
+            for (key, record) in view.state.range(&stored_range(&range)) {
                 scanned += 1;
-                if projection.shows(key, &record.value, view.state.revision()) {
+                if let Some((key, record)) = projection.item(range.kind(), key, record) {
                     bytes += key.bytes.len() as u64 + record.value.size();
                     if bytes > CHUNK_BYTES && !records.is_empty() {
                         self.ranges.push_front(from(&range, key.bytes.clone()));
                         return records;
                     }
-                    records.push((key.clone(), Arc::clone(record)));
+                    records.push((key, record));
                 }
                 if bytes >= CHUNK_BYTES || scanned >= SCANNED_MAX {
                     if let Some(rest) = after(&range, key) {

@@ -14,6 +14,8 @@ mod quotas;
 mod records;
 mod retained;
 mod token;
+mod view_pages;
+pub(super) mod views;
 mod workers;
 
 use std::sync::Arc;
@@ -257,11 +259,7 @@ impl Lists {
         let cost = page.cost(&view.state, &caller.identity.visible(&view.state, &page.needs)?);
         drop(view);
         if let Some(token) = &page.token {
-            let own = (header.cluster_id.get(), header.restore_epoch.get());
-            if (token.cluster_id, token.restore_epoch) != own {
-                let message = "the page token is from another cluster, or from before a restore";
-                return Err(ErrorDetails::new(Reason::WrongCluster, message).into());
-            }
+            token.check_cluster(&header)?;
             let caught_up = Freshness::AtLeast(Revision(token.revision));
             self.reader.view_at(caught_up, caller, &page.needs).await?;
         }

@@ -187,7 +187,7 @@ fn selected(request: &v1::ListHoldsRequest) -> Result<KeyRange, ConvertError> {
     }
 }
 
-fn hold(described: &DescribedHold, now_ms: u64) -> v1::Hold {
+pub(super) fn hold(described: &DescribedHold, now_ms: u64) -> v1::Hold {
     let mut hold = v1::Hold::default();
     hold.partition = described.partition.to_string();
     described.policy.clone_into(&mut hold.policy);

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::ConvertError;
+use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header};
 
 /// Where a listing continues.
 #[derive(Clone, PartialEq, Message)]
@@ -28,6 +28,17 @@ impl Token {
     pub(super) fn text(&self, query: &[u8]) -> String {
         let body = self.encode_to_vec();
         body.iter().chain(&checksum(query, &body)).map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Checks that the token is from the cluster that responds with `header`.
+    pub(super) fn check_cluster(&self, header: &Header) -> Result<(), ErrorDetails> {
+        if self.cluster_id == header.cluster_id.get()
+            && self.restore_epoch == header.restore_epoch.get()
+        {
+            return Ok(());
+        }
+        let message = "the page token is from another cluster, or from before a restore";
+        Err(ErrorDetails::new(Reason::WrongCluster, message))
     }
 
     pub(super) fn parse(text: &str, query: &[u8]) -> Result<Self, ConvertError> {
