@@ -38,6 +38,7 @@ pub use crate::{
     },
     replicas::{preview_loss, resize},
     tokens::token_uses,
+    views::watch::{ViewWatch, view_filter},
     watch::filter_problem,
 };
 use crate::{

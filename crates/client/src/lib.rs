@@ -69,6 +69,7 @@ pub mod snapshot;
 mod token_file;
 mod tokens;
 pub mod transaction;
+pub mod views;
 #[doc(hidden)]
 pub mod vitals;
 pub mod watch;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{
-    Key, KeyRange, Kind, Name, OwnerState, PartitionStatus, RecordValue as _, Replicas, plan::Plan,
-};
+use quorate_core::{Name, plan::Plan};
 use quorate_proto::{ConvertError, v1};
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +33,7 @@ pub async fn resize(
     loop {
         let progress = match progress(client, set).await {
             Ok(Some(progress)) => progress,
-            Ok(None) => return client.get_network(set).await.map(drop),
+            Ok(None) => return Ok(()),
             Err(error) if error.is_retryable() => format!("cannot read the progress: {error}"),
             Err(error) => return Err(error),
         };
@@ -49,29 +47,19 @@ pub async fn resize(
 
 /// Describes what a resize waits for, if anything.
 async fn progress(client: &Client, set: &Name) -> Result<Option<String>, Error> {
-    let read = |kind| client.range(KeyRange::in_network(kind, set)).all();
-    let (shards, statuses) =
-        (read(Kind::Replicas).await?.value, read(Kind::PartitionStatus).await?.value);
-    let status = |key: &Key| {
-        let at = statuses.binary_search_by(|(other, _)| other.bytes.cmp(&key.bytes)).ok()?;
-        PartitionStatus::of(&statuses[at].1.value)
-    };
-    let open = shards.iter().filter(|(key, record)| {
-        Replicas::of(&record.value).is_some_and(|it| it.splits_into.is_some() || it.owner.is_none())
-            || status(key).is_some_and(|it| it.state != OwnerState::Serving)
+    let mut shards = client.list_routes(Some(set)).await?.value;
+    shards.retain(|it| it.shard_count != it.initial_shard_count);
+    let open = shards.iter().filter(|it| it.is_splitting || !it.is_loaded);
+    let failure = open
+        .clone()
+        .find(|it| !it.error.is_empty())
+        .map(|it| format!("; {}: {}", it.served_by, it.error));
+    let loading = open.clone().filter(|it| !it.is_loaded).find_map(|it| {
+        Some(format!("; worker {} is loading {}", it.owner.as_ref()?.worker, it.served_by))
     });
-    let failure = open.clone().find_map(|(key, _)| {
-        status(key)
-            .filter(|it| !it.error.is_empty())
-            .map(|it| format!("; {}: {}", key.text(), it.error))
-    });
-    let loading = open.clone().find_map(|(key, _)| {
-        let worker = status(key).filter(|it| it.state == OwnerState::Loading)?.worker.as_ref()?;
-        Some(format!("; worker {worker} is loading {}", key.text()))
-    });
+
     // A shard that has split may move again, so only the splits measure the progress.
-    let records = || shards.iter().filter_map(|(_, record)| Replicas::of(&record.value));
-    let unsplit = records().filter(|it| it.splits_into.or(it.parent).is_some()).count();
+    let unsplit = shards.iter().filter(|it| it.is_splitting).count();
     let open = open.count();
     let all = shards.len();
     let progress = match open.saturating_sub(unsplit) {

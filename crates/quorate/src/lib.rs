@@ -50,6 +50,7 @@ mod shards;
 mod singleton;
 mod user_value;
 mod values;
+pub mod views;
 #[cfg(feature = "worker")]
 pub mod worker;
 

@@ -1,10 +1,10 @@
 //! A local copy of the records that match a filter, kept current by a watch.
 
 use quorate_client::{
-    Client, Error, Start, Watch, WatchOptions,
-    internal::{Mirror, Successor, Update},
+    Client, Error,
+    internal::{Mirror, Successor, Update, ViewWatch},
 };
-use quorate_core::{Filter, Key, Record};
+use quorate_core::{Filter, Key, Record, Revision};
 use tokio::time::{Instant, sleep_until};
 
 use crate::background::RETRY_AFTER;
@@ -16,27 +16,25 @@ pub(crate) type Changed = Vec<(Key, Option<Record>)>;
 #[derive(Debug)]
 pub(crate) struct LiveMirror {
     client: Client,
-    options: WatchOptions,
-    watch: Watch,
+    filter: Filter,
+    watch: ViewWatch,
     mirror: Mirror,
+    revision: Revision,
     retry_at: Option<Instant>,
 }
 
 impl LiveMirror {
-    /// Returns a mirror that is empty until [`LiveMirror::next`] has loaded it.
-    pub(crate) fn new(client: &Client, filter: Filter) -> Self {
-        let give_up_after = Some(client.config().timeout);
-        let (start, resync) = (Start::Snapshot, true);
-        let options = WatchOptions { start, filter, resync, give_up_after, ..Default::default() };
-        let (client, watch) = (client.clone(), client.watch(options.clone()));
-        Self { client, options, watch, mirror: Mirror::default(), retry_at: None }
-    }
-
     /// Loads the records.
     pub(crate) async fn open(client: &Client, filter: Filter) -> Result<Self, Error> {
-        let mut live = Self::new(client, filter);
-        while live.mirror.apply(live.watch.next().await?, |_, _, _| {}).is_none() {}
-        Ok(live)
+        let mut watch = ViewWatch::new(client, filter.clone());
+        let mut mirror = Mirror::default();
+        let revision = watch.load(&mut mirror).await?;
+        Ok(Self { client: client.clone(), filter, watch, mirror, revision, retry_at: None })
+    }
+
+    /// Returns the revision of the last snapshot or change.
+    pub(crate) fn revision(&self) -> Revision {
+        self.revision
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&Record> {
@@ -59,9 +57,13 @@ impl LiveMirror {
             self.retry_at = None;
         }
         let event = self.watch.next().await.inspect_err(|error| self.recover(error))?;
+        let revision = event.revision();
         let mut changed = Changed::new();
         let update =
             self.mirror.apply(event, |key, old, _| changed.push((key.clone(), old.cloned())));
+        if update.is_some() {
+            self.revision = revision;
+        }
         if update == Some(Update::Snapshot) {
             // A record that was rewritten with the same value differs only in its revisions.
             changed.retain(|(key, old)| old.as_ref() != self.get(key));
@@ -76,7 +78,7 @@ impl LiveMirror {
             if let Some(successor) = Successor::seen_by(&self.client) {
                 self.client = successor.client(&self.client);
             }
-            self.watch = self.client.watch(self.options.clone());
+            self.watch = ViewWatch::new(&self.client, self.filter.clone());
             self.mirror.reset_snapshot();
         }
     }

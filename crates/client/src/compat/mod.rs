@@ -2,6 +2,7 @@
 //! items re-export them from here.
 
 pub mod flow_options;
+pub(crate) mod local_view;
 pub(crate) mod network_file;
 mod older_cluster;
 

@@ -67,6 +67,9 @@ pub(crate) use self::{
 };
 use crate::output::Format;
 
+/// The value of `--label` if none is given.
+pub(crate) const DEFAULT_LABEL: &str = "quorate";
+
 /// The client addresses of the local cluster that `quorate dev` starts by default.
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
 
@@ -184,7 +187,7 @@ pub(crate) struct Global {
         long,
         global = true,
         env = "QUORATE_LABEL",
-        default_value = "quorate",
+        default_value = DEFAULT_LABEL,
         value_name = "TEXT",
         hide_env_values = true
     )]

@@ -11,7 +11,7 @@ use quorate_core::{
 use quorate_json::values::record_value;
 use serde::Serialize;
 
-use super::{Context, follow};
+use super::{Context, follow, views};
 use crate::{
     args::{self, ConnectionCommand, ConnectionList, ConnectionMatrix},
     failure::{Exit, Failure},
@@ -39,12 +39,15 @@ async fn list(context: &Context, args: ConnectionList) -> Result<()> {
         let listed = follow::Connections { network, partition, states };
         return follow::follow(context, listed).await;
     }
-    let mut call = context.client()?.list_connections(args.network.as_ref()).in_states(states);
+    let client = context.client()?;
+    let mut call = client.list_connections(args.network.as_ref()).in_states(states);
     if let Some(partition) = &args.partition {
         call = call.of_partition(partition);
     }
-    let found = call.await.map_err(|error| context.explain(&error))?.value;
-    context.output.rows(&found.iter().map(row_of).collect::<Vec<_>>())
+    let found = call.await.map_err(|error| context.explain(&error))?;
+    let network = args.network.or(args.partition.map(|it| it.network));
+    let rows = views::connections(&client, network.as_ref(), found).await;
+    context.output.rows(&rows.map_err(|error| context.explain(&error))?)
 }
 
 async fn matrix(

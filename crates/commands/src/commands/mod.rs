@@ -43,6 +43,7 @@ mod status;
 mod top;
 mod txn;
 mod unlimited;
+mod views;
 mod watch;
 mod wildcard;
 mod worker;

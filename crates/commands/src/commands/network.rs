@@ -11,19 +11,21 @@ use quorate_client::{
     network_file::{self, FileError},
 };
 use quorate_core::{
-    ApplyOutcome, Kind, Name, PartitionId, PartitionStatus, Record,
+    ApplyOutcome, Name, PartitionId, Record,
     internal::{logical_spec, shard_counts},
 };
 use quorate_json::values::{ProcessRow, network_value};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Context, follow, messages, plan, policies, reshape, scale, state, top, unlimited};
+use super::{
+    Context, follow, messages, plan, policies, reshape, scale, state, top, unlimited, views,
+};
 use crate::{
     args::{Follow, NetworkCommand, NetworkFile, PartitionCommand},
     compat,
     failure::{Exit, Failure},
-    output::{self, Format, cluster::NetworkRow, status::StatusRow, text},
+    output::{self, Format, cluster::NetworkRow, text},
 };
 
 /// Runs a `network` subcommand.
@@ -60,13 +62,7 @@ pub(super) async fn run(context: &Context, command: NetworkCommand) -> Result<()
 pub(super) async fn run_partition(context: &Context, command: PartitionCommand) -> Result<()> {
     let network = match command {
         PartitionCommand::List { network, follow: Follow { watch: true } } => {
-            let range = policies::range_of(Kind::PartitionStatus, network.as_ref());
-            let client = context.client()?;
-            let has_statuses =
-                policies::by_partition::<PartitionStatus>(context, &client, range, 1)
-                    .await?
-                    .is_some();
-            return follow::follow(context, follow::Partitions { network, has_statuses }).await;
+            return follow::follow(context, follow::Partitions { network }).await;
         }
         PartitionCommand::List { network, .. } => network,
         PartitionCommand::Explain { id, not_on } => {
@@ -89,16 +85,9 @@ pub(super) async fn run_partition(context: &Context, command: PartitionCommand) 
         }
     };
     let client = context.client()?;
-    let call = client.list_partitions(network.as_ref());
-    let found = call.await.map_err(|error| context.explain(&error))?.value;
-    let [statuses, replicas] =
-        [Kind::PartitionStatus, Kind::Replicas].map(|it| policies::range_of(it, network.as_ref()));
-    let statuses = policies::by_partition(context, &client, statuses, 0).await?.unwrap_or_default();
-    let replicas = policies::by_partition(context, &client, replicas, 0).await?.unwrap_or_default();
-    let rows = found
-        .iter()
-        .map(|(id, record)| StatusRow::new(id, &record.value, statuses.get(id), replicas.get(id)));
-    let rows: Vec<_> = rows.collect();
+    let rows = views::partitions(&client, network.as_ref())
+        .await
+        .map_err(|error| context.explain(&error))?;
     let loads = policies::if_available(
         context,
         quorate_client::internal::partition_loads(&client, network.as_ref()).await,

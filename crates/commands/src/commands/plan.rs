@@ -2,17 +2,10 @@
 
 use anyhow::Result;
 use quorate_client::{Code, Consistency, FoundPartition, internal::preview_loss};
-use quorate_core::{
-    ApplyOutcome, Filter, Key, KeyRange, Name, PartitionId, PartitionState, PartitionStatus,
-    Replicas,
-};
+use quorate_core::{ApplyOutcome, Filter, Name, PartitionId, PartitionState};
 use serde_json::json;
 
-use super::{
-    Context, decisions, network,
-    policies::{by_partition, hold_rows},
-    unlimited,
-};
+use super::{Context, decisions, network, policies::hold_rows, unlimited, views};
 use crate::{
     args::{NetworkGraph, NetworkPlan},
     failure::Failure,
@@ -139,11 +132,9 @@ pub(super) async fn explain_partition(
     let filter = Filter { partition: Some(id.clone()), ..Filter::default() };
     let decisions = decisions::recent(context, &client, filter).await?;
     let holds = hold_rows(context, client.holds_of(id).await)?;
-    let range = KeyRange::Single(Key::of::<PartitionStatus>(id));
-    let statuses = by_partition(context, &client, range, 0).await?.unwrap_or_default();
-    let range = KeyRange::Single(Key::of::<Replicas>(id));
-    let replicas = by_partition(context, &client, range, 0).await?.unwrap_or_default();
-    let reported = Reported::new(explained.worker.is_some(), statuses.get(id), replicas.get(id));
+    let routes = views::or_empty(client.list_routes(None).of_partition(id).await);
+    let routes = routes.map_err(|error| context.explain(&error))?;
+    let reported = Reported::new(routes.first());
     if context.output.is_json() {
         let mut value = explanation_json(&explained);
         network::merge(&mut value, json!(reported));

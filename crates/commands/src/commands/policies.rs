@@ -1,10 +1,8 @@
-//! The commands of the ownership policies: cordons, pins, holds and resizes. Also reads what owners have reported.
-
-use std::collections::BTreeMap;
+//! The commands of the ownership policies: cordons, pins, holds and resizes.
 
 use anyhow::Result;
-use quorate_client::{Client, Code, Error, Response, internal, policies::Hold};
-use quorate_core::{KeyRange, Kind, Name, PartitionId, RecordValue};
+use quorate_client::{Code, Error, Response, internal, policies::Hold};
+use quorate_core::{Name, PartitionId};
 use serde_json::json;
 
 use super::Context;
@@ -82,35 +80,6 @@ pub(super) fn if_available<T: Default>(
     match answer {
         Ok(answer) => Ok(answer.value),
         Err(error) if matches!(error.code(), Unimplemented | PermissionDenied) => Ok(T::default()),
-        Err(error) => Err(context.explain(&error)),
-    }
-}
-
-/// Returns the range of the records of one kind in one network, or of all.
-pub(super) fn range_of(kind: Kind, network: Option<&Name>) -> KeyRange {
-    match network {
-        Some(network) => KeyRange::in_network(kind, network),
-        None => KeyRange::Prefix(kind, bytes::Bytes::new()),
-    }
-}
-
-/// Reads the statuses or the replicas in a range, at most `limit` unless that is 0. Returns `None` if the cluster is too old to know
-/// their kind.
-pub(super) async fn by_partition<T: RecordValue<Id = PartitionId> + Clone>(
-    context: &Context,
-    client: &Client,
-    range: KeyRange,
-    limit: u32,
-) -> Result<Option<BTreeMap<PartitionId, T>>> {
-    match client.range(range).limit(limit).all().await {
-        Ok(found) => {
-            let found = found
-                .value
-                .iter()
-                .filter_map(|(key, record)| key.id::<T>().zip(T::of(&record.value).cloned()));
-            Ok(Some(found.collect()))
-        }
-        Err(error) if error.code() == Code::InvalidArgument => Ok(None),
         Err(error) => Err(context.explain(&error)),
     }
 }

@@ -3,12 +3,53 @@
 use std::fmt::Write as _;
 
 use quorate_client::FoundConnection;
-use quorate_json::values::{ConnectionRow, EdgeRow};
+use quorate_core::{
+    Connection,
+    view::{Endpoint, Path},
+};
+use quorate_json::values::{ConnectionRow, EdgeRow, StatusRow};
+use serde::Serialize;
 
 use super::{
     Column::{self, Left, Right},
     Row, text,
 };
+
+/// A row of `connection list`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct PathRow {
+    #[serde(flatten)]
+    row: ConnectionRow,
+    sender: Option<Endpoint>,
+    receiver: Option<Endpoint>,
+}
+
+impl PathRow {
+    pub(crate) fn new(connection: &Connection, path: &Path) -> Self {
+        let mut row = ConnectionRow::new(&path.connection, connection);
+        row.state = Some(path.state.map_or("pending", |it| it.as_str()));
+        row.status = Some(StatusRow {
+            id: None,
+            state: None,
+            from_epoch: path.sender_epoch.map(|it| it.to_string()),
+            to_epoch: path.receiver_epoch.map(|it| it.to_string()),
+            attempts: path.attempts,
+            since_ms: path.state.map(|_| path.since_ms),
+            retry_at_ms: Some(path.retry_at_ms).filter(|it| *it > 0),
+            error: Some(path.error.clone()).filter(|it| !it.is_empty()),
+        });
+        Self { row, sender: path.sender.clone(), receiver: path.receiver.clone() }
+    }
+}
+
+impl Row for PathRow {
+    const COLUMNS: &'static [Column] = ConnectionRow::COLUMNS;
+    const SPARE: &'static [&'static str] = ConnectionRow::SPARE;
+
+    fn cells(&self) -> Vec<String> {
+        self.row.cells()
+    }
+}
 
 /// Builds the row of a connection with its status.
 pub(crate) fn row_of(found: &FoundConnection) -> ConnectionRow {

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{FoundAllocation, FoundPool, leases::Waiting};
-use quorate_core::{Allocation, AllocationStatus, Job, PoolUnits, internal::lease::Units};
+use quorate_client::{FoundPool, leases::Waiting};
+use quorate_core::{
+    Allocation, AllocationStatus, Job, Name, PoolUnits, internal::lease::Units, view::Grant,
+};
 use quorate_json::values::{AllocationRow, PoolRow, PoolUse, TenantUse, amounts};
 use serde::Serialize;
 
@@ -12,7 +14,11 @@ use super::{
     Row,
     records::demand,
     text,
+    views::words,
 };
+
+/// How the label of a session starts that only repeats its job.
+pub(crate) const JOB_LABEL: &str = "pool run ";
 
 /// Builds the row of a pool with its usage.
 fn pool_row(found: &FoundPool) -> PoolRow {
@@ -131,7 +137,7 @@ impl Row for UnitsPoolRow {
 }
 
 /// An allocation with its lease and units, or the reason why it waits.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct ExplainedAllocationRow {
     #[serde(flatten)]
     row: AllocationRow,
@@ -141,9 +147,12 @@ pub(crate) struct ExplainedAllocationRow {
     wait: Option<WaitFields>,
     #[serde(flatten)]
     job: Option<JobFields>,
+    holder_label: Option<String>,
+    holder_account: Option<String>,
+    holder_worker: Option<Name>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 struct JobFields {
     user: String,
     host: String,
@@ -152,14 +161,14 @@ struct JobFields {
     started_ms: Option<u64>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 struct StatusFields {
     lease: bool,
     units: Units,
     cause: Option<&'static str>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 struct WaitFields {
     waiting_since_ms: u64,
     position: Option<u64>,
@@ -168,12 +177,9 @@ struct WaitFields {
 }
 
 impl ExplainedAllocationRow {
-    pub(crate) fn new(
-        found: &FoundAllocation,
-        status: Option<AllocationStatus>,
-        wait: Option<Waiting>,
-    ) -> Self {
-        let allocation = &found.allocation.value;
+    pub(crate) fn new(grant: &Grant, wait: Option<Waiting>) -> Self {
+        let allocation = &grant.allocation;
+        let status = Some(grant.status.clone()).filter(|it| *it != AllocationStatus::default());
         let job = status.as_ref().and_then(|it| it.job.clone());
         let job = job.map(|Job { user, host, program, .. }| JobFields {
             user,
@@ -192,7 +198,15 @@ impl ExplainedAllocationRow {
             reason: it.reason,
             message: it.message,
         });
-        Self { row: AllocationRow::new(&found.id, allocation), status, wait, job }
+        Self {
+            row: AllocationRow::new(&grant.id, allocation),
+            status,
+            wait,
+            job,
+            holder_label: Some(grant.holder_label.clone()).filter(|it| !it.is_empty()),
+            holder_account: Some(grant.holder_account.clone()).filter(|it| !it.is_empty()),
+            holder_worker: grant.holder_worker.clone(),
+        }
     }
 }
 
@@ -213,7 +227,15 @@ impl Row for ExplainedAllocationRow {
             (None, None) => String::new(),
         };
         let job = self.job.as_ref().map(JobFields::describe).unwrap_or_default();
-        [self.row.cells(), vec![format!("{job} {details}").trim().to_owned()]].concat()
+        let label = self
+            .holder_label
+            .as_deref()
+            .filter(|it| self.job.is_none() || !it.starts_with(JOB_LABEL));
+        let holder = self.holder_worker.as_ref().map(Name::as_str).or(label);
+        let holder = holder
+            .filter(|_| self.status.is_some())
+            .map(|it| format!("({})", text::cell(it.as_bytes())));
+        [self.row.cells(), vec![words(&[&job, &details, &holder.unwrap_or_default()])]].concat()
     }
 }
 

@@ -1,6 +1,9 @@
 //! Rows of partitions, with what their owners have reported.
 
-use quorate_core::{OwnerState, Partition, PartitionId, PartitionStatus, Replicas};
+use quorate_core::{
+    OwnerState, Partition, PartitionId, Replicas,
+    view::{Route, RouteState},
+};
 use quorate_json::values::PartitionRow;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -11,11 +14,14 @@ use super::{
 };
 
 /// Whether a partition is really served.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Reported {
     /// `None` if the partition has no owner, and was not given back.
     status: Option<&'static str>,
     error: Option<String>,
+    /// The partition that has its keys, and the address of that one's owner.
+    served_by: Option<String>,
+    address: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     standbys: Vec<Value>,
     #[serde(skip)]
@@ -23,21 +29,24 @@ pub(crate) struct Reported {
 }
 
 impl Reported {
-    /// An owned partition without a status record counts as served.
-    pub(crate) fn new(
-        is_owned: bool,
-        record: Option<&PartitionStatus>,
-        replicas: Option<&Replicas>,
-    ) -> Self {
-        let standbys = replicas.into_iter().flat_map(|it| &it.standbys);
-        let state = record.map_or(OwnerState::Serving, |it| it.state);
+    /// A deleted partition has no route.
+    pub(crate) fn new(route: Option<&Route>) -> Self {
+        let Some(route) = route else { return Self::default() };
+        let state = match route.state {
+            RouteState::Unowned => None,
+            RouteState::Failed => Some(OwnerState::Failed),
+            _ if route.is_loaded => Some(OwnerState::Serving),
+            _ => Some(OwnerState::Loading),
+        };
+        let standbys =
+            route.standbys.iter().map(|it| json!({ "worker": it.worker, "ready": it.is_ready }));
         Self {
-            status: (is_owned || state == OwnerState::Failed).then(|| state.as_str()),
-            error: record.map(|it| it.error.clone()).filter(|it| !it.is_empty()),
-            standbys: standbys
-                .map(|it| json!({ "worker": it.worker, "ready": it.is_ready }))
-                .collect(),
-            copies: replicas.map(copies).filter(|it| !it.is_empty()),
+            status: state.map(OwnerState::as_str),
+            error: Some(route.error.clone()).filter(|it| !it.is_empty()),
+            served_by: Some(route.served_by.to_string()),
+            address: route.owner.as_ref().map(|it| it.address.clone()).filter(|it| !it.is_empty()),
+            standbys: standbys.collect(),
+            copies: Some(copies_of_route(route)).filter(|it| !it.is_empty()),
         }
     }
 
@@ -77,6 +86,18 @@ pub(crate) fn copies(replicas: &Replicas) -> String {
     standbys.chain(others.into_iter().flatten()).collect::<Vec<_>>().join(", ")
 }
 
+fn copies_of_route(route: &Route) -> String {
+    if route.served_by != route.partition {
+        let owner = route.owner.as_ref().map(|it| format!(" on {}", it.worker)).unwrap_or_default();
+        return format!("served by {}{owner} until that splits", route.served_by);
+    }
+    let mut replicas = Replicas::default();
+    replicas.standbys.clone_from(&route.standbys);
+    replicas.error.clone_from(&route.standby_error);
+    replicas.splits_into = route.is_splitting.then_some(route.shard_count);
+    copies(&replicas)
+}
+
 /// A row of `partition list`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct StatusRow {
@@ -87,13 +108,8 @@ pub(crate) struct StatusRow {
 }
 
 impl StatusRow {
-    pub(crate) fn new(
-        id: &PartitionId,
-        partition: &Partition,
-        status: Option<&PartitionStatus>,
-        replicas: Option<&Replicas>,
-    ) -> Self {
-        let reported = Reported::new(partition.owner.is_some(), status, replicas);
+    pub(crate) fn new(id: &PartitionId, partition: &Partition, route: Option<&Route>) -> Self {
+        let reported = Reported::new(route);
         Self { partition: PartitionRow::new(id, partition), reported }
     }
 }

@@ -9,8 +9,8 @@ use quorate_client::{
     ErrorKind, LockError, Reason, SessionOptions, WorkerProfile, definition::OwnershipOptions,
 };
 use quorate_core::{
-    Name, NetworkSpec, Partition, PartitionPolicy, PartitionState, PlacedProcess, Process,
-    RecordValue as _, Resources, Worker,
+    Name, NetworkSpec, PartitionPolicy, PlacedProcess, Process, RecordValue as _, Resources,
+    Worker,
     component::{COMPONENT_VALUE, component_label},
     internal::network_key,
     internal::{
@@ -18,6 +18,7 @@ use quorate_core::{
         replicas::{RESIZABLE_LABEL, SHARDS_MAX, process_id, shard_number},
         validate_options,
     },
+    view::Route,
 };
 
 use crate::{Client, Error, mirror::LiveMirror};
@@ -79,9 +80,8 @@ impl Definition {
     }
 
     /// Returns whether a partition belongs to this set, and not to a later one with the same name.
-    pub(super) fn includes(&self, partition: &Partition) -> bool {
-        let (label, count) = self.label();
-        partition.requires.get(&label) == Some(&count)
+    pub(super) fn includes(&self, route: &Route) -> bool {
+        route.initial_shard_count == self.count
     }
 
     /// Returns whether a worker is a copy of this set.
@@ -150,12 +150,9 @@ impl Definition {
     }
 
     /// Returns the number of shards among a network's partitions.
-    pub(super) fn count_in(&self, partitions: &LiveMirror) -> u32 {
-        let live = partitions
-            .values()
-            .filter_map(Partition::of)
-            .filter(|it| it.state != PartitionState::Deleted);
-        let numbers = live.filter(|it| self.includes(it)).flat_map(|it| numbers(&it.processes));
+    pub(super) fn count_in(&self, routes: &LiveMirror) -> u32 {
+        let own = routes.values().filter_map(Route::of).filter(|it| self.includes(it));
+        let numbers = own.flat_map(|it| &it.shards);
         numbers.map(|it| it.saturating_add(1).min(SHARDS_MAX)).fold(self.count, u32::max)
     }
 

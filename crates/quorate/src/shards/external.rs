@@ -5,16 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{Code, WorkerProfile, definition::OwnershipOptions};
+use quorate_client::{WorkerProfile, definition::OwnershipOptions, internal::view_filter};
 use quorate_core::{
-    Key, Name, PartitionId, PartitionState, PlacedProcess, Record, RecordValue as _, Replicas,
-    Standby,
+    Key, Kind, Name, PartitionId, PlacedProcess, RecordValue as _, Standby, view::Route,
 };
 
 use super::{
     ShardSet,
     definition::{Definition, numbers},
-    map::{changes_count, mirrors, replicas},
+    map::{changes_count, destination},
 };
 use crate::{Error, background::LogLimit, mirror::LiveMirror};
 
@@ -80,9 +79,7 @@ pub struct PartitionOwner {
 #[derive(Debug)]
 pub struct OwnerMap {
     set: Option<Definition>,
-    partitions: LiveMirror,
-    workers: LiveMirror,
-    replicas: LiveMirror,
+    routes: LiveMirror,
     /// The number of shards, in a set.
     count: Option<u32>,
     taken: BTreeMap<Key, PartitionOwner>,
@@ -101,41 +98,25 @@ impl OwnerMap {
         shards: Option<u32>,
     ) -> Result<Self, Error> {
         let set = shards.map(|count| Definition::new(network.as_str(), count)).transpose()?;
-        let prefix = set.as_ref().map(Definition::worker_prefix).unwrap_or_default();
-        let (partitions, workers) = mirrors(client, network, prefix).await?;
-        let dirty = partitions.keys().cloned().collect();
+        let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(network))).await?;
         Ok(Self {
-            replicas: replicas(client, network),
-            count: set.as_ref().map(|it| it.count_in(&partitions)),
+            count: set.as_ref().map(|it| it.count_in(&routes)),
+            dirty: routes.keys().cloned().collect(),
             set,
-            partitions,
-            workers,
+            routes,
             taken: BTreeMap::new(),
-            dirty,
             log: LogLimit::default(),
         })
     }
 
     /// Waits until the map may have changed. Logs and retries failures. Cancel-safe.
     pub async fn changed(&mut self) {
-        let followed = tokio::select! {
-            changed = self.partitions.next() => changed.map(|changed| {
-                if changes_count(&self.partitions, &changed) {
-                    self.count = self.set.as_ref().map(|it| it.count_in(&self.partitions));
-                }
-                changed.iter().filter_map(|(key, _)| key.as_partition()).for_each(|id| self.touch(&id));
-            }),
-            changed = self.replicas.next() => match changed {
-                // A coordinator of an earlier release does not know their kind.
-                Err(error) if error.code() == Code::InvalidArgument => Ok(()),
-                changed => changed.map(|it| it.iter().filter_map(|(key, _)| key.id::<Replicas>()).for_each(|id| self.touch(&id))),
-            },
-            changed = self.workers.next() => changed.map(|changed| {
-                if !changed.is_empty() {
-                    self.dirty.extend(self.partitions.keys().cloned());
-                }
-            }),
-        };
+        let followed = self.routes.next().await.map(|changed| {
+            if changes_count(&self.routes, &changed) {
+                self.count = self.set.as_ref().map(|it| it.count_in(&self.routes));
+            }
+            self.dirty.extend(changed.into_iter().map(|(key, _)| key));
+        });
         if let Err(error) = followed
             && self.log.is_due()
         {
@@ -147,19 +128,6 @@ impl OwnerMap {
     #[must_use]
     pub fn count(&self) -> Option<u32> {
         self.count
-    }
-
-    /// Marks a partition as changed, and the shards that it is yet to split into.
-    fn touch(&mut self, id: &PartitionId) {
-        let split =
-            self.replicas_of(id).and_then(|it| it.splits_into.zip(it.shard_counts.last().copied()));
-        let (end, step) = split.unwrap_or((id.index + 1, 1));
-        let family = (id.index..end).step_by(step as usize);
-        self.dirty.extend(family.map(|index| Key::partition(&PartitionId { index, ..id.clone() })));
-    }
-
-    fn replicas_of(&self, id: &PartitionId) -> Option<&Replicas> {
-        Replicas::of(self.replicas.get(&Key::of::<Replicas>(id))?)
     }
 
     /// Returns the partitions whose owner changed since the last call; all of them at first.
@@ -184,31 +152,12 @@ impl OwnerMap {
     }
 
     fn owner(&self, key: &Key) -> Option<PartitionOwner> {
-        let Record::Partition(record) = self.partitions.get(key)? else { return None };
-        let is_foreign = self.set.as_ref().is_some_and(|set| !set.includes(record));
-        if is_foreign || record.state == PartitionState::Deleted {
-            return None;
-        }
-        let partition = key.as_partition()?;
-        let replicas = self.replicas_of(&partition);
-        let index = replicas.and_then(|it| it.parent).unwrap_or(partition.index);
-        let Record::Partition(server) =
-            self.partitions.get(&Key::partition(&PartitionId { index, ..partition.clone() }))?
-        else {
-            return None;
-        };
-        let owner = server.owner.as_ref().filter(|_| server.state == PartitionState::Assigned);
-        let worker =
-            owner.and_then(|owner| match self.workers.get(&Key::worker(&owner.worker))? {
-                Record::Worker(worker) => Some((owner.worker.clone(), worker.address.clone())),
-                _ => None,
-            });
-        let shard = self.set.as_ref().and_then(|_| shard_number(&record.processes));
-        Some(PartitionOwner {
-            partition,
-            shard,
-            worker,
-            standbys: replicas.map(|it| it.standbys.clone()).unwrap_or_default(),
+        let route = Route::of(self.routes.get(key)?)?;
+        self.set.as_ref().is_none_or(|set| set.includes(route)).then(|| PartitionOwner {
+            partition: route.partition.clone(),
+            shard: self.set.as_ref().and(route.shards.first().copied()),
+            worker: destination(route).map(|it| (it.worker.clone(), it.address.clone())),
+            standbys: route.standbys.clone(),
         })
     }
 }

@@ -1,17 +1,17 @@
-//! Watches which other copy owns each shard, and records that in the routing table.
+//! Follows the routes of a set, and records in the routing table which other copy owns each shard.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_client::{Client, Error, internal::when_some};
+use quorate_client::{
+    Client, Error,
+    internal::{view_filter, when_some},
+};
 use quorate_core::{
-    Filter, Key, Kind, Name, Partition, PartitionState, Record, RecordValue as _, Replicas,
-    WorkerState,
+    Filter, Key, Kind, Name, RecordValue as _, Worker, WorkerState,
+    view::{Endpoint, Route, RouteState},
 };
 
-use super::{
-    definition::{Definition, numbers},
-    table::Table,
-};
+use super::{definition::Definition, table::Table};
 use crate::{
     background::LogLimit,
     mirror::{Changed, LiveMirror},
@@ -22,11 +22,9 @@ pub(super) struct Map {
     definition: Definition,
     /// This process's worker, whose shards the owner task publishes instead.
     own: Option<Name>,
-    partitions: LiveMirror,
-    workers: LiveMirror,
-    /// Followed once the set has grown, which shows that the cluster knows their kind.
-    replicas: Option<LiveMirror>,
-    client: Client,
+    routes: LiveMirror,
+    /// The set's workers. Only a copy follows them, to know whether it has a successor.
+    workers: Option<LiveMirror>,
     table: Arc<Table>,
 }
 
@@ -38,19 +36,20 @@ impl Map {
         own: Option<Name>,
         table: Arc<Table>,
     ) -> Result<Self, Error> {
-        let (partitions, workers) =
-            mirrors(client, &definition.name, definition.worker_prefix()).await?;
-        let mut map = Self {
-            definition,
-            own,
-            partitions,
-            workers,
-            replicas: None,
-            client: client.clone(),
-            table,
+        let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(&definition.name)));
+        let workers = async {
+            let key_prefix = definition.worker_prefix().into();
+            let filter = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
+            match own {
+                Some(_) => LiveMirror::open(client, filter).await.map(Some),
+                None => Ok(None),
+            }
         };
-        map.recount();
-        map.publish_all();
+        let (routes, workers) = tokio::try_join!(routes, workers)?;
+
+        let map = Self { definition, own, routes, workers, table };
+        map.publish(&map.routes.keys().map(|key| (key.clone(), None)).collect());
+        map.find_successor();
         Ok(map)
     }
 
@@ -59,13 +58,12 @@ impl Map {
         let mut log = LogLimit::default();
         loop {
             let followed = tokio::select! {
-                changed = self.partitions.next() => changed.map(|changed| self.update(&changed)),
-                changed = self.workers.next() => changed.map(|changed| {
+                changed = self.routes.next() => changed.map(|changed| self.publish(&changed)),
+                changed = when_some(self.workers.as_mut().map(LiveMirror::next)) => changed.map(|changed| {
                     if !changed.is_empty() {
-                        self.publish_all();
+                        self.find_successor();
                     }
                 }),
-                changed = when_some(self.replicas.as_mut().map(LiveMirror::next)) => changed.map(|it| self.redirect(&it)),
             };
             let problem = followed.err().map(|error| error.to_string());
             if let Some(error) = problem.as_ref().filter(|_| log.is_due()) {
@@ -75,68 +73,41 @@ impl Map {
         }
     }
 
-    fn recount(&mut self) {
-        let count = self.definition.count_in(&self.partitions);
-        if count > self.definition.count {
-            self.replicas.get_or_insert_with(|| replicas(&self.client, &self.definition.name));
+    fn publish(&self, changed: &Changed) {
+        // Each slot is written once, so a reader never finds a served shard without its owner.
+        let mut shards = BTreeMap::new();
+        for previous in changed.iter().filter_map(|(_, it)| Route::of(it.as_ref()?)) {
+            shards.extend(previous.shards.iter().map(|number| (*number, None)));
         }
-        self.table.set_count(count);
-    }
-
-    /// Routes the keys of new shards to their parents, until those have split.
-    fn redirect(&self, changed: &Changed) {
-        for (key, _) in changed {
-            let parent = self.replicas.as_ref().and_then(|it| Replicas::of(it.get(key)?)?.parent);
-            key.id::<Replicas>().into_iter().for_each(|id| self.table.set_parent(id.index, parent));
+        let current = changed.iter().filter_map(|(key, _)| Route::of(self.routes.get(key)?));
+        for route in current.filter(|it| self.definition.includes(it)) {
+            shards.extend(route.shards.iter().map(|number| (*number, Some(route))));
         }
-    }
 
-    fn update(&mut self, changed: &Changed) {
-        if changes_count(&self.partitions, changed) {
-            self.recount();
+        for (number, route) in shards {
+            let remote =
+                route.and_then(destination).filter(|it| Some(&it.worker) != self.own.as_ref());
+            let parent =
+                route.filter(|it| it.served_by != it.partition).map(|it| it.served_by.index);
+            self.table.set_remote(number, remote.map(|it| it.address.as_str().into()));
+            self.table.set_parent(number, parent);
         }
-        for (_, previous) in changed {
-            let Some(Record::Partition(previous)) = previous else { continue };
-            // A deleted partition's shards may be in another one already.
-            if previous.state != PartitionState::Deleted {
-                numbers(&previous.processes).for_each(|number| self.table.set_remote(number, None));
-            }
-        }
-        let current = changed.iter().filter_map(|(key, _)| self.partitions.get(key));
-        current.for_each(|record| self.publish(record));
-    }
-
-    fn publish_all(&self) {
-        let own = self.own.as_ref().map(Key::worker);
-        let mut others = self.workers.keys().filter(|key| Some(*key) != own.as_ref());
-        self.table.set_has_successor(others.any(|key| match self.workers.get(key) {
-            Some(Record::Worker(it)) => {
-                it.state == WorkerState::Active && self.definition.is_served_by(it)
-            }
-            _ => false,
-        }));
-        self.partitions.values().for_each(|record| self.publish(record));
-    }
-
-    fn publish(&self, record: &Record) {
-        let Record::Partition(partition) = record else { return };
-        if partition.state != PartitionState::Deleted && self.definition.includes(partition) {
-            let address = self.address(partition);
-            numbers(&partition.processes).for_each(|it| self.table.set_remote(it, address.clone()));
+        // Last, so that new shards already lead to their parents.
+        if changes_count(&self.routes, changed) {
+            self.table.set_count(self.definition.count_in(&self.routes));
         }
     }
 
-    /// Returns the remote owner's address. `None` if the partition is local, unowned, or being
-    /// handed off.
-    fn address(&self, partition: &Partition) -> Option<Arc<str>> {
-        let worker = &partition.owner.as_ref()?.worker;
-        if partition.state != PartitionState::Assigned || Some(worker) == self.own.as_ref() {
-            return None;
-        }
-        match self.workers.get(&Key::worker(worker))? {
-            Record::Worker(worker) => Some(worker.address.as_str().into()),
-            _ => None,
-        }
+    fn find_successor(&self) {
+        let Some((workers, own)) = self.workers.as_ref().zip(self.own.as_ref()) else { return };
+        let own = Key::worker(own);
+        let mut others = workers
+            .keys()
+            .filter(|key| **key != own)
+            .filter_map(|key| Worker::of(workers.get(key)?));
+        self.table.set_has_successor(
+            others.any(|it| it.state == WorkerState::Active && self.definition.is_served_by(it)),
+        );
     }
 }
 
@@ -146,30 +117,13 @@ impl Drop for Map {
     }
 }
 
-/// Returns whether partitions were added to a network or removed from it.
-pub(super) fn changes_count(partitions: &LiveMirror, changed: &Changed) -> bool {
-    let is_live = |record: Option<&Record>| {
-        record.and_then(Partition::of).is_some_and(|it| it.state != PartitionState::Deleted)
-    };
-    changed.iter().any(|(key, previous)| is_live(previous.as_ref()) != is_live(partitions.get(key)))
+/// Returns where to send requests. An owner that is loading holds them until it serves.
+pub(super) fn destination(route: &Route) -> Option<&Endpoint> {
+    let accepts = matches!(route.state, RouteState::Loading | RouteState::Serving);
+    route.owner.as_ref().filter(|it| accepts && !it.address.is_empty())
 }
 
-/// Starts to load the replicas of a network's partitions.
-pub(super) fn replicas(client: &Client, network: &Name) -> LiveMirror {
-    LiveMirror::new(
-        client,
-        Filter { kinds: vec![Kind::Replicas], network: Some(network.clone()), ..Filter::default() },
-    )
-}
-
-/// Loads a network's partitions, and the workers whose names start with `worker_prefix`.
-pub(super) async fn mirrors(
-    client: &Client,
-    network: &Name,
-    worker_prefix: String,
-) -> Result<(LiveMirror, LiveMirror), Error> {
-    let (network, key_prefix) = (Some(network.clone()), worker_prefix.into());
-    let partitions = Filter { kinds: vec![Kind::Partition], network, ..Filter::default() };
-    let workers = Filter { kinds: vec![Kind::Worker], key_prefix, ..Filter::default() };
-    tokio::try_join!(LiveMirror::open(client, partitions), LiveMirror::open(client, workers))
+/// Returns whether routes were added or removed.
+pub(super) fn changes_count(routes: &LiveMirror, changed: &Changed) -> bool {
+    changed.iter().any(|(key, previous)| previous.is_some() != routes.get(key).is_some())
 }

@@ -18,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use quorate_client::{
-    Start, WatchEvent, WatchOptions,
-    internal::{Mirror, Records},
+    WatchEvent,
+    internal::{Mirror, Records, ViewWatch},
 };
 use quorate_core::{Filter, Key, Record};
 use serde::Serialize;
@@ -124,13 +124,7 @@ async fn show<L: RecordList>(context: &Context, list: L) -> Result<()>
 where
     L::Row: Clone + Serialize,
 {
-    let mut watch = context.client()?.watch(WatchOptions {
-        start: Start::Snapshot,
-        filter: list.filter(),
-        resync: true,
-        give_up_after: Some(context.global.timeout()),
-        ..WatchOptions::default()
-    });
+    let mut watch = ViewWatch::new(&context.client()?, list.filter());
     let mut followed = ShownList::new(list);
     let mut output: Option<Shown> = None;
     loop {

@@ -3,21 +3,21 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use quorate_client::{NetworkNumbers, sessions::FoundSession};
+use quorate_client::{NetworkNumbers, internal::view_filter, sessions::FoundSession};
 use quorate_core::{
-    AllocationId, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load, LoadId, Name,
-    Network, PartitionId, PartitionStatus, Pool, Record, RecordValue as _, Replicas, SessionId,
-    Worker,
+    AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load,
+    LoadId, Name, Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
     setting::{SETTINGS, definition},
+    view::{Grant, Path, Route},
 };
-use quorate_json::values::{AllocationRow, ConnectionRow, PoolRow, PoolUse, WorkerRow};
+use quorate_json::values::{PoolRow, PoolUse, WorkerRow};
 
 use super::{RecordList, Records};
 use crate::{
     commands::network,
     output::{
-        cluster::NetworkRow, records::EntryRow, sessions::SessionRow, settings::SettingRow,
-        status::StatusRow,
+        cluster::NetworkRow, connections::PathRow, pools::ExplainedAllocationRow,
+        records::EntryRow, sessions::SessionRow, settings::SettingRow, status::StatusRow,
     },
 };
 
@@ -25,12 +25,14 @@ fn of_kinds(kinds: &[Kind]) -> Filter {
     Filter { kinds: kinds.to_vec(), ..Filter::default() }
 }
 
+fn value<'a, T: RecordValue>(records: &'a Records, id: &T::Id) -> Option<&'a T> {
+    T::of(&records.get(&Key::of::<T>(id))?.value)
+}
+
 /// `partition list`.
 pub(in crate::commands) struct Partitions {
     /// Selects only the partitions of this network.
     pub(in crate::commands) network: Option<Name>,
-    /// Whether the cluster knows status records. An older one refuses a filter that names them.
-    pub(in crate::commands) has_statuses: bool,
 }
 
 impl RecordList for Partitions {
@@ -38,29 +40,15 @@ impl RecordList for Partitions {
     type Row = StatusRow;
 
     fn filter(&self) -> Filter {
-        let mut filter = Filter { network: self.network.clone(), ..of_kinds(&[Kind::Partition]) };
-        filter.kinds.extend(
-            [Kind::PartitionStatus, Kind::Replicas].into_iter().filter(|_| self.has_statuses),
-        );
-        filter
+        Filter { network: self.network.clone(), ..of_kinds(&[Kind::Partition, Kind::Route]) }
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<PartitionId> {
-        key.as_partition()
-            .or_else(|| key.id::<PartitionStatus>())
-            .or_else(|| key.id::<Replicas>())
-            .into_iter()
-            .collect()
+        key.as_partition().or_else(|| key.id::<Route>()).into_iter().collect()
     }
 
     fn row(&self, id: &PartitionId, records: &Records) -> Option<StatusRow> {
-        let status = records.get(&Key::of::<PartitionStatus>(id));
-        let status = status.and_then(|record| PartitionStatus::of(&record.value));
-        let replicas = records.get(&Key::of::<Replicas>(id)).and_then(|it| Replicas::of(&it.value));
-        match &records.get(&Key::partition(id))?.value {
-            Record::Partition(partition) => Some(StatusRow::new(id, partition, status, replicas)),
-            _ => None,
-        }
+        Some(StatusRow::new(id, value::<Partition>(records, id)?, value::<Route>(records, id)))
     }
 }
 
@@ -76,36 +64,23 @@ pub(in crate::commands) struct Connections {
 
 impl RecordList for Connections {
     type Id = ConnectionId;
-    type Row = ConnectionRow;
+    type Row = PathRow;
 
     fn filter(&self) -> Filter {
-        let kinds = [Kind::Connection, Kind::ConnectionStatus];
-        Filter { network: self.network.clone(), ..of_kinds(&kinds) }
+        let all = of_kinds(&[Kind::Connection, Kind::Path]);
+        Filter { network: self.network.clone(), partition: self.partition.clone(), ..all }
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<ConnectionId> {
-        key.as_connection().into_iter().collect()
+        key.as_connection().or_else(|| key.id::<Path>()).into_iter().collect()
     }
 
-    fn row(&self, id: &ConnectionId, records: &Records) -> Option<ConnectionRow> {
-        let end = |index| PartitionId { network: id.network.clone(), index };
-        let ends = [end(id.from), end(id.to)];
-        if self.partition.as_ref().is_some_and(|partition| !ends.contains(partition)) {
-            return None;
-        }
-        let status = records.get(&Key::connection_status(id)).map(|record| &record.value);
-        let status = match status {
-            Some(Record::ConnectionStatus(status)) => Some(status.as_ref()),
-            _ => None,
-        };
-        let state = status.map(|status| status.state);
-        if !self.states.is_empty() && !self.states.contains(&state) {
-            return None;
-        }
-        match &records.get(&Key::connection(id))?.value {
-            Record::Connection(connection) => Some(ConnectionRow::with(id, connection, status)),
-            _ => None,
-        }
+    fn row(&self, id: &ConnectionId, records: &Records) -> Option<PathRow> {
+        let is_wanted = |path: &&Path| self.states.is_empty() || self.states.contains(&path.state);
+        Some(PathRow::new(
+            value::<Connection>(records, id)?,
+            value::<Path>(records, id).filter(is_wanted)?,
+        ))
     }
 }
 
@@ -158,22 +133,18 @@ pub(in crate::commands) struct Allocations(pub(in crate::commands) Option<Name>)
 
 impl RecordList for Allocations {
     type Id = AllocationId;
-    type Row = AllocationRow;
+    type Row = ExplainedAllocationRow;
 
     fn filter(&self) -> Filter {
-        let prefix = self.0.as_ref().map(|pool| format!("{pool}/")).unwrap_or_default();
-        Filter { key_prefix: prefix.into(), ..of_kinds(&[Kind::Allocation]) }
+        view_filter(Kind::Grant, self.0.as_ref())
     }
 
     fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<AllocationId> {
-        key.as_allocation().into_iter().collect()
+        key.id::<Grant>().into_iter().collect()
     }
 
-    fn row(&self, id: &AllocationId, records: &Records) -> Option<AllocationRow> {
-        match &records.get(&Key::allocation(id))?.value {
-            Record::Allocation(allocation) => Some(AllocationRow::new(id, allocation)),
-            _ => None,
-        }
+    fn row(&self, id: &AllocationId, records: &Records) -> Option<ExplainedAllocationRow> {
+        Some(ExplainedAllocationRow::new(value::<Grant>(records, id)?, None))
     }
 }
 

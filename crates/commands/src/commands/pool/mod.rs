@@ -6,20 +6,17 @@ mod usage;
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Result;
-use quorate_client::{Client, Code, Error, FoundAllocation, Reason};
+use quorate_client::{Client, Code, Error, Reason};
 use quorate_core::{
     AllocationId, AllocationStatus, Epoch, Holder, Key, KeyRange, Kind, Name, Pool, PoolChange,
     PoolPolicy, PoolUnits, Record, RecordValue, RequestAllocation, Tenant,
 };
 use serde::Serialize;
 
-use super::{Context, follow};
+use super::{Context, follow, views};
 use crate::{
     args::{AllocationCommand, AllocationRequest, Follow, PoolCommand},
-    output::{
-        note,
-        pools::{ExplainedAllocationRow, UnitsPoolRow},
-    },
+    output::{note, pools::UnitsPoolRow},
 };
 
 #[derive(Serialize)]
@@ -81,7 +78,7 @@ fn warn_of_ranges(change: &PoolChange) {
 }
 
 /// Returns whether the cluster is below feature level 10.
-fn is_too_old(error: &Error) -> bool {
+pub(super) fn is_too_old(error: &Error) -> bool {
     error.code() == Code::Unimplemented || error.reason() == Some(Reason::LevelTooLow)
 }
 
@@ -151,38 +148,8 @@ async fn delete(context: &Context, name: &Name) -> Result<()> {
 }
 
 async fn list_allocations(context: &Context, pool: Option<&Name>) -> Result<()> {
-    let rows = explained(&context.client()?, pool).await;
+    let rows = views::allocations(&context.client()?, pool).await;
     context.output.rows(&rows.map_err(|error| context.explain(&error))?)
-}
-
-async fn explained(
-    client: &Client,
-    pool: Option<&Name>,
-) -> Result<Vec<ExplainedAllocationRow>, Error> {
-    let mut found = client.list_allocations(pool, None).all().await?.value;
-    // Sort the ids numerically, which differs from key order.
-    found.sort_by(|a, b| a.id.cmp(&b.id));
-    let prefix = pool.map(|it| format!("{it}/")).unwrap_or_default();
-    let mut statuses =
-        added::<AllocationStatus>(client, KeyRange::Prefix(Kind::AllocationStatus, prefix.into()))
-            .await?;
-    let mut pools: Vec<_> = found
-        .iter()
-        .filter(|it| it.allocation.value.grant().is_none())
-        .map(|it| &it.id.pool)
-        .collect();
-    pools.dedup();
-    let mut waits = BTreeMap::new();
-    for pool in pools {
-        match client.pool(pool.as_str()).waits().await {
-            Err(error) if is_too_old(&error) => break,
-            found => waits.extend(found?.into_iter().map(|it| (it.id.clone(), it))),
-        }
-    }
-    let row = |it: &FoundAllocation| {
-        ExplainedAllocationRow::new(it, statuses.remove(&it.id), waits.remove(&it.id))
-    };
-    Ok(found.iter().map(row).collect())
 }
 
 #[derive(Serialize)]

@@ -17,23 +17,29 @@ use tokio::sync::watch;
 
 use super::usage::{follow_policy, report_use};
 use crate::{
-    args::PoolRun,
+    args::{DEFAULT_LABEL, PoolRun},
     commands::{
         Context,
         leased::{Leased, Signals},
     },
     failure::Failure,
-    output::note,
+    output::{note, pools::JOB_LABEL},
 };
 
 /// Acquires the grant, runs the command, and returns the command's exit code.
 pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
     let mut signals = Signals::install().context("cannot handle signals")?;
     let client = context.client()?;
-    let label = Some(format!("pool run {}", args.pool));
+    let job = job(&args);
+    let label = Some(match context.global.label.as_str() {
+        DEFAULT_LABEL => {
+            field(&format!("{JOB_LABEL}{}: {}@{} {}", args.pool, job.user, job.host, job.program))
+        }
+        given => given.to_owned(),
+    });
     let amount = args.amount.iter().map(|(name, amount)| (name.as_str(), amount));
     let mut acquire = client.pool(args.pool.as_str()).acquire(amount).priority(args.priority);
-    acquire = for_job(acquire, job(&args))
+    acquire = for_job(acquire, job)
         .session(SessionOptions { label, ..SessionOptions::new(args.ttl) })
         .on_wait(|it| note(&waiting(it)));
     acquire = args.tenant.iter().fold(acquire, |all, it| all.tenant(it.as_str()));
@@ -76,13 +82,6 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
 
 /// Describes the job. Its arguments are left out, since they may hold secrets.
 fn job(args: &PoolRun) -> Job {
-    let field = |text: &str| {
-        let mut field = text.replace(char::is_control, "");
-        while field.len() > JOB_FIELD_BYTES_MAX {
-            field.pop();
-        }
-        field
-    };
     let user = ["USER", "LOGNAME"].into_iter().find_map(|name| env::var(name).ok());
     let program = args.command.first().and_then(|it| Path::new(it).file_name());
 
@@ -91,6 +90,15 @@ fn job(args: &PoolRun) -> Job {
     job.host = field(&fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default());
     job.program = field(&program.unwrap_or_default().to_string_lossy());
     job
+}
+
+/// Makes any text valid as a label, or as a field of a job.
+fn field(text: &str) -> String {
+    let mut field = text.replace(char::is_control, "");
+    while field.len() > JOB_FIELD_BYTES_MAX {
+        field.pop();
+    }
+    field
 }
 
 fn waiting(wait: &Waiting) -> String {

@@ -1,0 +1,84 @@
+//! The plain lists of partitions, connections and allocations, from the views.
+//!
+//! A route has no processes and a path no edges. Those come from the stored records, at the same revision.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_client::{Client, Code, Error, ErrorKind, FoundConnection, Reason, Response};
+use quorate_core::Name;
+
+use crate::output::{connections::PathRow, pools::ExplainedAllocationRow, status::StatusRow};
+
+/// Returns the rows of `partition list`.
+pub(super) async fn partitions(
+    client: &Client,
+    network: Option<&Name>,
+) -> Result<Vec<StatusRow>, Error> {
+    let partitions = client.list_partitions(network).await?;
+    let call = client.list_routes(network);
+    let routes = or_current(call.clone().at_revision(partitions.revision()).await, call).await?;
+
+    let routes: BTreeMap<_, _> = routes.iter().map(|it| (&it.partition, it)).collect();
+    let rows = partitions
+        .value
+        .iter()
+        .map(|(id, record)| StatusRow::new(id, &record.value, routes.get(id).copied()));
+    Ok(rows.collect())
+}
+
+/// Returns the rows of `connection list` for some connections of `network`.
+pub(super) async fn connections(
+    client: &Client,
+    network: Option<&Name>,
+    connections: Response<Vec<FoundConnection>>,
+) -> Result<Vec<PathRow>, Error> {
+    let call = client.list_paths(network);
+    let paths = or_current(call.clone().at_revision(connections.revision()).await, call).await?;
+
+    let paths: BTreeMap<_, _> = paths.iter().map(|it| (&it.connection, it)).collect();
+    let rows = connections
+        .value
+        .iter()
+        .filter_map(|it| Some(PathRow::new(&it.connection.value, paths.get(&it.id)?)));
+    Ok(rows.collect())
+}
+
+/// Returns the rows of `allocation list`.
+pub(super) async fn allocations(
+    client: &Client,
+    pool: Option<&Name>,
+) -> Result<Vec<ExplainedAllocationRow>, Error> {
+    let grants = or_empty(client.list_grants(pool).await)?;
+
+    let waiting = grants.iter().filter(|it| it.allocation.grant().is_none());
+    let pools: BTreeSet<_> = waiting.map(|it| &it.id.pool).collect();
+    let mut waits = BTreeMap::new();
+    for pool in pools {
+        match client.pool(pool.as_str()).waits().await {
+            Err(error) if super::pool::is_too_old(&error) => break,
+            found => waits.extend(found?.into_iter().map(|it| (it.id.clone(), it))),
+        }
+    }
+    Ok(grants.iter().map(|it| ExplainedAllocationRow::new(it, waits.remove(&it.id))).collect())
+}
+
+/// These commands list nothing for an unknown network or pool.
+pub(super) fn or_empty<T>(found: Result<Response<Vec<T>>, Error>) -> Result<Vec<T>, Error> {
+    match found {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        found => Ok(found?.value),
+    }
+}
+
+/// Returns the `past` rows, or the `current` ones if the cluster cannot read at that revision.
+async fn or_current<T>(
+    past: Result<Response<Vec<T>>, Error>,
+    current: impl IntoFuture<Output = Result<Response<Vec<T>>, Error>>,
+) -> Result<Vec<T>, Error> {
+    match past {
+        Err(it) if it.code() == Code::Unimplemented || it.reason() == Some(Reason::Compacted) => {
+            or_empty(current.await)
+        }
+        past => or_empty(past),
+    }
+}
