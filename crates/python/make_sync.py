@@ -10,7 +10,7 @@ import re
 import sys
 
 PACKAGE = pathlib.Path(__file__).parent / "python/quorate"
-FILES = ("client.py", "grants.py", "sessions.py", "sharding.py", "singletons.py", "watches.py")
+FILES = ("client.py", "grants.py", "sessions.py", "sharding.py", "singletons.py", "tables.py", "watches.py")
 WORDS = [
     (r"\basync (def|with|for)\b", r"\1"),
     (r"\bawait ", ""),
@@ -20,7 +20,7 @@ WORDS = [
     (r"\bAsyncIterator\b", "Iterator"),
     (r"\bStopAsyncIteration\b", "StopIteration"),
     (r"blocking=False", "blocking=True"),
-    (r"from quorate\.(client|grants|sessions|sharding|singletons|watches|_scope|_tasks) ", r"from quorate.sync.\1 "),
+    (r"from quorate\.(client|grants|sessions|sharding|singletons|tables|watches|_scope|_tasks) ", r"from quorate.sync.\1 "),
 ]
 
 

@@ -29,6 +29,7 @@ use crate::{
     stateful::{Calls, StatefulShards},
     text::{Text, name},
     transaction::{Transaction, time_to_live},
+    views::Views,
     watch::{self, Watch},
 };
 
@@ -98,6 +99,10 @@ impl Client {
             client.close().await;
             Ok(())
         })
+    }
+
+    fn views(&self) -> PyResult<Views> {
+        Ok(Views { client: InRuntime::new(self.embedded()?), face: self.face })
     }
 
     fn get(&self, py: Python<'_>, key: Text, local: bool) -> PyResult<Py<PyAny>> {

@@ -31,6 +31,7 @@ mod state;
 mod stateful;
 mod text;
 mod transaction;
+mod views;
 mod watch;
 mod worker;
 
@@ -55,6 +56,7 @@ mod _native {
         standby::Standby,
         stateful::{CallQueue, StateCall, StatefulShards},
         transaction::{Condition, Step, TransactionResult},
+        views::{Table, Views},
         watch::Watch,
         worker::{Message, Worker},
     };

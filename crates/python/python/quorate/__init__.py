@@ -30,6 +30,7 @@ from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
 from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
+from quorate.tables import LiveTable, RouteTable
 from quorate.watches import Changes, States
 from quorate.worker import Worker, run
 
@@ -50,6 +51,7 @@ __all__ = [
     "Hold",
     "Leader",
     "Leadership",
+    "LiveTable",
     "Lock",
     "LockLost",
     "LockTimeout",
@@ -66,6 +68,7 @@ __all__ = [
     "Retry",
     "Revocation",
     "Route",
+    "RouteTable",
     "Router",
     "Send",
     "Session",

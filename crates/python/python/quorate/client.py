@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from types import TracebackType
 from typing import Any, Self
 
-from quorate import _logs, _native
+from quorate import _logs, _native, views
 from quorate._native import AppliedNetwork, Condition, Hold, Leader, Record, Step, TransactionResult
 from quorate._options import Path, options
 from quorate._tasks import pause
@@ -18,6 +18,7 @@ from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amou
 from quorate.sessions import Leadership, Lock, Session
 from quorate.sharding import Router, Shards
 from quorate.singletons import Singleton, SingletonContext
+from quorate.tables import LiveTable, RouteTable
 from quorate.watches import Changes, States
 
 Text = str | bytes
@@ -345,6 +346,30 @@ class Client:
         """What the partitions of a network or shard set, or of all, wait for."""
         found: list[Hold] = await self.native.holds(network)
         return found
+
+    async def routes(self, network: str | None = None, *, key: Text | None = None, at_revision: int = 0) -> list[views.Route]:
+        """Who serves each partition of a network, or only `key` of a shard set: now, or at a revision in the history."""
+        return [views.Route._read(it) for it in json.loads(await self.native.views().routes(network, key, at_revision))]
+
+    async def grants(self, pool: str | None = None, *, at_revision: int = 0) -> list[views.Grant]:
+        """The allocations of a pool with their units and holders: now, or at a revision in the history."""
+        return [views.Grant._read(it) for it in json.loads(await self.native.views().grants(pool, at_revision))]
+
+    async def paths(self, network: str | None = None, *, at_revision: int = 0) -> list[views.Path]:
+        """The connections of a network with both ends: now, or at a revision in the history."""
+        return [views.Path._read(it) for it in json.loads(await self.native.views().paths(network, at_revision))]
+
+    async def follow_routes(self, network: str | None = None) -> RouteTable:
+        """A live table of the routes of a network, which need not exist yet, or of all that the caller may read."""
+        return RouteTable(await self.native.views().follow_routes(network), views.Route._read, "partition")
+
+    async def follow_grants(self, pool: str | None = None) -> LiveTable[views.Grant]:
+        """A live table of the allocations of a pool, which need not exist yet, or of all that the caller may read."""
+        return LiveTable(await self.native.views().follow_grants(pool), views.Grant._read, "id")
+
+    async def follow_paths(self, network: str | None = None) -> LiveTable[views.Path]:
+        """A live table of the connections of a network, which need not exist yet, or of all that the caller may read."""
+        return LiveTable(await self.native.views().follow_paths(network), views.Path._read, "connection")
 
     async def router(self, name: str, count: int) -> Router:
         """A router for a program that owns no shards of the set, such as a gateway. The set need not exist yet."""

@@ -5,6 +5,7 @@ from quorate.sync.grants import Grant
 from quorate.sync.sessions import Leadership, Lock, Session
 from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
 from quorate.sync.singletons import Singleton, SingletonContext
+from quorate.sync.tables import LiveTable, RouteTable
 from quorate.sync.watches import Changes, States
 
 __all__ = [
@@ -12,8 +13,10 @@ __all__ = [
     "Client",
     "Grant",
     "Leadership",
+    "LiveTable",
     "Lock",
     "Route",
+    "RouteTable",
     "Router",
     "Session",
     "Shard",

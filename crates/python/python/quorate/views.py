@@ -1,0 +1,97 @@
+"""The rows of the views: who serves a partition, who holds an allocation, and who is at the ends of a connection."""
+
+import dataclasses
+from typing import Any, Literal, Self
+
+__all__ = ["Endpoint", "Grant", "Path", "Route", "Standby"]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Endpoint:
+    """A worker, and where to reach it."""
+
+    worker: str
+    address: str
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Standby(Endpoint):
+    """A worker that follows a partition's owner. It is `ready` once it has caught up."""
+
+    ready: bool
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Route:
+    """Where the requests for a partition go.
+
+    `served_by` is the partition itself, or during a resize the shard that still has its keys. The fields after it describe that one.
+    """
+
+    partition: str
+    shards: list[int]
+    shard_count: int
+    served_by: str
+    state: Literal["unowned", "loading", "serving", "releasing", "failed"]
+    owner: Endpoint | None
+    epoch: tuple[int, int] | None
+    standbys: list[Standby]
+    moving_to: str | None
+    error: str
+
+    @classmethod
+    def _read(cls, fields: dict[str, Any]) -> Self:
+        fields["owner"] = _endpoint(fields["owner"])
+        fields["epoch"] = _epoch(fields["epoch"])
+        fields["standbys"] = [Standby(**it) for it in fields["standbys"]]
+        return cls(**fields)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Grant:
+    """An allocation with its units. `holder` is a session or a partition. A text is empty if it is unknown."""
+
+    id: str
+    tenant: str
+    state: Literal["waiting", "granted", "revoking"]
+    amount: dict[str, int]
+    units: dict[str, list[str]]
+    epoch: tuple[int, int] | None
+    holder: str
+    holder_label: str
+    holder_account: str
+    holder_worker: str | None
+    user: str
+    host: str
+    program: str
+
+    @classmethod
+    def _read(cls, fields: dict[str, Any]) -> Self:
+        fields["epoch"] = _epoch(fields["epoch"])
+        return cls(**fields)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Path:
+    """A connection between two partitions. It is pending while one of them has no owner."""
+
+    connection: str
+    sender: Endpoint | None
+    receiver: Endpoint | None
+    state: Literal["pending", "connecting", "up", "broken", "failed"]
+    since_ms: int | None
+    error: str
+
+    @classmethod
+    def _read(cls, fields: dict[str, Any]) -> Self:
+        for end in ("sender", "receiver"):
+            fields[end] = _endpoint(fields[end])
+        return cls(**fields)
+
+
+def _endpoint(fields: dict[str, str] | None) -> Endpoint | None:
+    return None if fields is None else Endpoint(**fields)
+
+
+def _epoch(fields: dict[str, int] | None) -> tuple[int, int] | None:
+    return None if fields is None else (fields["restore"], fields["revision"])
