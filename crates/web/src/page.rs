@@ -50,6 +50,7 @@ files! {
     "panel.js": SCRIPT,
     "pools.js": SCRIPT,
     "records.js": SCRIPT,
+    "routes.js": SCRIPT,
     "store.js": SCRIPT,
     "table.js": SCRIPT,
 }

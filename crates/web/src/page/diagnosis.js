@@ -29,13 +29,13 @@ const KINDS = {
 const ORDER = Object.keys(KINDS);
 
 /**
- * `partitions`, `statuses`, `throughput` and `connections` are values of the network's records. `problems` has
+ * `partitions`, `routes`, `throughput` and `paths` are the network's records and views. `problems` has
  * `{ kind, process, cause }`; `deadLetters` and `discarded` map processes to counts. `lag` has the
  * `{ amount, unit }` of each source, and `orders` the names of the keys that suspend the network.
  *
  * Returns the figures of `processes` by id, the `findings` with the worst first, the overall `status`, and totals.
  */
-export function diagnose({ partitions, statuses, throughput, connections, problems, deadLetters, discarded, lag, orders }) {
+export function diagnose({ partitions, routes, throughput, paths, problems, deadLetters, discarded, lag, orders }) {
   const reports = new Map(throughput.flatMap((it) => it.processes.map((report) => [report.process, report])));
   const processes = new Map(partitions.filter((it) => it.state !== "deleted").flatMap((partition) => partition.processes.map((id) => {
     // The shards of a process share its dead-letter queue.
@@ -46,7 +46,7 @@ export function diagnose({ partitions, statuses, throughput, connections, proble
   const measured = [...processes.values()].filter((it) => it.isMeasured);
   const isFailing = (id) => problems.some((it) => it.kind === "dead_letters_growing" && it.process === id);
   const findings = [
-    ...placementFindings(partitions, statuses, connections),
+    ...placementFindings(partitions, routes, paths),
     ...(orders.includes("pause") ? [finding("paused", [], "sources, timers and callers wait for `quorate network resume NAME`", "the network")] : []),
     ...(orders.includes("lock") ? [finding("suspended", [], "sources are held until the change is complete", "the network")] : []),
     ...problems.map(({ kind, process, cause }) => finding(Object.hasOwn(KINDS, kind) ? kind : "other", [process], cause)),
@@ -110,19 +110,19 @@ function bottleneck(processes) {
     .sort((one, other) => isSaturated(other) - isSaturated(one) || other.backlog - one.backlog)[0];
 }
 
-function placementFindings(partitions, statuses, connections) {
-  const reported = new Map(statuses.map((it) => [it.partition, it]));
-  const having = (status) => partitions.filter((it) => reported.get(it.id)?.status === status);
+function placementFindings(partitions, routes, paths) {
+  const reported = new Map(routes.map((it) => [it.partition, it]));
+  const having = (state) => partitions.filter((it) => reported.get(it.id)?.state === state);
   const failed = having("failed");
   const about = (kind, found, cause) => (found.length
     ? [finding(kind, found.flatMap((it) => it.processes), cause, found.length === 1 ? `partition ${found[0].id}` : count(found.length, "partition"))]
     : []);
-  const broken = connections.filter((it) => ["broken", "failed"].includes(it.state));
+  const broken = paths.filter((it) => ["broken", "failed"].includes(it.state));
   return [
     ...about("given_back", failed, reported.get(failed[0]?.id)?.error ?? "given back by the last owner"),
     ...about("loading", having("loading"), "being loaded by the owner"),
-    ...about("unassigned", partitions.filter((it) => it.state === "unassigned" && reported.get(it.id)?.status !== "failed"), "not assigned to any worker"),
+    ...about("unassigned", partitions.filter((it) => it.state === "unassigned" && (reported.get(it.id)?.state ?? "unowned") === "unowned"), "not assigned to any worker"),
     ...about("moving", partitions.filter((it) => ["releasing", "deleted"].includes(it.state)), "waiting to be released by the current worker"),
-    ...broken.map((it) => finding("link_failing", [], it.error ?? it.state, `connection ${it.id}`)),
+    ...broken.map((it) => finding("link_failing", [], it.error ?? it.state, `connection ${it.connection}`)),
   ];
 }

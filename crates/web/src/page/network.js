@@ -7,6 +7,7 @@ import { badge, compact, count, el, number, percent, soon, update } from "./dom.
 import { Drawing, color, partitionIndex } from "./drawing.js";
 import { explainPartition, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
+import { pathTable, routeTable } from "./routes.js";
 
 /** Networks with more processes are drawn by partition, and those with more partitions are not drawn. */
 const BOXES_MAX = 2_000;
@@ -14,7 +15,7 @@ const BOXES_MAX = 2_000;
 const WORKERS_MAX = 100;
 const CHIPS_MAX = 200;
 const FINDINGS_MAX = 6;
-const KINDS = ["network", "partition", "load", "connection_status", "throughput"];
+const KINDS = ["network", "partition", "load", "throughput"];
 
 export async function network(name, place, signal, access) {
   const title = el("div", { class: "title" }, el("h1", {}, name));
@@ -22,7 +23,10 @@ export async function network(name, place, signal, access) {
   const boxes = el("div", { class: "workers", id: "workers" });
   const drawing = new Drawing((id) => choose(id), signal);
   const letters = new DeadLetters(name, signal);
-  const content = el("div", { hidden: true }, findings, drawing.element, letters.element, el("h2", {}, "Partitions by worker"), boxes);
+  const routes = routeTable();
+  const paths = pathTable();
+  const content = el("div", { hidden: true }, findings, drawing.element, letters.element, el("h2", {}, "Partitions by worker"), boxes,
+    routes.element, paths.element);
   place.append(title, content);
 
   const show = soon(() => records.isComplete && failures && render());
@@ -30,10 +34,10 @@ export async function network(name, place, signal, access) {
   let [failures, health, drawn] = [null, null, null];
 
   const load = (id) => records.of("load").get(id)?.value.load_ppm ?? 0;
-  const status = (id) => records.of("partition_status").get(id)?.value;
+  const route = (id) => records.of("route").get(id)?.value;
   // Looked up at the click: an element outlives the record that it was made from.
   const explain = (id, process) => explainPartition(
-    records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm, status(id));
+    records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm, route(id));
   const choose = (id) => {
     const process = health.processes.get(id);
     if (process || records.of("partition").has(id)) explain(process?.partition.id ?? id, process);
@@ -49,12 +53,14 @@ export async function network(name, place, signal, access) {
       return;
     }
     health = diagnose({
-      partitions, statuses: records.values("partition_status"), throughput: records.values("throughput"),
-      connections: records.values("connection_status"), ...failures,
+      partitions, routes: records.values("route"), throughput: records.values("throughput"),
+      paths: records.values("path"), ...failures,
     });
     update(title, summary(name, health, partitions));
     update(findings, findingItems(health.findings));
-    showWorkers(boxes, workers.values("worker"), partitions, { load, status, explain, access, replicas: records.values("replicas") });
+    showWorkers(boxes, workers.values("worker"), partitions, { load, route, explain, access });
+    routes.update(records.values("route"));
+    paths.update(records.values("path"));
     const isGrouped = health.processes.size > BOXES_MAX;
     drawing.element.hidden = !spec || (isGrouped && partitions.length > BOXES_MAX);
     if (drawing.element.hidden) return;
@@ -75,7 +81,7 @@ export async function network(name, place, signal, access) {
 
   const follow = (kinds) => records.follow({ kinds, network: name }, signal);
   await Promise.all([
-    follow([...KINDS, "partition_status", "replicas"]).catch(ifUnknownKind(() => follow(KINDS))),
+    follow([...KINDS, "route", "path"]).catch(ifUnknownKind(() => follow(KINDS))),
     access.readsAll("workers") && workers.follow({ kinds: ["worker"] }, signal),
     poll(async () => {
       failures = await readFailures(name, signal);
@@ -112,15 +118,16 @@ function grouped(partitions, { processes, findings }) {
 }
 
 /** Workers as boxes with their partitions. A partition that has just moved is animated. */
-function showWorkers(place, workers, partitions, { load, status, explain, access, replicas }) {
+function showWorkers(place, workers, partitions, { load, route, explain, access }) {
   const states = new Map(workers.map((it) => [it.name, it.state]));
   const before = new Map([...place.querySelectorAll(".chip")].map((chip) => [chip.dataset.id, chip.dataset.owner]));
-  const owned = Map.groupBy(partitions, (it) => it.owner ?? "");
-  const followed = Map.groupBy(replicas.flatMap(({ partition: id, standbys }) => standbys.map((it) => ({ id, ...it }))), (it) => it.worker);
+  const server = (partition) => route(partition.id)?.owner?.worker ?? partition.owner ?? "";
+  const owned = Map.groupBy(partitions, server);
+  const followed = Map.groupBy(partitions.flatMap(({ id }) => (route(id)?.standbys ?? []).map((it) => ({ id, ...it }))), (it) => it.worker);
   const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys(), ...followed.keys()])].filter((it) => it).sort();
   const chip = (partition) => {
-    const owner = partition.owner ?? "";
-    const { status: state = "serving", error } = status(partition.id) ?? {};
+    const owner = server(partition);
+    const { state = "serving", error } = route(partition.id) ?? {};
     const remarks = [state === "serving" ? null : state, error].filter((it) => it);
     const element = el("button", {
       class: `chip${state === "serving" ? "" : ` ${state}`}${(before.get(partition.id) ?? owner) === owner ? "" : " moved"}`,
@@ -135,7 +142,7 @@ function showWorkers(place, workers, partitions, { load, status, explain, access
   }, String(partitionIndex({ id })));
   const heading = (name) => {
     if (!name) return el("strong", { class: "bad" }, "Unassigned");
-    const mayPreview = access.readsAll("workers") && access.readsAll("networks");
+    const mayPreview = access.readsAll("workers") && access.readsAny("networks");
     return mayPreview ? el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(name) }, name) : el("strong", {}, name);
   };
   const box = (name) => {

@@ -1,7 +1,7 @@
 // The list of networks, with the health of each.
 
 import { prefixScope } from "./access.js";
-import { callList, ifUnknownKind, poll } from "./api.js";
+import { callList, poll } from "./api.js";
 import { readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, el, number } from "./dom.js";
@@ -14,13 +14,13 @@ const LOADING = { status: { level: "soft", label: "Loading" }, findings: [], rat
 /** How often the table is redrawn while a long list is being checked. */
 const REDRAW_MS = 500;
 
-export async function networks(place, signal, access) {
+export async function networks(place, signal) {
   place.append(el("h1", {}, "Networks"));
-  await networkTable(place, signal, access, { hasTools: true });
+  await networkTable(place, signal, { hasTools: true });
 }
 
 /** Appends the table, and keeps it current. It polls: a stream per network would exhaust a browser's connections. */
-export async function networkTable(place, signal, access, { hasTools }) {
+export async function networkTable(place, signal, { hasTools }) {
   const figure = (name, field, format) => (
     { name, value: (row) => row[field], cell: (row) => (row[field] === null ? "–" : format(row[field])), isNumber: true });
   const table = new Table([
@@ -33,7 +33,7 @@ export async function networkTable(place, signal, access, { hasTools }) {
   place.append(table.element);
   const known = new Map();
   await poll(async () => {
-    const listed = await list(access, signal);
+    const listed = (await callList("network/list", {}, signal)).networks;
     let shownAt = 0;
     const show = () => {
       const rows = listed.map((it) => ({ ...(known.get(it.name) ?? LOADING), ...it }));
@@ -49,15 +49,11 @@ export async function networkTable(place, signal, access, { hasTools }) {
   }, signal);
 }
 
-async function list(access, signal) {
-  if (access.readsAll("networks")) return (await callList("network/list", {}, signal)).networks;
-  const found = await Promise.all(access.scopes("networks").map((scope) => readAll("network", scope, signal)));
-  return found.flat().map(({ key, value }) => ({ name: key, processes: value.processes.length, partitions: value.partitions }));
-}
-
 async function health(name, signal) {
   const values = async (kind) => (await readAll(kind, prefixScope(`${name}/`), signal)).map((it) => it.value);
-  const [partitions, statuses, throughput, connections, failures] = await Promise.all(
-    [values("partition"), values("partition_status").catch(ifUnknownKind(() => [])), values("throughput"), values("connection_status"), readFailures(name, signal)]);
-  return diagnose({ partitions, statuses, throughput, connections, ...failures });
+  // The network may just have been deleted, or a coordinator of an older release may respond behind a proxy.
+  const view = (path) => callList(path, { network: name }, signal).catch((error) => (error.status === 404 ? {} : Promise.reject(error)));
+  const [partitions, { routes = [] }, throughput, { paths = [] }, failures] = await Promise.all(
+    [values("partition"), view("partition/list-routes"), values("throughput"), view("connection/list-paths"), readFailures(name, signal)]);
+  return diagnose({ partitions, routes, throughput, paths, ...failures });
 }

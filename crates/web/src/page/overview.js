@@ -20,7 +20,7 @@ export async function overview(place, signal, access) {
   const sections = [
     [access.readsAll("members"), "Coordinators", coordinators],
     [access.readsAll("members"), "Alerts", alerts],
-    [access.scopes("networks").length > 0, "Networks", (part) => networkTable(part, signal, access, { hasTools: false })],
+    [access.scopes("networks").length > 0, "Networks", (part) => networkTable(part, signal, { hasTools: false })],
     [access.readsEverything(), "Recent events", events],
   ].filter(([isAllowed]) => isAllowed);
   if (!sections.length) place.append(el("p", { class: "soft" }, "Your account may read neither networks nor members."));

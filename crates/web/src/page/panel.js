@@ -43,8 +43,8 @@ async function open(title, fill) {
   }
 }
 
-/** Why a partition is on its worker and not on another. `process` is the one that was clicked, if any; `reported` is the partition's status record. */
-export function explainPartition(partition, access, process, observed, reported) {
+/** Why a partition is on its worker and not on another. `process` is the one that was clicked, if any. */
+export function explainPartition(partition, access, process, observed, route) {
   return open(process ? `Process ${process.id}` : `Partition ${partition.id}`, async (signal) => [
     ...(process ? processFacts(process) : []),
     ...(access.readsAny("workers")
@@ -53,8 +53,8 @@ export function explainPartition(partition, access, process, observed, reported)
     ...describeHolds((await call("ownership/holds", { partition: partition.id }, signal)).holds),
     el("h2", {}, `Partition ${partition.id}`),
     facts({
-      State: partition.state, Status: reported?.status ?? (partition.owner && "serving"), "Last error": reported?.error,
-      Worker: partition.owner, Epoch: partition.epoch, Resources: pairs(partition.demand),
+      State: partition.state, Status: route?.state, "Last error": route?.error,
+      Worker: partition.owner, Address: route?.owner?.address, Epoch: partition.epoch, Resources: pairs(partition.demand),
       "Observed load": observed !== undefined && percent(observed),
       "Required labels": pairs(partition.requires), "Anti-affinity": partition.apart.join(" "),
       Processes: partition.processes.join(", "),

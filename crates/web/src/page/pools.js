@@ -5,8 +5,6 @@ import { el, pairs } from "./dom.js";
 import { Records } from "./records.js";
 import { Table } from "./table.js";
 
-const KINDS = ["pool", "allocation"];
-
 const time = (ms) => (ms ? new Date(ms).toLocaleString() : "");
 const lists = (units) => Object.entries(units ?? {}).map(([name, all]) => `${name}=[${all.join(",")}]`).join(" ");
 
@@ -55,16 +53,20 @@ export async function pools(place, signal) {
   const allocationTable = new Table([
     { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
     { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },
-    { name: "Units", value: (row) => row.units }, { name: "Holder", value: (row) => row.owner },
+    { name: "Units", value: (row) => lists(row.units) }, { name: "Holder", value: (row) => row.owner },
+    { name: "Held by", value: (row) => [row.holder_account, row.holder_worker ?? row.holder_label].filter((it) => it).join(": ") },
+    { name: "Job", value: (row) => (row.program ? `${row.user}@${row.host} ${row.program}` : "") },
   ], { key: (row) => row.id, version: (row) => row.state, empty: "No allocations." });
   place.append(el("h1", {}, "Pools"), poolTable.element, el("h2", {}, "Tenants"), tenantTable.element, el("h2", {}, "Allocations"), allocationTable.element);
   const records = new Records(() => {
-    const [all, allocations] = [records.values("pool"), records.values("allocation")];
-    const [granted, units] = [totals(allocations, (it) => it.pool), (kind, key) => lists(records.of(kind).get(key)?.value.units)];
-    poolTable.update(all.map((pool) => ({ ...pool, granted: granted.get(pool.name)?.granted ?? {}, units: units("pool_units", pool.name) })));
+    const all = records.values("pool");
+    const allocations = [...records.values("grant"), ...records.values("allocation")];
+    const granted = totals(allocations, (it) => it.pool);
+    const units = (pool) => lists(records.of("pool_units").get(pool)?.value.units);
+    poolTable.update(all.map((pool) => ({ ...pool, granted: granted.get(pool.name)?.granted ?? {}, units: units(pool.name) })));
     tenantTable.update(tenants(all, allocations));
-    allocationTable.update(allocations.map((it) => ({ ...it, units: units("allocation_status", it.id) })));
+    allocationTable.update(allocations);
   });
   const follow = (kinds) => records.follow({ kinds }, signal);
-  await follow([...KINDS, "allocation_status", "pool_units"]).catch(ifUnknownKind(() => follow(KINDS)));
+  await follow(["pool", "pool_units", "grant"]).catch(ifUnknownKind(() => follow(["pool", "allocation"])));
 }
