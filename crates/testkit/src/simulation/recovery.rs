@@ -62,7 +62,7 @@ fn missing(told: &Told, (healed, now): (At, At), revision: Revision) -> Option<S
                 let served = since(now).filter(|it| is_shard(&it.claim)).count();
                 (served < SHARDS as usize).then(|| format!("{served} of {SHARDS} shards are served"))
             }),
-        Role::DirectCaller | Role::Caller | Role::Operator => None,
+        Role::DirectCaller | Role::Caller | Role::Operator | Role::Tenant => None,
     }
     };
     ROLES.iter().enumerate().find_map(problem)

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_node::{
     core::{
-        Epoch, Event, Filter, Key, LogIndex, MemberId, PartitionId, Revision, SessionId, StateHash,
-        Term,
+        Epoch, Event, Filter, Key, Kind, LogIndex, MemberId, PartitionId, Record, Revision,
+        SessionId, StateHash, Term,
     },
     proto::convert::{ResumeToken, WatchEvent},
 };
@@ -47,6 +47,8 @@ pub(crate) struct Told {
     pub(crate) beliefs: Vec<Belief>,
     /// Change streams, by their subscriber.
     pub(crate) streams: BTreeMap<usize, StreamStory>,
+    /// The lists of views that were read.
+    pub(crate) listings: Vec<Listing>,
     /// What kept programs from working.
     pub(crate) failures: Vec<String>,
 }
@@ -112,6 +114,13 @@ pub(crate) struct Belief {
     pub(crate) from: At,
     /// The last [`Story::sample`] at which it held.
     pub(crate) until: At,
+}
+
+/// All rows of one view at a revision.
+pub(crate) struct Listing {
+    pub(crate) kind: Kind,
+    pub(crate) revision: Revision,
+    pub(crate) rows: Vec<Record>,
 }
 
 /// What a subscriber was told.
@@ -210,6 +219,10 @@ impl StreamStory {
     pub(crate) fn new(filter: Filter, after: Option<Revision>) -> Self {
         Self { filter, after, told: Vec::new(), token: None, position: Revision(0) }
     }
+
+    pub(crate) fn is_of_views(&self) -> bool {
+        self.filter.kinds.iter().any(|it| it.is_view())
+    }
 }
 
 impl fmt::Display for Belief {
@@ -248,9 +261,9 @@ impl Asked {
 }
 
 /// The value of an entry.
-pub(crate) fn entry(record: &quorate_node::core::Record) -> Option<Bytes> {
+pub(crate) fn entry(record: &Record) -> Option<Bytes> {
     match record {
-        quorate_node::core::Record::Entry(entry) => Some(entry.value.clone()),
+        Record::Entry(entry) => Some(entry.value.clone()),
         _ => None,
     }
 }

@@ -13,6 +13,7 @@ mod samples;
 mod sessions;
 mod streams;
 mod values;
+mod views;
 
 use std::fmt;
 
@@ -44,7 +45,7 @@ type Check = fn(&Told) -> Vec<String>;
 
 impl Invariant {
     /// Those that are checked on a story.
-    const CHECKED: [(Self, Check); 8] = [
+    const CHECKED: [(Self, Check); 9] = [
         (Self::Agreement, agreement::check),
         (Self::Order, order::check),
         (Self::Values, values::check),
@@ -53,6 +54,7 @@ impl Invariant {
         (Self::Ownership, exclusion::check),
         (Self::Ownership, ownership::check),
         (Self::Streams, streams::check),
+        (Self::Streams, views::check),
     ];
 }
 

@@ -14,7 +14,7 @@ use crate::simulation::story::Told;
 
 pub(super) fn check(told: &Told) -> Vec<String> {
     let mut found = Vec::new();
-    for (number, stream) in &told.streams {
+    for (number, stream) in told.streams.iter().filter(|(_, it)| !it.is_of_views()) {
         let filter = &stream.filter;
         let mut reader = Reader { told, filter, at: stream.after, snapshot: None };
         let wrong = stream.told.iter().find_map(|event| reader.wrong(event));

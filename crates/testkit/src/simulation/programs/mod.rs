@@ -8,6 +8,7 @@
 //! | `locker` | sessions and a lock | 13 to 17 |
 //! | `worker`, `operator` | the ownership loop and fenced writes; moves, drains and repartitioning | 18 to 22 |
 //! | `service` | shards with state, and a singleton | 30, 31, 36 |
+//! | `tenant` | a pool, and the lists of the views | 1, 7 |
 //!
 //! `supervisor` injects the faults of their hosts, and restarts them.
 
@@ -17,6 +18,7 @@ mod operator;
 mod service;
 mod subscriber;
 pub(super) mod supervisor;
+mod tenant;
 mod worker;
 
 use std::{ops::Range, time::Duration};
@@ -54,11 +56,12 @@ pub(super) enum Role {
     Worker,
     Operator,
     Service,
+    Tenant,
 }
 
 /// The programs of a simulation. A program's number is its position here.
-pub(super) const ROLES: [Role; 16] = {
-    use Role::{Caller, DirectCaller, Locker, Operator, Service, Subscriber, Worker};
+pub(super) const ROLES: [Role; 18] = {
+    use Role::{Caller, DirectCaller, Locker, Operator, Service, Subscriber, Tenant, Worker};
     [
         Subscriber,
         Subscriber,
@@ -76,6 +79,8 @@ pub(super) const ROLES: [Role; 16] = {
         Service,
         Service,
         Operator,
+        Subscriber,
+        Tenant,
     ]
 };
 
@@ -109,6 +114,7 @@ impl Run {
             Role::Locker => locker::main(self).boxed(),
             Role::Worker => worker::main(self).boxed(),
             Role::Operator => operator::main(self).boxed(),
+            Role::Tenant => tenant::main(self).boxed(),
             Role::Service => service::main(self).boxed(),
         }
     }

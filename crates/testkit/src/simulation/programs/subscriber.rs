@@ -12,10 +12,11 @@ use super::{Run, spread};
 use crate::simulation::story::StreamStory;
 
 pub(super) async fn main(mut run: Run) {
-    let (first, kinds) = match run.number % 3 {
+    let (first, kinds) = match run.number {
         0 => (Start::From(Revision(1)), vec![]),
         1 => (Start::Snapshot, vec![Kind::Entry]),
-        _ => (Start::Now, vec![Kind::Partition, Kind::Worker]),
+        2 => (Start::Now, vec![Kind::Partition, Kind::Worker]),
+        _ => (Start::Snapshot, vec![Kind::Route, Kind::Grant, Kind::Path]),
     };
     let (number, story) = (run.number, run.scene.story.clone());
     let filter = Filter { kinds, ..Filter::default() };

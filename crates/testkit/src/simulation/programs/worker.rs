@@ -8,7 +8,7 @@ use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use quorate_client::{Client, OwnedPartition, OwnershipEvent, SessionOptions, WorkerProfile};
 use quorate_node::core::{Key, Name};
 use quorate_platform::task;
-use rand::seq::IteratorRandom as _;
+use rand::{RngExt as _, seq::IteratorRandom as _};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Run, name, operator::NETWORK, spread};
@@ -24,7 +24,8 @@ pub(super) fn worker_name(number: usize) -> Name {
 
 pub(super) async fn main(mut run: Run) {
     let client = run.program.client_with(spread);
-    let profile = WorkerProfile { address: "sim:1".to_owned(), ..WorkerProfile::default() };
+    let address = format!("sim:{}", run.random.random::<u16>());
+    let profile = WorkerProfile { address, ..WorkerProfile::default() };
     let (profile, options) = (profile.serving([&name(NETWORK)]), SessionOptions::new(run.ttl));
     let mut ownership = client.own_partitions(&worker_name(run.number), profile, options);
     let (mut grants, mut stopping) = (VecDeque::new(), FuturesUnordered::new());
