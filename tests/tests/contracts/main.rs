@@ -33,4 +33,5 @@ mod shaping;
 mod sockets;
 mod stream_ends;
 mod streams;
+mod views;
 mod workers;

@@ -16,6 +16,7 @@ mod shards;
 mod singleton;
 mod stateful;
 mod values;
+mod views;
 
 use std::time::Duration;
 

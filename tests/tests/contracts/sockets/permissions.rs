@@ -211,6 +211,10 @@ fn of_data(all: &mut Requests) {
         }] };
         "Resource/DeletePool": DeletePoolRequest { name: n() };
         "Resource/ListAllocations": ListAllocationsRequest {};
+        // An empty request is the same for every list.
+        "Connection/ListPaths": ListPoolsRequest {};
+        "Partition/ListRoutes": ListPoolsRequest {};
+        "Resource/ListGrants": ListPoolsRequest {};
         "Resource/ListPools": ListPoolsRequest {};
         "Resource/PutPool": PutPoolRequest { name: n(), pool: Some(v1::Pool::default()) };
         "Resource/Release": ReleaseAllocationRequest { allocation: "n/1".into() };

@@ -12,8 +12,7 @@ use super::{
 };
 use crate::watch::index::Interest;
 
-/// The revision at which each record was modified.
-type Records = BTreeMap<Key, Revision>;
+type Records = BTreeMap<Key, Arc<quorate_core::Versioned<Record>>>;
 
 #[derive(Debug, Clone)]
 struct Request {
@@ -133,7 +132,7 @@ impl Subscriber {
     fn fold(&mut self, event: WatchEvent) {
         match event {
             WatchEvent::Snapshot { records, .. } => {
-                self.records.extend(records.into_iter().map(|(key, it)| (key, it.modified)));
+                self.records.extend(records);
             }
             WatchEvent::Changes { changes, .. } => {
                 for change in changes {
@@ -143,7 +142,7 @@ impl Subscriber {
                             && !self.request.filter.matches_record(&change.key, record)
                     };
                     match change.current.filter(|it| !has_left(&it.value)) {
-                        Some(record) => drop(self.records.insert(change.key, record.modified)),
+                        Some(record) => drop(self.records.insert(change.key, record)),
                         None => assert!(
                             self.records.remove(&change.key).is_some(),
                             "{} was not in view",
@@ -180,7 +179,10 @@ fn folding_a_stream_gives_a_fresh_snapshot() {
     for seed in seeds() {
         let random = &mut StdRng::seed_from_u64(seed);
         let mut coordinator = Coordinator::new();
-        let requests: Vec<_> = (0..8).map(|_| Request::any(random)).collect();
+        let mut requests: Vec<_> = (0..8).map(|_| Request::any(random)).collect();
+        for request in &mut requests[..4] {
+            request.filter.kinds.extend([Kind::Route, Kind::Grant, Kind::Path]);
+        }
         let twice = requests.iter().chain(&requests);
         let mut subscribers: Vec<_> = twice.map(|it| coordinator.subscribe(it, None)).collect();
         for _ in 0..600 {

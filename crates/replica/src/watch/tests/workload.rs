@@ -57,12 +57,14 @@ fn of_worker(state: &State, random: &mut StdRng, worker: &str) -> Command {
     let opened = sessions.find(|id| state.session(*id).unwrap().account() == Some(worker));
     match (registered, opened) {
         (Some(id), _) if random.random_bool(0.2) => Command::CloseSession { id },
-        (Some(id), _) => Command::Policy(PolicyCommand::Declare(id, Abilities::new(true, true))),
+        (Some(id), _) if random.random_bool(0.7) => {
+            Command::Policy(PolicyCommand::Declare(id, Abilities::new(true, true)))
+        }
         (None, None) => Command::OpenSession { ttl_ms: 10_000, label: worker.into() },
-        (None, Some(session)) => Command::RegisterWorker(RegisterWorker {
+        (Some(session), _) | (None, Some(session)) => Command::RegisterWorker(RegisterWorker {
             name: name(worker),
             session,
-            address: "127.0.0.1:1".into(),
+            address: format!("127.0.0.1:{}", state.revision()),
             capacity: Default::default(),
             labels: Default::default(),
         }),

@@ -53,6 +53,7 @@ pub(super) fn all(world: &World) -> Vec<Row> {
     let parts = [
         of_cluster(),
         of_watches(),
+        of_views(),
         of_store(world),
         of_leases(world),
         of_pools(world),
@@ -67,6 +68,7 @@ pub(super) fn all(world: &World) -> Vec<Row> {
 fn paged(row: &Row) -> Option<Row> {
     METHODS.get(row.method)?.fields().iter().find(|name| *name == "page_token")?;
     let list = match row.method.split_once('/')? {
+        (_, "list-routes" | "list-grants" | "list-paths") => return None,
         ("access", _) => "access".to_owned(),
         (service, "list") => format!("{service}s"),
         (_, method) => method.trim_start_matches("list-").to_owned(),
@@ -131,6 +133,26 @@ fn of_watches() -> Vec<Row> {
         Accounts "watch" { "snapshot": true, "filter": { "worker": "wb", "key_prefix": "p" } }
         Accounts "watch" { "snapshot": true, "filter": { "network": "shop", "partition": "payroll/0" } }
         Accounts "watch" { "from_revision": 1, "filter": { "network": "shop" } }
+    }
+}
+
+fn of_views() -> Vec<Row> {
+    let views = ["route", "grant", "path"];
+    rows! {
+        Accounts "partition/list-routes" { "with_holds": true }
+        Accounts "partition/list-routes" { "worker": "wb" }
+        Owner "partition/list-routes" { "network": "payroll" }
+        Owner "partition/list-routes" { "partition": "payroll/0" }
+        Accounts "connection/list-paths" {}
+        Owner "connection/list-paths" { "partition": "payroll/0" }
+        Accounts "resource/list-grants" { "with_waits": true }
+        Owner "resource/list-grants" { "pool": "payroll" }
+        Accounts "watch" { "snapshot": true, "filter": { "kinds": views } }
+        Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "kinds": views } }
+        Accounts "watch" { "snapshot": true, "filter": { "kinds": views, "worker": "wb" } }
+        Accounts "watch" { "snapshot": true, "filter": { "kinds": ["grant"], "network": "payroll" } }
+        Owner "watch" { "snapshot": true, "filter": { "kinds": views, "network": "payroll" } }
+        Owner "watch" { "snapshot": true, "filter": { "kinds": ["grant"], "key_prefix": "payroll/" } }
     }
 }
 

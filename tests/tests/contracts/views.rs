@@ -1,0 +1,294 @@
+//! The views: what their rows say, their pages, past revisions and errors, and the same rows from a cluster without views.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::FutureExt as _;
+use http_body_util::{BodyExt as _, Full};
+use prost::Message as _;
+use quorate_client::{
+    Client, ClientConfig, ErrorKind,
+    internal::{Embedding, InProcess, Mirror, ViewWatch, view_filter},
+    security::Security,
+    views::{Route, RouteState},
+};
+use quorate_core::{
+    Kind, MemberId, Revision,
+    fixtures::{chain, name, partition},
+};
+use quorate_proto::{Reason, v1};
+use quorate_testkit::{
+    SimCluster,
+    internal::{Channel, simulated, until},
+};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+use tonic::{
+    Code, Status,
+    body::Body,
+    codegen::{Service as _, http},
+};
+
+use crate::raw::{must, send};
+
+/// The worker `w`, which is loading the three partitions of `n`. The first of them holds `card7`.
+struct World {
+    cluster: SimCluster,
+    channel: Channel,
+    client: Client,
+    session: Value,
+}
+
+impl World {
+    async fn start() -> Self {
+        let cluster = SimCluster::serving(3).await;
+        let channel = cluster.channel(MemberId(1));
+        let client = cluster.client_through(MemberId(2));
+        let opened =
+            must(&channel, "session/open", json!({ "ttl_ms": 600_000, "label": "nightly" })).await;
+        let world = Self { cluster, channel, client, session: opened["session"].clone() };
+
+        world.register("a:1").await;
+        world.call("holder/declare", json!({ "session": world.session })).await;
+        world.client.apply_network(&name("n"), chain("n", 3).spec).await.unwrap();
+        let pool = json!({ "name": "gpus", "units": { "gpu": { "names": ["card7"] } }, "tenants": { "t": {} } });
+        world.call("pool/create", pool).await;
+        for holder in ["n/0", "n/1"] {
+            let request = json!({ "pool": "gpus", "tenant": "t", "amount": { "gpu": 1 }, "holder": { "partition": holder } });
+            world.call("resource/request", request).await;
+        }
+        until("all is granted", async || {
+            world.routes().await.iter().all(|it| it.owner.is_some())
+                && world.client.list_grants(None).await.unwrap().value[0].holder_worker.is_some()
+        })
+        .await;
+        world
+    }
+
+    async fn call(&self, method: &str, request: Value) -> Value {
+        must(&self.channel, method, request).await
+    }
+
+    async fn register(&self, address: &str) {
+        self.call(
+            "worker/register",
+            json!({ "name": "w", "session": self.session, "address": address }),
+        )
+        .await;
+    }
+
+    async fn report(&self, route: &Route, outcome: &str, error: &str) -> Revision {
+        let epoch = route.epoch.unwrap().to_string();
+        let report = json!({ "partition": route.partition.to_string(), "epoch": epoch, "type": outcome, "error": error });
+        let reported = self
+            .call("holder/report", json!({ "session": self.session, "reports": [report] }))
+            .await;
+        Revision(reported["revision"].as_u64().unwrap())
+    }
+
+    async fn routes(&self) -> Vec<Route> {
+        self.client.list_routes(None).await.unwrap().value
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn one_call_says_who_serves_who_holds_and_who_connects() {
+    let world = World::start().await;
+    let owner = json!({ "worker": "w", "address": "a:1" });
+
+    world.call("ownership/pin", json!({ "partitions": ["n/1", "n/2"], "worker": "w" })).await;
+    let found = world
+        .call("partition/list-routes", json!({ "partition": "n/1", "with_holds": true }))
+        .await;
+    assert_eq!(found["routes"][0]["state"], "loading");
+    assert_eq!(found["routes"][0]["owner"], owner);
+    let holds = found["holds"].as_array().unwrap();
+    assert!(!holds.is_empty() && holds.iter().all(|it| it["partition"] == "n/1"), "{found}");
+
+    let found =
+        world.call("resource/list-grants", json!({ "pool": "gpus", "with_waits": true })).await;
+    let in_state = |state: &str| {
+        found["grants"].as_array().unwrap().iter().find(|it| it["state"] == state).unwrap()
+    };
+    assert_eq!(in_state("granted")["units"], json!({ "gpu": ["card7"] }));
+    assert_eq!(in_state("granted")["holder_label"], "nightly");
+    assert_eq!(in_state("granted")["holder_worker"], "w");
+    assert_eq!(found["waits"][0]["allocation"], in_state("waiting")["id"]);
+    assert_eq!(world.client.list_grants(None).of_tenant(&name("other")).await.unwrap().value, []);
+
+    let found = world.call("connection/list-paths", json!({ "partition": "n/2" })).await;
+    assert_eq!(found["paths"][0]["connection"], "n/1->n/2");
+    assert_eq!(found["paths"][0]["receiver"], owner);
+    assert_eq!(world.client.list_paths(None).of_worker(&name("other")).await.unwrap().value, []);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_past_revision_has_its_own_rows_until_it_is_compacted() {
+    let world = World::start().await;
+    let loading = world.routes().await.remove(2);
+    let served_at = world.report(&loading, "serving", "").await;
+    world.register("b:2").await;
+    let failed_at = world.report(&loading, "failed", "no disk").await;
+    world.client.delete_network(&name("n")).await.unwrap();
+    assert_eq!(world.routes().await, []);
+
+    let list = |at| world.client.list_routes(None).of_partition(&partition("n/2")).at_revision(at);
+    let serving = list(served_at).await.unwrap();
+    assert_eq!(serving.revision(), served_at);
+    assert_eq!(serving.value[0].state, RouteState::Serving);
+    assert_eq!(serving.value[0].owner, loading.owner);
+    assert_eq!(list(Revision(served_at.get() - 1)).await.unwrap().value, [loading]);
+    let failed = list(failed_at).await.unwrap().value.remove(0);
+    assert_eq!((failed.state, failed.owner, &*failed.error), (RouteState::Failed, None, "no disk"));
+    assert_eq!(list(Revision(u64::MAX)).await.unwrap_err().reason(), Some(Reason::FutureRevision));
+
+    world
+        .call(
+            "store/put",
+            json!({ "key": { "kind": "setting", "key": "history_bytes_max" }, "value": "0" }),
+        )
+        .await;
+    world.client.put("k", "v").await.unwrap();
+    let error = list(served_at).await.unwrap_err();
+    assert_eq!(error.reason(), Some(Reason::Compacted));
+    world.client.list_routes(None).at_revision(error.oldest().unwrap()).await.unwrap();
+}
+
+#[tokio::test(crate = "simulated")]
+async fn pages_have_one_revision_on_any_member() {
+    let world = World::start().await;
+    let whole = world.call("partition/list-routes", json!({ "network": "n" })).await;
+    let mut token = json!("");
+    for (at, member) in world.cluster.members().enumerate() {
+        let request = json!({ "network": "n", "page_size": 1, "page_token": token });
+        let mut page = must(&world.cluster.channel(member), "partition/list-routes", request).await;
+        assert_eq!(page["routes"], json!([whole["routes"][at]]));
+        token = page["next_page_token"].take();
+        if at == 0 {
+            world.register("b:2").await;
+            world.client.delete_network(&name("n")).await.unwrap();
+        }
+    }
+    assert_eq!(token, "");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_mistake_is_an_error_and_not_an_empty_list() {
+    use Code::{InvalidArgument, NotFound};
+
+    let world = World::start().await;
+    let token =
+        world.call("partition/list-routes", json!({ "page_size": 1 })).await["next_page_token"]
+            .take();
+    for (method, request, code) in [
+        ("partition/list-routes", json!({ "network": "x" }), NotFound),
+        ("partition/list-routes", json!({ "network": "n", "at_revision": 1 }), NotFound),
+        ("resource/list-grants", json!({ "pool": "x" }), NotFound),
+        ("connection/list-paths", json!({ "partition": "x/0" }), NotFound),
+        ("connection/list-paths", json!({ "page_token": token }), InvalidArgument),
+        ("partition/list-routes", json!({ "key": "k" }), InvalidArgument),
+        ("partition/list-routes", json!({ "network": "n", "key": "k" }), InvalidArgument),
+        ("partition/list-routes", json!({ "network": "n", "partition": "x/0" }), InvalidArgument),
+        ("partition/list-routes", json!({ "with_holds": true, "at_revision": 1 }), InvalidArgument),
+        ("store/range", json!({ "selector": { "kind": "route", "prefix": "" } }), InvalidArgument),
+        ("store/put", json!({ "key": { "kind": "route", "key": "n/0" } }), InvalidArgument),
+    ] {
+        let status = send(&world.channel, method, &request).await.unwrap_err();
+        assert_eq!(status.code(), code, "{method} {request}: {status}");
+    }
+}
+
+/// Returns a client whose coordinator refuses views until `is_upgraded`, as the last release does.
+fn older_client(channel: Channel, is_upgraded: Arc<AtomicBool>) -> Client {
+    let proxy: InProcess = Arc::new(move |request| {
+        forward(channel.clone(), request, is_upgraded.load(Ordering::SeqCst)).boxed()
+    });
+    let mut embedding = Embedding::default();
+    embedding.in_process = Some(Arc::new(move |_: &_| proxy.clone()));
+    embedding.client(ClientConfig::new(["older:1"]), Security::default()).unwrap()
+}
+
+async fn forward(
+    mut channel: Channel,
+    request: http::Request<Body>,
+    has_views: bool,
+) -> http::Response<Body> {
+    let (head, mut body) = request.into_parts();
+    match head.uri.path().rsplit('/').next().filter(|_| !has_views) {
+        Some("ListRoutes" | "ListGrants" | "ListPaths") => {
+            return Status::unimplemented("").into_http();
+        }
+        Some("Watch") => {
+            let frame = body.collect().await.unwrap().to_bytes();
+            let filter = v1::WatchRequest::decode(&frame[5..]).unwrap().filter.unwrap();
+            if filter.kinds().any(|it| it >= v1::Kind::Route) {
+                return Status::invalid_argument("unknown kind").into_http();
+            }
+            body = Body::new(Full::new(frame));
+        }
+        _ => {}
+    }
+    channel.call(http::Request::from_parts(head, body)).await.unwrap()
+}
+
+/// One view, from a coordinator with views and from one without.
+struct Followers([(ViewWatch, Mirror); 2]);
+
+impl Followers {
+    async fn assert_equal_after(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        let following = self.0.iter_mut().map(async |(watch, mirror)| {
+            while let Ok(event) = timeout_at(end, watch.next()).await {
+                mirror.apply(event.unwrap(), |_, _, _| {});
+            }
+        });
+        futures::future::join_all(following).await;
+        assert!(!self.0[0].1.records().is_empty());
+        assert_eq!(self.0[0].1.records(), self.0[1].1.records());
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_client_of_an_older_cluster_computes_the_same_rows() {
+    let world = World::start().await;
+    let is_upgraded = Arc::new(AtomicBool::new(false));
+    let older = older_client(world.channel.clone(), is_upgraded.clone());
+    assert_eq!(older.list_routes(None).await.unwrap().value, world.routes().await);
+    assert_eq!(older.list_grants(Some(&name("x"))).await.unwrap_err().kind(), ErrorKind::NotFound);
+    assert_eq!(
+        older.list_paths(None).at_revision(Revision(1)).await.unwrap_err().code(),
+        Code::Unimplemented
+    );
+
+    let mut views =
+        [(Kind::Route, "n"), (Kind::Grant, "gpus"), (Kind::Path, "n")].map(|(kind, parent)| {
+            let filter = view_filter(kind, Some(&name(parent)));
+            Followers(
+                [&world.client, &older]
+                    .map(|it| (ViewWatch::new(it, filter.clone()), Mirror::default())),
+            )
+        });
+    let mut compare = async |seconds| {
+        futures::future::join_all(
+            views.iter_mut().map(|it| it.assert_equal_after(Duration::from_secs(seconds))),
+        )
+        .await;
+    };
+    compare(1).await;
+    world.register("b:2").await;
+    compare(1).await;
+    world.report(&world.routes().await[0], "failed", "no disk").await;
+    compare(2).await;
+    world.client.apply_network(&name("n"), chain("n", 2).spec).await.unwrap();
+    compare(2).await;
+
+    is_upgraded.store(true, Ordering::SeqCst);
+    compare(30).await;
+    world.register("c:3").await;
+    compare(1).await;
+}
