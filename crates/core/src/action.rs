@@ -1,18 +1,29 @@
 //! The record of an operator's action that no other record shows, such as a pin or a new quota.
 //!
 //! Writing it gives the action a revision, and so a time, an author and a reason. The state has only the last
-//! action of each type, under the name of its event type. The history has the earlier ones.
+//! action of each type, and the history has the earlier ones.
+//!
+//! The key is the event type. For an action within one network or pool, it is `TYPE/NAME`: whoever may read that
+//! network or pool sees the record, which is deleted with it.
 
 use serde::{Deserialize, Serialize};
 
-use crate::{extensible::extensible, id::MemberId, level::WITH_ACTIONS, name::Name};
+use crate::{
+    extensible::extensible,
+    id::MemberId,
+    key::{Key, Kind},
+    level::WITH_ACTIONS,
+    name::Name,
+    notice::NoticeKind,
+};
 
 /// An action names at most this many subjects, because no quota may reject its record.
 const SUBJECTS_MAX: usize = 256;
 const DETAIL_CHARS_MAX: usize = 512;
 
 extensible! {
-    /// An operator's action. Its key is the type of its event, such as `partition_pinned`.
+    /// An operator's action. Its key is the type of its event, and its network or pool if it has one:
+    /// `quota_set`, `partition_pinned/carts`.
     pub struct Action {
         /// The ids of the first 256 partitions, workers or other things that it applied to.
         1 => subjects: Vec<String>, since WITH_ACTIONS;
@@ -34,7 +45,48 @@ pub enum MemberAction {
     Promoted(MemberId),
 }
 
+/// Returns the key of the last action of a type, within a network or pool or else in the cluster.
+pub(crate) fn key(kind: NoticeKind, scope: Option<&Key>) -> Key {
+    let suffix = scope.map(|it| format!("/{}", it.text())).unwrap_or_default();
+    Key { kind: Kind::Action, bytes: [kind.as_str(), &suffix].concat().into() }
+}
+
+/// Returns the key of the network or pool that an action's key names.
+pub(crate) fn scope_of_key(key: &Key) -> Option<Key> {
+    let text = key.text();
+    let (kind, name) = text.split_once('/')?;
+    scope(NoticeKind::from_text(kind)?, name)
+}
+
+/// Returns the key of the network or pool that a subject of this type of action belongs to.
+pub(crate) fn scope(kind: NoticeKind, subject: &str) -> Option<Key> {
+    let name = Name::new(subject.split('/').next()?).ok()?;
+    match kind {
+        NoticeKind::PartitionPinned
+        | NoticeKind::PartitionUnpinned
+        | NoticeKind::PartitionResumed
+        | NoticeKind::ConnectionRetried
+        | NoticeKind::ProcessesScaled
+        | NoticeKind::NetworkOptionsChanged
+        | NoticeKind::NetworkChangeRequested
+        | NoticeKind::NetworkPaused
+        | NoticeKind::NetworkResumed
+        | NoticeKind::NetworkStateChanged
+        | NoticeKind::DeadLetterRemoved => Some(Key::network(&name)),
+        NoticeKind::PoolCreated | NoticeKind::PoolChanged | NoticeKind::AllocationReleased => {
+            Some(Key::pool(&name))
+        }
+        _ => None,
+    }
+}
+
 impl Action {
+    /// Returns the network or pool of all its subjects, if they share one.
+    pub(crate) fn scope(&self, kind: NoticeKind) -> Option<Key> {
+        let mut scopes = self.subjects.iter().map(|it| scope(kind, it));
+        scopes.next()?.filter(|first| scopes.all(|it| it.as_ref() == Some(first)))
+    }
+
     pub(crate) fn on(subjects: impl IntoIterator<Item: ToString>) -> Self {
         let mut rest = subjects.into_iter();
         let subjects = rest.by_ref().take(SUBJECTS_MAX).map(|it| it.to_string()).collect();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{Effects, draft::Draft};
 use crate::{
-    action::{Action, MemberAction},
+    action::{self, Action, MemberAction},
     command::Command,
     event::Change,
     key::{Key, Kind},
@@ -27,12 +27,27 @@ pub(super) fn record(state: &State, command: &Command, effects: &mut Effects) {
     if state.level() < WITH_ACTIONS {
         return;
     }
-    let Some((kind, action)) = of_command(state, command, effects) else { return };
-
-    let key = Key { kind: Kind::Action, bytes: kind.as_str().into() };
     let mut draft = Draft::new(state);
-    draft.put(&key, Record::Action(Arc::new(action)));
+    match command {
+        Command::DeleteNetwork { name } => forget(&mut draft, &Key::network(name)),
+        Command::DeletePool { name } => forget(&mut draft, &Key::pool(name)),
+        _ => {}
+    }
+    if let Some((kind, action)) = of_command(state, command, effects) {
+        // Nothing would delete the record of a network that does not exist.
+        let exists = |key: &Key| kind == NoticeKind::PoolCreated || state.get(key).is_some();
+        let key = action::key(kind, action.scope(kind).filter(exists).as_ref());
+        draft.put(&key, Record::Action(Arc::new(action)));
+    }
     effects.changes.extend(draft.into_changes());
+}
+
+/// Deletes the actions of a network or pool.
+fn forget(draft: &mut Draft<'_>, scope: &Key) {
+    let keys = NoticeKind::ALL.iter().map(|kind| action::key(*kind, Some(scope)));
+    for key in keys.filter(|it| action::scope_of_key(it).as_ref() == Some(scope)) {
+        draft.delete(&key);
+    }
 }
 
 fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(NoticeKind, Action)> {

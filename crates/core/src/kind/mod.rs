@@ -475,7 +475,7 @@ define_kinds! {
         name: "action",
         since: WITH_ACTIONS,
         area: Area::Members,
-        id: Name,
+        id: Bytes,
         value: Action,
         network: None,
         worker: None,

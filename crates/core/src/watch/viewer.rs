@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{deletions::missed_nothing, family, past::record_at};
 use crate::{
     access::{Account, AccountName, Need, Permission, Role},
+    action,
     id::Revision,
     key::{Key, KeyRange, Kind},
     kind::RecordValue,
@@ -75,6 +76,7 @@ impl Viewer {
         self.may_read(subject.clone())
             || match key.kind {
                 Kind::Load => self.reads_all_loads(),
+                Kind::Action => action::scope_of_key(key).is_some_and(|it| self.may_read(it)),
                 Kind::Session | Kind::Allocation | Kind::AllocationStatus => {
                     record_at(state, &subject, at).is_some_and(|it| is_own(&it.value))
                 }

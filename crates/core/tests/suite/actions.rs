@@ -1,10 +1,10 @@
 //! An operator's action leaves an event with its author and reason.
 
 use quorate_core::{
-    Command, Key, KeyRange, Level, MemberId, Operation, Origin, Pool, Request, Stamp, State,
-    Transaction, apply_request,
+    AccessChange, AccountName, Command, Key, KeyRange, Kind, Level, MemberId, Operation, Origin,
+    Pool, Request, Role, Stamp, State, Transaction, apply_request,
     fixtures::{accept, empty_state, every_kind, name, partition},
-    internal::{MemberAction, limit_prefix, policy::PolicyCommand, report_memory},
+    internal::{MemberAction, Visible, limit_prefix, policy::PolicyCommand, report_memory},
     notice,
 };
 
@@ -81,6 +81,25 @@ fn an_action_through_reserved_keys_has_a_notice() {
         let command = Command::Transaction(Transaction { success, ..Transaction::default() });
         assert_eq!(notices(&mut state, command), expected);
     }
+}
+
+#[test]
+fn a_team_sees_the_actions_within_its_network_which_are_deleted_with_it() {
+    let mut state = every_kind();
+    let role = Role { permissions: ["read networks:m".parse().unwrap()].into() };
+    accept(&mut state, &Command::SetAccess(AccessChange::PutRole { name: name("n"), role }));
+    for ids in [&["m/0"][..], &["n/0"], &["m/1", "n/0"]] {
+        let ids = ids.iter().copied().map(partition).collect();
+        accept(&mut state, &Command::Policy(PolicyCommand::Pin(ids, None)));
+    }
+    let visible = Visible::to(&state, &AccountName::anonymous());
+    let seen = |state: &State| -> Vec<String> {
+        let keys = state.records_of(Kind::Action).map(|(key, _)| key);
+        keys.filter(|it| visible.shows(state, it)).map(|it| it.text().into_owned()).collect()
+    };
+    assert_eq!(seen(&state), ["partition_pinned/m"]);
+    accept(&mut state, &Command::DeleteNetwork { name: name("m") });
+    assert!(seen(&state).is_empty());
 }
 
 #[test]

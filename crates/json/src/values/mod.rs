@@ -73,7 +73,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
             "state": member.state.as_str(),
         }),
         TypedRecord::Action(_, action) => json!({
-            "type": text,
+            "type": text.split('/').next(),
             "subjects": action.subjects,
             "omitted": action.omitted,
             "worker": action.worker,

@@ -366,7 +366,7 @@ fn action_record() -> impl Strategy<Value = (Key, Record)> {
     (name(), fields).prop_map(|(id, fields)| {
         let mut it = Action::default();
         (it.subjects, it.omitted, it.worker, it.detail) = fields;
-        (Key::of::<Action>(&id), Record::Action(Arc::new(it)))
+        (Key::of::<Action>(&id.to_string().into()), Record::Action(Arc::new(it)))
     })
 }
 
