@@ -311,6 +311,12 @@ class Secured(Views, unittest.TestCase):
                     self.show(view)
                     self.shows(text)
 
+    def test_a_tenant_has_the_pools_page(self) -> None:
+        for _ in self.each_page(self.cluster.account("borrower", "write pools:absent")):
+            self.shows("^Overview Pools$", "nav")
+            self.show("pools")
+            self.shows("No pools")
+
     def test_z_the_proxy_fails_over(self) -> None:
         self.page = self.pages[-1]
         self.sign_in(self.token)

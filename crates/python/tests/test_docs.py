@@ -12,10 +12,12 @@ import pathlib
 import re
 import subprocess
 import sys
+import tomllib
 
 import pytest
 
 import quorate
+import quorate.sync
 from quorate.testing import binary
 
 # Generous: waited for only when something is wrong.
@@ -64,17 +66,17 @@ def blocks():
         yield re.split("[ ,]", block[0]), block[1]
 
 
-def test_the_page_is_typed_word_for_word(quorate_cluster, client, tmp_path):
-    """All but the installation, and the cluster, which is there."""
+def type_the_page(folder, variables, rename=str):
+    """Types all but the installation and the cluster, and returns the options for further commands."""
     program = pathlib.Path(binary())
     path = os.pathsep.join([str(pathlib.Path(sys.executable).parent), str(program.parent), os.environ["PATH"]])
-    environment = {**os.environ, "PATH": path, "QUORATE_ENDPOINTS": ",".join(quorate_cluster.endpoints)}
-    options = {"cwd": tmp_path, "env": environment, "text": True}
+    options = {"cwd": folder, "env": {**os.environ, "PATH": path, **variables}, "text": True}
     with contextlib.ExitStack() as running:
-        for [language, name], text in blocks():
+        for [language, name], original in blocks():
+            text = rename(original)
             commands = [part.split("\n", 1) for part in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]]
             if language == "python":
-                (tmp_path / name).write_text(text)
+                (folder / name).write_text(text)
             elif name == "terminal":
                 for command, expected in commands:
                     ran = subprocess.run(command, shell=True, capture_output=True, timeout=PATIENCE_S, **options)
@@ -85,8 +87,53 @@ def test_the_page_is_typed_word_for_word(quorate_cluster, client, tmp_path):
                 running.callback(worker.terminate)
                 while worker.stderr.readline() != expected:
                     assert worker.poll() is None
+    return options
+
+
+def test_the_page_is_typed_word_for_word(quorate_cluster, client, tmp_path):
+    options = type_the_page(tmp_path, {"QUORATE_ENDPOINTS": ",".join(quorate_cluster.endpoints)})
     # Its last file is a test.
     assert subprocess.run([sys.executable, "-m", "pytest", "-q"], timeout=PATIENCE_S, **options).returncode == 0
+
+
+@pytest.fixture(scope="module")
+def tenant():
+    """The environment of `shop`, which has the advised role beside `ads` in a cluster with TLS."""
+    page = (PAGES[0].parents[1] / "operations/security.md").read_text()
+    role = re.search(r"quorate role set shop[^`]+", page)[0]
+    with subprocess.Popen([binary(), "dev", "--tls", "--base-port", "0"], stdout=subprocess.PIPE, text=True) as dev:
+        try:
+            admin = pathlib.Path(next(line for line in dev.stdout if "QUORATE_PROFILE=" in line).split("=")[1].strip())
+            variables = {"QUORATE_ENDPOINTS": ",".join(tomllib.loads(admin.read_text())["endpoints"])}
+            path = os.pathsep.join([str(pathlib.Path(binary()).parent), os.environ["PATH"]])
+            options = {"env": {**os.environ, **variables, "PATH": path, "QUORATE_PROFILE": str(admin)}, "cwd": admin.parent}
+            script = f"{role}quorate account set shop --role shop; quorate certificate client shop --dir ."
+            for name in ("shop", "ads"):
+                subprocess.run(["sh", "-ec", script.replace("shop", name)], check=True, timeout=PATIENCE_S, **options)
+            yield {**variables, "QUORATE_PROFILE": str(admin.with_name("shop.toml"))}
+        finally:
+            dev.terminate()
+
+
+def with_names_of_shop(text):
+    text = re.sub(r"\b(greeting|(orders|parcels|stock|cart|expired)/)", r"shop/\1", text)
+    text = re.sub(r'\b((report|carts|sweep)"|words["/ ])', r"shop-\1", text)
+    return text.replace(".connect(split, count)", '.connect(split, count), name="shop-1"')
+
+
+def test_the_page_works_for_a_tenant(tenant, tmp_path):
+    type_the_page(tmp_path, tenant, with_names_of_shop)
+
+
+def test_a_denied_singleton_names_its_permission(tenant, monkeypatch):
+    for name, value in tenant.items():
+        monkeypatch.setenv(name, value)
+    with (
+        quorate.sync.Client() as client,
+        client.singleton("ads-sweep", print) as singleton,
+        pytest.raises(quorate.QuorateError, match=r"write keys:elections/ads-sweep/\*"),
+    ):
+        singleton.raise_if_denied(PATIENCE_S)
 
 
 def test_everything_public_says_what_it_is():

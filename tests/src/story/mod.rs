@@ -11,6 +11,7 @@
 mod mounts;
 mod rules;
 mod steps;
+mod tenant;
 mod terminal;
 
 use std::{
@@ -27,7 +28,7 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_testkit::internal::DEADLINE;
 use tempfile::TempDir;
 
-pub use self::mounts::MountPoints;
+pub use self::{mounts::MountPoints, tenant::advised_role};
 use self::{
     rules::Names,
     steps::{Step, Typed},
@@ -95,6 +96,14 @@ pub fn follow(document: &str, heading: &str) -> Result<()> {
     follow_in(Story::new()?, document, heading)
 }
 
+/// Like [`follow`], with TLS, as a tenant with the [advised role](advised_role) beside another one.
+///
+/// # Errors
+/// As [`follow`].
+pub fn follow_as_tenant(document: &str, heading: &str) -> Result<()> {
+    follow_in(Story { is_tenant: true, ..Story::new()? }, document, heading)
+}
+
 /// Like [`follow`], with [`MountPoints`] as data directories. `skip` is called if they are not available.
 ///
 /// # Errors
@@ -134,6 +143,7 @@ struct Story {
     shown_as: Vec<(String, String)>,
     environment: Vec<(&'static str, String)>,
     names: Names,
+    is_tenant: bool,
     mounts: Option<MountPoints>,
     folder: TempDir,
 }
@@ -150,6 +160,7 @@ impl Story {
             shown_as: Vec::new(),
             environment,
             names: Names::default(),
+            is_tenant: false,
             mounts: None,
             folder: tempfile::tempdir()?,
         })
@@ -203,8 +214,9 @@ impl Story {
         if self.typed_as.is_empty() {
             self.take_folders(LOOPBACK)?;
         }
+        let tls = if self.is_tenant { " --tls" } else { "" };
         for _ in 0..5 {
-            let terminal = self.type_in(command)?;
+            let terminal = self.type_in(&format!("{command}{tls}"))?;
             let until = Instant::now() + DEADLINE;
             let mut shown = Vec::new();
             while shown.last().is_none_or(|line: &String| !line.starts_with("Ctrl-C stops it.")) {
@@ -214,6 +226,7 @@ impl Story {
                 continue;
             }
             self.learn(&step.shown, &shown);
+            self.shown_as.extend(self.is_tenant.then(|| ("https:".into(), "http:".into())));
             // A document that tells it once leaves it out the next time.
             if !step.shown.is_empty() {
                 let shown = shown.iter().map(|line| self.as_told(line));
@@ -222,7 +235,7 @@ impl Story {
                 self.compare(&told.collect::<Vec<_>>(), &shown.collect::<Vec<_>>())?;
             }
             self.servers.insert(step.terminal.clone(), terminal);
-            return self.await_setup();
+            return if self.is_tenant { self.become_tenant(&shown) } else { self.await_setup() };
         }
         bail!("member {LEADS} never leads first")
     }
@@ -253,7 +266,7 @@ impl Story {
                 self.shown_as.push((metrics.to_owned(), usual.clone()));
                 self.typed_as.push((usual, metrics.to_owned()));
                 self.typed_as.push((format!("{LOOPBACK}:710{id}"), endpoint.to_owned()));
-                let http = metrics.trim_start_matches("http://").trim_end_matches("/metrics");
+                let http = metrics.split('/').nth(2).unwrap_or(metrics);
                 self.shown_as.push((http.to_owned(), format!("{LOOPBACK}:730{id}")));
                 self.typed_as.push((format!("{LOOPBACK}:730{id}"), http.to_owned()));
                 endpoints.push(endpoint.to_owned());
@@ -413,7 +426,7 @@ fn told_folder(told: &[String]) -> Option<String> {
 /// Not where a shell finds the binary and the endpoints, nor lines with the pids and paths of this
 /// run in what is only suggested.
 fn is_told(line: &str) -> bool {
-    !["export ", "kill ", "quorate serve ", "Data: "]
+    !["export ", "kill ", "quorate serve ", "quorate whoami", "Data: "]
         .iter()
         .any(|left_out| line.trim_start().starts_with(left_out))
 }

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   pid 4711, revision 7, epoch 0.7    any other number, but the same one wherever it is told again
+//!   grant gpus/7                       the same: its number is a revision
 //!   16 hex digits                      any others: a hash, an id
 //!   a line with such a hash            roles of members, and any numbers behind the first: a status;
 //!                                      its quota may not be known yet
@@ -100,6 +101,11 @@ impl Names {
         let (shown, shown_end) = split_end(shown);
         if told_end != shown_end {
             return false;
+        }
+        if let ("grant", Some(told), Some(shown)) =
+            (before, told.split_once('/'), shown.split_once('/'))
+        {
+            return told.0 == shown.0 && self.name(Sort::Revision, told.1, shown.1);
         }
         match (told.split_once('.'), shown.split_once('.')) {
             (Some((told_restore, told)), Some((restore, shown))) => {

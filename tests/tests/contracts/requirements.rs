@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    AllocationId, Command, Holder, Kind, MemberId, Name, NetworkSpec, PartitionId, Pool,
-    PoolPolicy, Reason, Record, RegisterWorker, Reply, RequestAllocation, Resources, State, Tenant,
-    fixtures::name,
+    AccessChange, AccountName, AllocationId, Command, Holder, Kind, MemberId, Name, NetworkSpec,
+    PartitionId, Pool, PoolPolicy, Reason, Record, RegisterWorker, Reply, RequestAllocation,
+    Resources, Role, State, Tenant, fixtures::name,
 };
 use quorate_node::{
     Coordinator,
@@ -192,4 +192,61 @@ async fn leader_changes_do_not_request_the_needs_of_partitions_again() {
     let view = one.read(Freshness::Linearizable, deadline()).await.unwrap();
     assert_eq!((required(&view.state), asked(&view.state)), before);
     cluster.shutdown().await;
+}
+
+/// Gives an account a role of the same name.
+async fn allow(coordinator: &Coordinator, who: &str, permissions: &[&str]) {
+    let role = Role { permissions: permissions.iter().map(|it| it.parse().unwrap()).collect() };
+    let account = AccessChange::PutAccount {
+        name: AccountName::new(who).unwrap(),
+        roles: [name(who)].into(),
+    };
+    for change in [AccessChange::PutRole { name: name(who), role }, account] {
+        done(coordinator, Command::SetAccess(change)).await;
+    }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_network_loses_and_regains_a_pool_with_its_team() {
+    const MEMBER: [&str; 2] = ["admin networks:net", "write pools:p"];
+    let cluster = SimCluster::serving(1).await;
+    let one = cluster.node(1).coordinator();
+    put_pool(one, 0).await;
+    NetworkServiceClient::new(cluster.channel(MemberId(1))).apply(network("p", "a")).await.unwrap();
+    register(one, "w").await;
+    let raw = RequestAllocation {
+        pool: name("p"),
+        tenant: name("a"),
+        amount: cpus(1),
+        priority: 0,
+        holder: Holder::Partition(PartitionId::parse("net/0").unwrap()),
+        epoch: None,
+    };
+    for _ in 0..2 {
+        cluster.client().request_allocation(raw.clone()).await.unwrap();
+    }
+    let allocations = async || {
+        tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+        one.view().state.records_of(Kind::Allocation).count()
+    };
+
+    allow(one, "operator", &["admin all"]).await;
+    allow(one, "neighbor", &["admin networks:other", "write pools:p"]).await;
+    allow(one, "leaver", &MEMBER).await;
+    cluster.client().delete_account(&AccountName::new("leaver").unwrap()).await.unwrap();
+    assert_eq!(allocations().await, 6, "a deleted account takes nothing along");
+
+    allow(one, "first", &MEMBER).await;
+    allow(one, "second", &MEMBER).await;
+    allow(one, "first", &MEMBER[..1]).await;
+    assert_eq!(allocations().await, 6, "another member has the pool");
+
+    allow(one, "second", &MEMBER[..1]).await;
+    assert_eq!(allocations().await, 0);
+    assert!(cluster.client().request_allocation(raw).await.is_err());
+    let alerts = cluster.client().list_alerts().await.unwrap().value;
+    assert!(alerts.iter().any(|it| it.alert.message.contains("write pools:p")), "{alerts:?}");
+
+    allow(one, "first", &MEMBER).await;
+    assert_eq!(allocations().await, 4);
 }

@@ -40,3 +40,46 @@ fn the_http_calls_run_as_typed() -> Result<()> {
 fn the_readme_demo_runs_as_typed() -> Result<()> {
     story::follow("README.md", "The demo")
 }
+
+mod as_a_tenant {
+    use super::*;
+
+    #[test]
+    #[ignore = "slow"]
+    fn three_nodes() -> Result<()> {
+        story::follow_as_tenant("docs/start/three-nodes.md", "Three nodes")
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn partitions() -> Result<()> {
+        story::follow_as_tenant("docs/start/partitions.md", "Own partitions")
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn two_gpus() -> Result<()> {
+        story::follow_as_tenant("docs/start/gpus.md", "Share two GPUs")
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn grpcurl() -> Result<()> {
+        if quorate_skip::missing_programs(&["grpcurl", "jq"]) {
+            return Ok(());
+        }
+        story::follow_as_tenant("docs/start/grpc.md", "With grpcurl")
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn http_calls() -> Result<()> {
+        story::follow_as_tenant("docs/guides/http.md", "Calls")
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn other_commands() -> Result<()> {
+        story::follow_as_tenant("tests/data/tenant.md", "Other commands")
+    }
+}

@@ -13,6 +13,7 @@ mod permissions;
 mod plans;
 mod restore;
 mod revocation;
+mod roles;
 mod secured;
 mod security;
 mod shutdown;
