@@ -9,7 +9,7 @@ use quorate_proto::v1;
 use quorate_testkit::internal::{Channel, soon};
 use serde_json::Value;
 use tonic::{
-    Code, Request, Status,
+    Code, Request, Status, Streaming,
     client::Grpc,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
@@ -97,6 +97,19 @@ pub(crate) async fn send(
     let found = found.for_request(request);
     let message = found.request(request).unwrap_or_else(|error| panic!("{method}: {error}"));
     call(channel, &found.grpc_path(), message).await
+}
+
+/// Like [`send`], but keeps the stream open and reads nothing.
+pub(crate) async fn open(
+    channel: &Channel,
+    method: &str,
+    request: &Value,
+) -> Result<Streaming<Bytes>, Status> {
+    let found = METHODS.get(method).unwrap();
+    let request = Request::new(Bytes::from(found.request(request).unwrap()));
+    let mut grpc = Grpc::new(channel.clone());
+    grpc.ready().await.unwrap();
+    Ok(grpc.server_streaming(request, found.grpc_path().parse().unwrap(), Raw).await?.into_inner())
 }
 
 /// [`send`] for a unary call that must succeed. Returns the response as JSON.

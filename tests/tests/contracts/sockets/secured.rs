@@ -153,10 +153,20 @@ pub(crate) async fn secured_cluster(
     mode: SecurityMode,
     clients: &[&str],
 ) -> TestCluster {
+    secure(start_cluster(size).await, dir, mode, clients).await
+}
+
+/// Like [`secured_cluster`], for a cluster that runs already.
+pub(crate) async fn secure(
+    mut cluster: TestCluster,
+    dir: &Path,
+    mode: SecurityMode,
+    clients: &[&str],
+) -> TestCluster {
     let ca = Authority::new("cluster", DAY).unwrap();
     MEMBERS.iter().for_each(|name| issue(dir, &ca, Purpose::Member, name, &[&ca]));
     clients.iter().for_each(|name| issue(dir, &ca, Purpose::Client, name, &[&ca]));
-    let mut cluster = start_cluster(size).await;
+    let size = cluster.nodes().count() as u64;
     for id in 1..=size {
         cluster.stop(MemberId(id)).await.unwrap();
         cluster.secure(id, of_member(dir, id, mode));

@@ -1,8 +1,8 @@
 //! The lists of keys, pools, allocations, alerts, roles and accounts.
 
 use quorate_core::{
-    Area, Key, KeyRange, Kind, Need, Pool, PoolUse, Reason, Record, Rejection, Right, State,
-    Versioned, internal::range_need,
+    Key, KeyRange, Kind, Need, Pool, PoolUse, Reason, Record, Rejection, State, Versioned,
+    internal::range_need,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,

@@ -6,6 +6,7 @@
 
 mod etcd;
 mod rows;
+mod shares;
 mod world;
 
 use std::{collections::BTreeSet, fs, path::Path};
