@@ -78,9 +78,8 @@ fn end(context: &Context, error: &Error, is_of_all_kinds: bool) -> Result<()> {
     }
     let failure = explain(error, &context.global.endpoints);
     Err(match error.reason() {
-        Some(Reason::PermissionDenied) if is_of_all_kinds => {
-            failure.hint("a prefix also matches networks, workers and other kinds: --kind entry follows only keys")
-        }
+        Some(Reason::PermissionDenied) if is_of_all_kinds => failure
+            .hint("without --kind, a prefix also matches keys: name the kinds if you need no keys"),
         _ => failure,
     }
     .into())

@@ -142,7 +142,7 @@ function showWorkers(place, workers, partitions, { load, route, explain, access 
   }, String(partitionIndex({ id })));
   const heading = (name) => {
     if (!name) return el("strong", { class: "bad" }, "Unassigned");
-    const mayPreview = access.readsAll("workers") && access.readsAny("networks");
+    const mayPreview = access.readsAny("workers") && access.readsAny("networks");
     return mayPreview ? el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(name) }, name) : el("strong", {}, name);
   };
   const box = (name) => {
