@@ -21,8 +21,9 @@ const NAMES: [(&str, &str); 8] = [
     ("w2", "shop-w2"),
     ("gpus", "batch"),
 ];
-/// The commands that an operator types for the tenant.
-const OF_OPERATORS: [&str; 3] = ["quorate pool create", "quorate pool set", "quorate settings"];
+/// The commands that an operator types for the tenant. A tenant's `status` lacks the line about the voters.
+const OF_OPERATORS: [&str; 4] =
+    ["quorate status", "quorate pool create", "quorate pool set", "quorate settings"];
 /// What the other tenant has.
 const NEIGHBOR: &str = "quorate kv put ads/greeting secret
     quorate network apply config/networks/clickstream.toml --name ads-clicks";

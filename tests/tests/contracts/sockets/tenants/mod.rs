@@ -66,7 +66,7 @@ fn fault(response: &Response, request: &Value, must_be_refused: bool) -> Option<
 }
 
 /// Sends every row as `shop` and as the deleted account.
-async fn intrude(world: &World, rows: &[Row], faults: &mut Vec<String>) {
+async fn intrude(world: &World, rows: &[&Row], faults: &mut Vec<String>) {
     for Row { method, request, access } in rows {
         let for_shop = matches!(access, Access::Owner | Access::Operators);
         let callers = [(&world.shop, for_shop), (&world.deleted, *access != Access::Public)];
@@ -187,10 +187,16 @@ async fn tenants_are_apart_and_a_deleted_account_can_do_nothing() {
     assert_complete(&rows);
 
     let mut faults = Vec::new();
-    let before = world.cluster.node(1).coordinator().view().state.revision();
-    intrude(&world, &rows, &mut faults).await;
-    visit_routes(&world, &mut faults).await;
-    faults.extend(intrusions(&world, before));
+    // A shared pool shows its tenants to each other, also in a list of all pools. So `shop` has it only for the rows that name it.
+    let (of_shared, others): (Vec<_>, Vec<_>) =
+        rows.iter().partition(|row| row.request.to_string().contains("shared"));
+    for (rows, pool) in [(others, "shop"), (of_shared, "shared")] {
+        world::allow(&world.admin, "shop", "wa", pool).await;
+        let before = world.cluster.node(1).coordinator().view().state.revision();
+        intrude(&world, &rows, &mut faults).await;
+        visit_routes(&world, &mut faults).await;
+        faults.extend(intrusions(&world, before));
+    }
     replay(&world, &rows, &mut faults).await;
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
     world.cluster.shutdown().await;

@@ -119,8 +119,11 @@ fn of_cluster() -> Vec<Row> {
 }
 
 fn of_watches() -> Vec<Row> {
+    // The changes of `wb` name their author.
+    let kinds: Vec<_> =
+        KINDS.into_iter().filter(|it| *it != Kind::Worker).map(Kind::as_str).collect();
     rows! {
-        Accounts "watch" { "from_revision": 1 }
+        Accounts "watch" { "from_revision": 1, "with_previous": true, "filter": { "kinds": kinds } }
         Owner "watch" { "from_revision": 1, "filter": { "kinds": ["entry"], "key_prefix": "payroll/" } }
         Owner "watch" { "from_revision": 1, "filter": { "network": "payroll" } }
         Owner "watch" { "from_revision": 1, "filter": { "key_prefix": "payroll/" } }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use quorate_client::security::Security;
+use quorate_client::{Client, security::Security};
 use quorate_core::{AccountName, PartitionId};
 use quorate_node::config::SecurityMode;
 use quorate_testkit::{
@@ -22,6 +22,7 @@ use crate::{
 
 pub(super) struct World {
     pub(super) cluster: TestCluster,
+    pub(super) admin: Client,
     pub(super) shop: Caller,
     pub(super) payroll: Caller,
     /// Its account could do everything.
@@ -50,6 +51,20 @@ pub(super) fn spec(process: &str) -> Value {
     let edge = |at| json!({ "from": id(at), "to": id(at + 1), "rate": 1 });
     let (processes, connections) = ([0, 1, 2, 3].map(process), [0, 1, 2].map(edge));
     json!({ "processes": processes, "connections": connections, "policy": { "partitions": 2 } })
+}
+
+/// Gives a tenant its own names, and the use of one more pool.
+pub(super) async fn allow(admin: &Client, tenant: &str, worker: &str, pool: &str) {
+    let all = [
+        format!("admin keys:{tenant}/*"),
+        format!("admin networks:{tenant}*"),
+        format!("admin pools:{tenant}"),
+        format!("admin workers:{worker}"),
+        format!("write pools:{pool}"),
+        "read workers".to_owned(),
+        "write keys:shared/*".to_owned(),
+    ];
+    grant(admin, tenant, &all.each_ref().map(String::as_str)).await;
 }
 
 async fn open_session(channel: &Channel, label: &str) -> String {
@@ -90,14 +105,8 @@ impl World {
         let mut cluster = secured_cluster(dir, 1, SecurityMode::Tls, &clients).await;
         etcd::turn_on(&mut cluster).await;
         let admin = client(&cluster, of_client(dir, "alice"));
-        for (tenant, worker) in [("shop", "wa"), ("payroll", "wb")] {
-            let own = ["keys:{}/*", "networks:{}*", "pools:{}"];
-            let own = own.map(|it| format!("admin {}", it.replace("{}", tenant)));
-            let worker = format!("admin workers:{worker}");
-            let shared = ["read workers", "write pools:shared", "write keys:shared/*"];
-            let all = own.iter().chain([&worker]).map(String::as_str).chain(shared);
-            grant(&admin, tenant, &all.collect::<Vec<_>>()).await;
-        }
+        allow(&admin, "shop", "wa", "shared").await;
+        allow(&admin, "payroll", "wb", "shared").await;
         grant(&admin, "deleted", &["admin all"]).await;
         let shop = Caller::new(&cluster, dir, "shop").await;
         let payroll = Caller::new(&cluster, dir, "payroll").await;
@@ -123,6 +132,6 @@ impl World {
         let granted = async || one.view().state.partition(&id).unwrap().epoch;
         let epoch = until("payroll/0 is granted", granted).await.to_string();
         let retry_session = open_session(&payroll.channel, "secret").await;
-        Self { cluster, shop, payroll, deleted, retry_session, epoch, allocations }
+        Self { cluster, admin, shop, payroll, deleted, retry_session, epoch, allocations }
     }
 }
