@@ -20,7 +20,7 @@ use quorate_core::{
 
 use super::{
     holds::Holds,
-    label_index::ANY_COMPONENT,
+    label_index::{ANY_COMPONENT, DECLARED, is_of_component},
     view::{ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec},
 };
 
@@ -239,6 +239,8 @@ pub(super) fn partition_spec(
         requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
     }
     if implied.components {
+        let declared = partition.requires.keys().find(|name| is_of_component(name));
+        requires.extend(declared.map(|name| (DECLARED.to_owned(), name.clone())));
         requires.extend(required_components(state, &id, partition));
     }
     Some(PartitionSpec {

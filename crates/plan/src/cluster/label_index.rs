@@ -1,21 +1,37 @@
-//! Finds the active workers that may have some labels, without testing every worker.
+//! Matches required labels with those of workers, without testing every label on every worker.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
-use quorate_core::{
-    WorkerState,
-    component::{COMPONENT_LABEL, COMPONENT_VALUE},
-    internal::PROTOCOL_LABEL,
-};
+use quorate_core::{WorkerState, component::COMPONENT_LABEL, internal::PROTOCOL_LABEL};
 
 use super::view::{Labels, WorkerSpec};
 
 /// The implied label of a worker that declares no components, and so accepts all. No real label has this name.
 pub(super) const ANY_COMPONENT: &str = "";
+/// An implied requirement whose value names a label that a process itself requires, so that [`ANY_COMPONENT`] does not do.
+pub(super) const DECLARED: &str = "";
+/// The first name after those that start with [`COMPONENT_LABEL`].
+const AFTER_COMPONENTS: &str = "component;";
 
 /// Returns whether [`ANY_COMPONENT`] stands for this label.
-pub(super) fn is_of_component(name: &str, value: &str) -> bool {
-    name.starts_with(COMPONENT_LABEL) && value == COMPONENT_VALUE || (name, value) == PROTOCOL_LABEL
+pub(super) fn is_of_component(name: &str) -> bool {
+    name.starts_with(COMPONENT_LABEL) || name == PROTOCOL_LABEL.0
+}
+
+/// Returns the first label of `requires` that a worker with `labels` lacks.
+pub(super) fn lacked<'a>(
+    labels: &Labels,
+    requires: &'a Labels,
+) -> Option<(&'a String, &'a String)> {
+    let is_lacked = |(name, value): &(&String, &String)| labels.get(*name) != Some(*value);
+    if requires.is_empty() || !labels.contains_key(ANY_COMPONENT) {
+        return requires.iter().filter(|(name, _)| *name != DECLARED).find(is_lacked);
+    }
+    let before =
+        requires.range::<str, _>((Bound::Excluded(DECLARED), Bound::Excluded(COMPONENT_LABEL)));
+    let after = requires.range::<str, _>((Bound::Included(AFTER_COMPONENTS), Bound::Unbounded));
+    let declared = requires.get(DECLARED).and_then(|name| requires.get_key_value(name));
+    before.chain(after).filter(|(name, _)| !is_of_component(name)).chain(declared).find(is_lacked)
 }
 
 /// The positions of the active workers, by label.
@@ -44,9 +60,8 @@ impl<'a> LabelIndex<'a> {
     ) -> impl Iterator<Item = u32> + use<'s> {
         let by_label: &'s BTreeMap<(&'s str, &'s str), Vec<u32>> = &self.by_label;
         let having = |label| by_label.get(&label).map_or(&[][..], Vec::as_slice);
-        let lists = labels.iter().map(|(name, value)| {
-            let implied =
-                if is_of_component(name, value) { having((ANY_COMPONENT, "")) } else { &[] };
+        let lists = labels.iter().filter(|(name, _)| *name != DECLARED).map(|(name, value)| {
+            let implied = if is_of_component(name) { having((ANY_COMPONENT, "")) } else { &[] };
             (having((name.as_str(), value.as_str())), implied)
         });
         let rarest = lists.min_by_key(|(declared, implied)| declared.len() + implied.len());

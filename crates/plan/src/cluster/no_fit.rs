@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{amounts::Amounts, usage::Usage};
+use super::{amounts::Amounts, rules::Rule, usage::Usage};
 
 /// Number of demand vectors cached for each class of partitions.
 const CACHED_DEMANDS_MAX: usize = 16;
@@ -39,25 +39,35 @@ impl<'a> NoFitCache<'a> {
         if self.0.is_empty() {
             return false;
         }
-        let Some(bounds) = self.0.get(&placement_class(usage, partition)) else { return false };
+        let (requires, groups, home) = placement_class(usage, partition);
         let (needs, bytes) = (usage.view.needs(partition), usage.bytes_least(partition));
-        let beyond =
-            |(at, need): (usize, u128)| bounds.most.get(&at).is_some_and(|most| need > *most);
-        bounds.bytes.is_none_or(|most| bytes > most)
-            || needs.iter().any(beyond)
-            || bounds.needs.iter().any(|(less, fewer)| {
-                *fewer <= bytes && less.iter().all(|(at, less)| less <= u128::from(needs.get(at)))
-            })
+        let classes = [(requires, &[][..], home), (requires, groups, home)];
+        classes.iter().filter_map(|class| self.0.get(class)).any(|bounds| {
+            let beyond =
+                |(at, need): (usize, u128)| bounds.most.get(&at).is_some_and(|most| need > *most);
+            bounds.bytes.is_none_or(|most| bytes > most)
+                || needs.iter().any(beyond)
+                || bounds.needs.iter().any(|(less, fewer)| {
+                    *fewer <= bytes
+                        && less.iter().all(|(at, less)| less <= u128::from(needs.get(at)))
+                })
+        })
     }
 
     /// Records that a partition fits on no worker. `workers` must include all that are eligible.
     pub(super) fn add(&mut self, usage: &Usage<'a>, partition: u32, mut workers: Vec<u32>) {
         let view = usage.view;
+        let (requires, groups, home) = placement_class(usage, partition);
+        let mut has_met_group = false;
         workers.retain(|it| {
-            usage.of(partition) != Some(*it)
-                && usage.rule_ignoring_capacity(partition, *it).is_none()
+            let rule = usage.rule_ignoring_capacity(partition, *it);
+            has_met_group |= matches!(rule, Some(Rule::AntiAffinity { .. }));
+            usage.of(partition) != Some(*it) && rule.is_none()
         });
-        let bounds = self.0.entry(placement_class(usage, partition)).or_default();
+
+        // If its groups excluded no worker, the failure holds for the members of all groups.
+        let groups = if has_met_group { groups } else { &[] };
+        let bounds = self.0.entry((requires, groups, home)).or_default();
         bounds.bytes = workers.iter().map(|it| usage.bytes_left(*it)).max();
         for (resource, _) in view.needs(partition).iter().take(CACHED_RESOURCES_MAX) {
             let most = workers.iter().map(|it| usage.free(*it, resource)).max();

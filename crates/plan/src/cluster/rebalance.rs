@@ -49,8 +49,8 @@ const LEAST_LOADED: usize = 16;
 
 /// Minimum number of eligible workers to try when all are above the ceiling.
 const TRIED: usize = 64;
-/// Maximum number of eligible workers to try for a better load.
-const TRIED_MAX: usize = 1_024;
+/// Maximum number of workers to visit for a better load, once one fits.
+const VISITED_MAX: usize = 1_024;
 /// A label that at most this many workers have is rare: sorting them is cheaper than skipping the others.
 const RARE_MAX: usize = 256;
 /// Maximum number of required label sets for which the matching workers are indexed.
@@ -332,13 +332,14 @@ impl<'a> Draft<'a> {
             return Some(score.worker);
         }
         let mut tried = 0;
-        for (load, _, worker) in by_load.iter().filter(|it| may(&it.2)) {
+        for (visited, (load, _, worker)) in by_load.iter().filter(|it| may(&it.2)).enumerate() {
             // Adding a partition only raises a worker's load, and later workers are at least as
             // loaded.
             let is_worse = best.is_some_and(|it| load.saturating_sub(self.ceiling) > it.over);
             let is_crowded = best.as_ref().is_some_and(is_crowded);
-            let tried_max = if *load > self.ceiling { TRIED } else { TRIED_MAX };
-            if !is_crowded && (is_worse || tried >= tried_max) {
+            let is_enough =
+                *load > self.ceiling && tried >= TRIED || best.is_some() && visited >= VISITED_MAX;
+            if !is_crowded && (is_worse || is_enough) {
                 break;
             }
             let score = self.score(partition, *worker);

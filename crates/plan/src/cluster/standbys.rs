@@ -263,7 +263,17 @@ impl<'a> Placer<'a> {
             let spread = (self.crowding(it, places, worker), self.pair(it, worker), count);
             (self.usage.rank(it.number, worker), self.is_beaten(worker), spread, worker)
         };
-        let (rank, .., worker) = self.takers.iter().filter(|one| is_open(one.1)).map(rank).min()?;
+        let mut best = None;
+        for found in self.takers.iter().filter(|one| is_open(one.1)).map(rank) {
+            best = best.into_iter().chain([found]).min();
+            // Later workers have at least as many standbys, so none beats one without a flaw.
+            let (rank, is_beaten, (crowding, pair, _), _) = found;
+            let is_apart = crowding == [0; DOMAIN_LEVELS] && pair == 0;
+            if spare.is_empty() && rank.is_sound() && !is_beaten && is_apart {
+                break;
+            }
+        }
+        let (rank, .., worker) = best?;
         let retry_ms =
             policy::of_partition(self.state, it.id).map_or(0, |it| it.failures.last_ms + RETRY_MS);
         if rank.aversion > 0 && self.now_ms < retry_ms {

@@ -8,16 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{Key, Name, PartitionId, Resources, Revision, WorkerState};
 
 use super::{
-    adjacency::Adjacency,
-    amounts::Amounts,
-    fleets::Fleets,
-    from_state::Implied,
-    groups::Groups,
-    label_index::{ANY_COMPONENT, is_of_component},
-    observed::Observed,
-    sums::Sums,
-    ties::Ties,
-    topology::Topology,
+    adjacency::Adjacency, amounts::Amounts, fleets::Fleets, from_state::Implied, groups::Groups,
+    label_index::lacked, observed::Observed, sums::Sums, ties::Ties, topology::Topology,
 };
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -42,12 +34,7 @@ pub struct WorkerSpec {
 impl WorkerSpec {
     /// Returns whether the worker has all of these labels.
     pub(super) fn has(&self, labels: &Labels) -> bool {
-        labels.iter().all(|(name, value)| self.has_label(name, value))
-    }
-
-    fn has_label(&self, name: &str, value: &str) -> bool {
-        self.labels.get(name).is_some_and(|it| it == value)
-            || is_of_component(name, value) && self.labels.contains_key(ANY_COMPONENT)
+        lacked(&self.labels, labels).is_none()
     }
 }
 
@@ -404,9 +391,8 @@ impl ClusterView {
 
     /// Returns the first label that a partition requires and a worker lacks.
     pub(super) fn lacks(&self, partition: u32, worker: u32) -> Option<(&str, &str)> {
-        let worker = &self.workers[worker as usize];
-        let mut requires = self.partitions[partition as usize].requires.iter();
-        let lacks = requires.find(|(name, value)| !worker.has_label(name, value));
+        let labels = &self.workers[worker as usize].labels;
+        let lacks = lacked(labels, &self.partitions[partition as usize].requires);
         lacks.map(|(name, value)| (name.as_str(), value.as_str()))
     }
 

@@ -32,9 +32,9 @@ fn processes_with_a_device_each_are_spread_evenly() {
 
 #[test]
 #[ignore = "slow"]
-fn a_shortlist_finds_the_only_partition_for_a_label_value() {
-    assert_even(PROCESSES / 4, 4, |at, it| {
-        it.requires.insert("host".into(), (at / 4).to_string());
+fn a_shortlist_finds_a_partition_for_each_label_value() {
+    assert_even(PROCESSES, 1, |at, it| {
+        it.requires.insert("host".into(), at.to_string());
     });
 }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    ApplyNetwork, ClusterId, Command, Grant, Identity, Key, Name, NetworkSpec, Operation, Owner,
-    PartitionId, PartitionPolicy, Process, Record, RegisterWorker, Reply, Resources, RestoreEpoch,
-    SessionId, Stamp, State, Term, Transaction, apply, plan::Plan,
+    ApplyNetwork, ClusterId, Command, Grant, Identity, Key, Level, Name, NetworkSpec, Operation,
+    Owner, PartitionId, PartitionPolicy, Process, Record, RegisterWorker, Reply, Resources,
+    RestoreEpoch, SessionId, Stamp, State, Term, Transaction, apply, fixtures::chain, plan::Plan,
 };
 use quorate_plan::cluster::{
     BalancePolicy, Candidate, ClusterView, MoveScope, Wish, place, rebalance,
@@ -234,4 +234,28 @@ fn what_nobody_has_goes_to_its_target() {
     let plan = plan_of(&state);
     let to: Vec<&Name> = plan.moves().map(|it| &it.to).collect();
     assert_eq!(to, [&name("b")]);
+}
+
+#[test]
+fn a_worker_without_components_runs_any_but_has_no_label_that_a_process_requires() {
+    let mut state = empty();
+    run(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+    let session = worker(&mut state, "any", 0);
+    let choosy = RegisterWorker {
+        name: name("choosy"),
+        session,
+        address: "127.0.0.1:1".into(),
+        capacity: Resources::default(),
+        labels: [("component:other".into(), "known".into())].into(),
+    };
+    run(&mut state, &Command::RegisterWorker(choosy));
+    let mut network = chain("n", 4);
+    for (process, label) in network.spec.processes.iter_mut().zip(["a", "component:x", "z"]) {
+        process.requires.insert(label.into(), "known".into());
+    }
+    run(&mut state, &Command::ApplyNetwork(network));
+
+    let plan = plan_of(&state);
+    let moves: Vec<_> = plan.waves.concat().into_iter().map(|it| (it.partition, it.to)).collect();
+    assert_eq!(moves, [(id("n", 3), name("any"))]);
 }
