@@ -5,7 +5,8 @@
 //! own plans do not wait for them. In a simulation all jobs run inline, so that there is only one
 //! thread.
 //!
-//! A job is not cancelled when its caller gives up.
+//! A job is not cancelled when its caller gives up. So the jobs for large networks run one at a time: otherwise one
+//! client's retries would multiply their memory, and take every place.
 
 use std::sync::Arc;
 
@@ -29,6 +30,10 @@ pub struct Planner {
     executor: Executor,
     places: Arc<Semaphore>,
     max: usize,
+    /// The one place that a large job needs in addition.
+    large: Arc<Semaphore>,
+    /// Whether the jobs of this handle are large.
+    is_large: bool,
     panics: Panics,
 }
 
@@ -37,7 +42,9 @@ pub struct Planner {
 #[non_exhaustive]
 pub enum NoPlan {
     /// The planner had no free capacity before the deadline.
-    #[error("too many plans are being computed: limits.plans_max = {max}")]
+    #[error(
+        "too many plans are being computed: limits.plans_max = {max}, and one for large networks"
+    )]
     Busy {
         /// The concurrency limit, `limits.plans_max`.
         max: usize,
@@ -53,7 +60,13 @@ impl Planner {
     pub fn new(strategies: Strategies, executor: Executor, plans_max: usize) -> Self {
         let places = Arc::new(Semaphore::new(plans_max));
         let (strategies, panics) = (Arc::new(strategies), Panics::default());
-        Self { strategies, executor, places, max: plans_max, panics }
+        let large = Arc::new(Semaphore::new(1));
+        Self { strategies, executor, places, max: plans_max, large, is_large: false, panics }
+    }
+
+    /// Returns a handle whose jobs run one at a time.
+    pub(crate) fn for_large_jobs(&self) -> Self {
+        Self { is_large: true, ..self.clone() }
     }
 
     /// Returns the panic counters, which the planner shares with its users.
@@ -76,7 +89,12 @@ impl Planner {
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NoPlan> {
-        let place = timeout_at(deadline, self.places.clone().acquire_owned()).await;
+        let acquire = async {
+            let turn =
+                if self.is_large { Some(self.large.clone().acquire_owned().await?) } else { None };
+            self.places.clone().acquire_owned().await.map(|place| (turn, place))
+        };
+        let place = timeout_at(deadline, acquire).await;
         let Ok(Ok(place)) = place else { return Err(NoPlan::Busy { max: self.max }) };
         // Hold the permit until the job ends, even if the caller has given up.
         self.run(move || {

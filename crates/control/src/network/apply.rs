@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::{
     definition::plan_definition,
     planned::{Planned, plan_apply},
+    size::planner_for,
 };
 use crate::planner::{NoPlan, PLANS_MAX, Planner};
 
@@ -103,6 +104,7 @@ where
     let mut plans = 1;
     loop {
         let view = read().await.map_err(ApplyError::Unanswered)?;
+        let planner = planner_for(planner, &view.state, &name, &spec, options.as_ref());
         let plan = {
             let (view, strategies) = (view.clone(), planner.strategies());
             let (name, spec, options) = (name.clone(), spec.clone(), options.clone());

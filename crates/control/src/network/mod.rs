@@ -21,6 +21,7 @@ mod dry_run;
 mod planned;
 mod reshape;
 mod shards;
+mod size;
 mod summary;
 
 #[cfg(test)]
@@ -40,4 +41,5 @@ pub use planned::{PARTITIONS_DEFAULT, Planned, choose_policy, plan_apply, planne
 pub(crate) use reshape::plan_reshape_by_load;
 pub use reshape::{PlannedReshape, Reshape, plan_reshape, reshaped_at};
 pub(crate) use shards::has_own_partition;
+pub use size::{planner_for, planner_for_stored};
 pub use summary::{summaries, summary};

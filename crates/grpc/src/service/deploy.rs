@@ -5,7 +5,7 @@ use quorate_control::{
     network::{
         AppliedNetwork, ApplyError, Wanted, apply_definition,
         deployment::{self, Route},
-        planned_numbers, summary,
+        planned_numbers, planner_for, summary,
     },
 };
 use quorate_core::{
@@ -85,7 +85,9 @@ impl Networks {
                 Ok((Route::Pending(command), Some(Expected { outcome, numbers, options_changed })))
             }
         };
-        let decided = coordinator.planner().ask(deadline, decide).await.map_err(status::plan)?;
+        let options = wanted.options.as_ref();
+        let planner = planner_for(coordinator.planner(), &view.state, &name, &wanted.spec, options);
+        let decided = planner.ask(deadline, decide).await.map_err(status::plan)?;
         let decided = decided.map_err(|it: quorate_core::Rejection| ErrorDetails::from(it))?;
         let (accepted, expected) = match decided {
             (Route::Pending(Some(command)), Some(expected)) => {

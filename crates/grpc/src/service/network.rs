@@ -1,6 +1,6 @@
 //! `NetworkService`: networks of processes.
 
-use quorate_control::network::{dry_run_with, summary};
+use quorate_control::network::{dry_run_with, planner_for, planner_for_stored, summary};
 use quorate_core::{
     Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
     WorkerState,
@@ -95,7 +95,8 @@ impl NetworkService for Networks {
                 true => Graph::of_partitions(&view.state, &name),
                 false => Graph::of_processes(&network.spec),
             };
-            let planner = self.reader.coordinator().planner();
+            let planner =
+                planner_for_stored(self.reader.coordinator().planner(), &view.state, &name);
             let drawn =
                 planner.ask(caller.deadline, || picture.draw()).await.map_err(status::plan)?;
             Ok(v1::DrawNetworkResponse { header: Some(header.into()), ..drawn })
@@ -171,6 +172,7 @@ impl Networks {
         let workers = supposed_workers(request.workers, partitions_max)?;
         let workers = (!workers.is_empty()).then_some(workers);
         let planner = self.reader.coordinator().planner();
+        let planner = planner_for(planner, &view.state, &name, &spec, options.as_ref());
         let strategies = planner.strategies();
         let viewer = caller.identity.limited_account(&view.state)?;
         let plan = move || {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_control::{
     coordinator::HasStore,
-    network::{PlannedReshape, Reshape, plan_reshape, reshaped_at},
+    network::{PlannedReshape, Reshape, plan_reshape, planner_for_stored, reshaped_at},
     planner::PLANS_MAX,
 };
 use quorate_core::{
@@ -80,6 +80,14 @@ impl Partitions {
         deadline: Instant,
     ) -> Result<PlannedReshape, Status> {
         let planner = self.reader.coordinator().planner();
+        let first = match &reshape {
+            Reshape::Split { id, .. } => Some(id),
+            Reshape::Merge { ids } => ids.first(),
+        };
+        let planner = first.map_or_else(
+            || planner.clone(),
+            |id| planner_for_stored(planner, &view.state, &id.network),
+        );
         let strategies = planner.strategies();
         let plan = move || plan_reshape(&view.state, &strategies, &reshape);
         let planned = planner.ask(deadline, plan).await.map_err(status::plan)?;
