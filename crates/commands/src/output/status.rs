@@ -29,7 +29,6 @@ pub(crate) struct Reported {
 }
 
 impl Reported {
-    /// A deleted partition has no route.
     pub(crate) fn new(route: Option<&Route>) -> Self {
         let Some(route) = route else { return Self::default() };
         let state = match route.state {
@@ -109,7 +108,10 @@ pub(crate) struct StatusRow {
 
 impl StatusRow {
     pub(crate) fn new(id: &PartitionId, partition: &Partition, route: Option<&Route>) -> Self {
-        let reported = Reported::new(route);
+        let mut reported = Reported::new(route);
+        // A deleted partition has no route, but its owner may still run it.
+        reported.status =
+            reported.status.or(partition.owner.as_ref().map(|_| OwnerState::Serving.as_str()));
         Self { partition: PartitionRow::new(id, partition), reported }
     }
 }
