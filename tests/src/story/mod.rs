@@ -62,7 +62,8 @@ const LOOPBACK: &str = "127.0.0.1";
 /// How many addresses stories of this process have taken.
 static ADDRESSES: AtomicU8 = AtomicU8::new(0);
 /// Commands that change nothing. They are typed again until they show what is told: a person is slower.
-const LOOKS: [&str; 14] = [
+const LOOKS: [&str; 15] = [
+    "grpcurl -plaintext -d '{\"network\"",
     "grpcurl -plaintext 127.0.0.1",
     "quorate status",
     "quorate kv get",

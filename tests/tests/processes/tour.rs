@@ -23,7 +23,7 @@ fn two_gpus_are_shared_as_typed() -> Result<()> {
 
 #[test]
 fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
-    if quorate_skip::missing_programs(&["grpcurl", "jq"]) {
+    if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
         return Ok(());
     }
     story::follow("docs/start/grpc.md", "With grpcurl")

@@ -25,7 +25,8 @@ class Standby(Endpoint):
 class Route:
     """Where the requests for a partition go.
 
-    `served_by` is the partition itself, or during a resize the shard that still has its keys. The fields after it describe that one.
+    `served_by` is the partition itself, or during a resize the shard that still has its keys.
+    The fields after it describe that one.
     """
 
     partition: str
