@@ -11,12 +11,13 @@ use super::{PROFILE, Story};
 use crate::pages::root;
 
 /// The names in stories, and the tenant's names for them.
-const NAMES: [(&str, &str); 8] = [
+const NAMES: [(&str, &str); 9] = [
     ("greet", "shop/greet"),
     (" mode", " shop/mode"),
     ("offset/", "shop/offset/"),
     ("backup", "shop-backup"),
     ("clickstream", "shop-clickstream"),
+    ("carts", "shop-carts"),
     ("w1", "shop-w1"),
     ("w2", "shop-w2"),
     ("gpus", "batch"),
