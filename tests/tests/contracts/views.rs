@@ -18,7 +18,7 @@ use quorate_client::{
     views::{Route, RouteState},
 };
 use quorate_core::{
-    Kind, MemberId, Revision,
+    Kind, MemberId, NetworkSpec, Revision,
     fixtures::{chain, name, partition},
 };
 use quorate_proto::{Reason, v1};
@@ -36,7 +36,7 @@ use tonic::{
 
 use crate::raw::{must, send};
 
-/// The worker `w`, which is loading the three partitions of `n`. The first of them holds `card7`.
+/// The worker `w`, which is loading the three partitions of `n`. One of them holds `card7`, and one waits for it.
 struct World {
     cluster: SimCluster,
     channel: Channel,
@@ -55,7 +55,7 @@ impl World {
 
         world.register("a:1").await;
         world.call("holder/declare", json!({ "session": world.session })).await;
-        world.client.apply_network(&name("n"), chain("n", 3).spec).await.unwrap();
+        world.client.apply_network(&name("n"), spec(3)).await.unwrap();
         let pool = json!({ "name": "gpus", "units": { "gpu": { "names": ["card7"] } }, "tenants": { "t": {} } });
         world.call("pool/create", pool).await;
         for holder in ["n/0", "n/1"] {
@@ -64,7 +64,14 @@ impl World {
         }
         until("all is granted", async || {
             world.routes().await.iter().all(|it| it.owner.is_some())
-                && world.client.list_grants(None).await.unwrap().value[0].holder_worker.is_some()
+                && world
+                    .client
+                    .list_grants(None)
+                    .await
+                    .unwrap()
+                    .value
+                    .iter()
+                    .any(|it| it.holder_worker.is_some())
         })
         .await;
         world
@@ -94,6 +101,12 @@ impl World {
     async fn routes(&self) -> Vec<Route> {
         self.client.list_routes(None).await.unwrap().value
     }
+}
+
+fn spec(partitions: u32) -> NetworkSpec {
+    let mut spec = chain("n", partitions).spec;
+    spec.policy.strategy = name("round-robin");
+    spec
 }
 
 #[tokio::test(crate = "simulated")]
@@ -284,7 +297,7 @@ async fn a_client_of_an_older_cluster_computes_the_same_rows() {
     compare(1).await;
     world.report(&world.routes().await[0], "failed", "no disk").await;
     compare(2).await;
-    world.client.apply_network(&name("n"), chain("n", 2).spec).await.unwrap();
+    world.client.apply_network(&name("n"), spec(2)).await.unwrap();
     compare(2).await;
 
     is_upgraded.store(true, Ordering::SeqCst);

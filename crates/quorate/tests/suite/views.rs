@@ -63,7 +63,9 @@ async fn a_new_shard_is_routed_to_its_parent_until_that_has_split() {
 async fn a_table_reports_an_outage_and_drops_the_rows_whose_deletion_was_compacted() {
     let cluster = SimCluster::serving(3).await;
     let operator = connect(&cluster);
-    operator.apply_network(&name("n"), chain("n", 3).spec).await.unwrap();
+    let mut spec = chain("n", 3).spec;
+    spec.policy.strategy = name("round-robin");
+    operator.apply_network(&name("n"), spec).await.unwrap();
     let program = cluster.program();
     let paths = program.run(program.connect().follow_paths(None)).await.unwrap();
 
