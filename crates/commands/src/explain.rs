@@ -43,6 +43,10 @@ fn advice(error: &Error) -> Option<String> {
         Reason::Compacted => error.oldest().map(|oldest| {
             format!("the history begins at revision {oldest}: start there with --from {oldest}")
         }),
+        Reason::InvalidField if error.rule().starts_with("unknown kind") => Some(
+            "this kind needs a newer coordinator: upgrade the cluster, or use a list with --watch"
+                .to_owned(),
+        ),
         Reason::Overloaded => {
             Some("the coordinator is overloaded: try again in a moment".to_owned())
         }

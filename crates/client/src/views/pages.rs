@@ -94,6 +94,12 @@ where
     };
     match pages(&call, is_current).await {
         Err(error) if is_current && needs_snapshot(&error) => {}
+        Err(error) if error.code() == Code::Unimplemented => {
+            let status = Status::unimplemented(
+                "this coordinator is of a release that cannot list a past revision",
+            );
+            return Err(Error::from_status(&status, Effect::None));
+        }
         result => return result,
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_client::{Client, Code, Error, ErrorKind, FoundConnection, Reason, Response};
 use quorate_core::Name;
 
-use crate::output::{connections::PathRow, pools::ExplainedAllocationRow, status::StatusRow};
+use crate::output::{connections::PathRow, note, pools::ExplainedAllocationRow, status::StatusRow};
 
 /// Returns the rows of `partition list`.
 pub(super) async fn partitions(
@@ -62,10 +62,13 @@ pub(super) async fn allocations(
     Ok(grants.iter().map(|it| ExplainedAllocationRow::new(it, waits.remove(&it.id))).collect())
 }
 
-/// These commands list nothing for an unknown network or pool.
+/// An unknown network or pool is only a warning, since released scripts expect an empty list and exit code 0.
 pub(super) fn or_empty<T>(found: Result<Response<Vec<T>>, Error>) -> Result<Vec<T>, Error> {
     match found {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            note(&format!("warning: {}", error.message()));
+            Ok(Vec::new())
+        }
         found => Ok(found?.value),
     }
 }

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use prost::Message;
 use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header};
+use tonic::Status;
 
 /// Where a listing continues.
 #[derive(Clone, PartialEq, Message)]
@@ -31,14 +32,14 @@ impl Token {
     }
 
     /// Checks that the token is from the cluster that responds with `header`.
-    pub(super) fn check_cluster(&self, header: &Header) -> Result<(), ErrorDetails> {
+    pub(super) fn check_cluster(&self, header: &Header) -> Result<(), Status> {
         if self.cluster_id == header.cluster_id.get()
             && self.restore_epoch == header.restore_epoch.get()
         {
             return Ok(());
         }
         let message = "the page token is from another cluster, or from before a restore";
-        Err(ErrorDetails::new(Reason::WrongCluster, message))
+        Err(ErrorDetails::new(Reason::WrongCluster, message).into())
     }
 
     pub(super) fn parse(text: &str, query: &[u8]) -> Result<Self, ConvertError> {

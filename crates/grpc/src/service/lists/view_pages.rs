@@ -131,7 +131,7 @@ impl Query {
     }
 
     /// Returns the revision to read at, if the state has all inputs as of then.
-    fn revision(&self, state: &State, token: Option<&Token>) -> Result<Revision, ErrorDetails> {
+    fn revision(&self, state: &State, token: Option<&Token>) -> Result<Revision, Status> {
         let newest = state.revision();
         let at = match token.map_or(self.at_revision, |it| it.revision) {
             0 => return Ok(newest),
@@ -141,9 +141,9 @@ impl Query {
             let message =
                 format!("revision {at} does not exist yet: the newest revision is {newest}");
             let rule = format!("must be at most {newest}");
-            return Err(
-                ErrorDetails::new(Reason::FutureRevision, message).with_field("at_revision", rule)
-            );
+            return Err(ErrorDetails::new(Reason::FutureRevision, message)
+                .with_field("at_revision", rule)
+                .into());
         }
 
         let mut inputs = self.view.inputs(&self.filter);
@@ -154,7 +154,7 @@ impl Query {
             let message = format!(
                 "revision {at} is no longer in the history: the oldest that can be listed is {oldest}"
             );
-            return Err(ErrorDetails::new(Reason::Compacted, message).with_oldest(oldest));
+            return Err(ErrorDetails::new(Reason::Compacted, message).with_oldest(oldest).into());
         }
         Ok(at)
     }
