@@ -62,7 +62,9 @@ export async function network(name, place, signal, access) {
     routes.update(records.values("route"));
     paths.update(records.values("path"));
     const isGrouped = health.processes.size > BOXES_MAX;
-    drawing.element.hidden = !spec || (isGrouped && partitions.length > BOXES_MAX);
+    // A shard set has no connections or throughput to draw.
+    const isShardSet = partitions.some((it) => route(it.id)?.shard_count);
+    drawing.element.hidden = !spec || isShardSet || (isGrouped && partitions.length > BOXES_MAX);
     if (drawing.element.hidden) return;
     const wanted = `${spec.generation} ${isGrouped ? partitions.length : ""}`;
     if (drawn !== wanted) draw(wanted, isGrouped);
