@@ -11,7 +11,8 @@ import { EventType, WatchService } from "./stubs/quorate/v1/watch_pb.js";
 const [network, port, ...coordinators] = process.argv.slice(2);
 let routes = new Map();
 const server = createServer((incoming, response) => {
-  const route = routes.get(`${network}/${crc32(incoming.url.slice(1)) % routes.get(`${network}/0`)?.shardCount}`);
+  const hash = crc32(incoming.url.slice(1));
+  const route = [...routes.values()].find((it) => it.shards.includes(hash % it.shardCount));
   if (route?.state !== RouteState.SERVING) return response.writeHead(503).end();
   const outgoing = request(`http://${route.owner.address}`, { path: incoming.url, method: incoming.method, headers: incoming.headers });
   outgoing.on("response", (reply) => pipeline(reply, response.writeHead(reply.statusCode, reply.headers), () => {}));
