@@ -19,7 +19,7 @@ pub use crate::{
     notice::record::ACTION_PREFIX,
     policy::timing,
     quota::{
-        QuotaUsage, account_usage, check_memory, class_usage,
+        QuotaUsage, account_usage, check_memory, check_process_bytes, class_usage,
         disk::{
             DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
             reported_disks, store_capacity,

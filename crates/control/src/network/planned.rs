@@ -91,7 +91,7 @@ pub(super) fn plan_with_options(
     {
         return Ok(Planned::Unchanged(numbers));
     }
-    check_size(state.settings(), &spec, &counts)?;
+    check_size(state, &spec, &counts)?;
     // A change of strategy repartitions the network from scratch.
     let same = now.spec.as_ref().filter(|it| it.policy.strategy == spec.policy.strategy);
     let places = match same.map(|_| now.places(&spec)) {
@@ -118,7 +118,7 @@ pub(crate) fn plan_reshard(
         options.processes.entry(id.clone()).or_default().shards = ShardCount::Fixed(*count);
     }
     let counts = now.counts_for(spec, &options)?;
-    check_size(state.settings(), spec, &counts)?;
+    check_size(state, spec, &counts)?;
     let places: Vec<u32> = now.places(spec).into_iter().flatten().collect();
     let asked = logically_asked_for(state, name, &now);
     Ok(match change(state, name, &now, (spec, &places), &counts, asked)? {

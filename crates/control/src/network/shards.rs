@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    Level, Name, NetworkSpec, Rejection, Settings, State, Worker,
+    Level, Name, NetworkSpec, Rejection, State, Worker,
     component::component_label,
     definition::{NetworkOptions, ProcessOptions, ShardCount},
     internal::{
-        PROTOCOL_LABEL, Shard, logical_name, logical_spec, process_bytes, shard_counts,
-        validate_options,
+        PROTOCOL_LABEL, Shard, check_process_bytes, logical_name, logical_spec, process_bytes,
+        shard_counts, validate_options,
     },
     level::too_low,
     rejection::Reason,
@@ -142,7 +142,7 @@ pub(crate) fn has_own_partition(process: &Name) -> bool {
 
 /// Checks the limits before planning, and before the sharded spec is built, which can be thousands of times larger.
 pub(super) fn check_size(
-    limits: &Settings,
+    state: &State,
     spec: &NetworkSpec,
     counts: &Counts,
 ) -> Result<(), Rejection> {
@@ -150,15 +150,14 @@ pub(super) fn check_size(
     let processes: u64 = spec.processes.iter().map(|it| count(&it.id)).sum();
     let edges: u64 = spec.connections.iter().map(|it| count(&it.from) * count(&it.to)).sum();
     let bytes: u64 = spec.processes.iter().map(|it| count(&it.id) * process_bytes(it)).sum();
+    let limits = state.settings();
     let sizes = [
         ("network_processes_max", processes, limits.network_processes_max),
         ("network_connections_max", edges, limits.network_connections_max),
-        ("command_bytes_max", bytes, limits.command_bytes_max),
     ];
-    let field = if counts.is_empty() { "changes" } else { "shards" };
     match sizes.into_iter().find(|(_, size, max)| size > max) {
-        Some((limit, size, max)) => Err(Rejection::limit(field, limit, size, max)),
-        None => Ok(()),
+        Some((limit, size, max)) => Err(Rejection::limit("shards", limit, size, max)),
+        None => check_process_bytes(state, bytes),
     }
 }
 

@@ -12,9 +12,10 @@ use super::{draft::Draft, network, replicas};
 use crate::{
     command::ApplyNetwork,
     key::{Key, PartitionId},
-    level::WITH_KEPT_LINEAGE,
+    level::{WITH_KEPT_LINEAGE, WITH_SHARES},
     name::Name,
     policy::{DeletedSet, Purpose},
+    quota::check_process_bytes,
     record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
     rejection::{Reason, Rejection},
     replicas::{
@@ -23,6 +24,7 @@ use crate::{
     },
     reply::Reply,
     served::shard_set_label,
+    size,
     state::State,
 };
 
@@ -50,6 +52,9 @@ pub(super) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
         ));
     }
     check_copies(state, name, model, count)?;
+    if state.level() >= WITH_SHARES {
+        check_process_bytes(state, size::process(model) * u64::from(count))?;
+    }
     let basis = state.get(&key).map(|it| it.modified);
     network::make(draft, &ApplyNetwork { basis, ..grown(name, spec, count) })?;
     let counts = shard_counts(state, name).map_or(vec![before], <[u32]>::to_vec);

@@ -156,6 +156,7 @@ pub(crate) const WITH_LINKS: Level = Level(10);
 pub(crate) const WITH_REPLICAS: Level = Level(10);
 
 /// From this level, cached replies have a budget of their own, and no account can take the last of it or the last sessions.
+/// A resize that is too large is rejected before its shards are built.
 pub(crate) const WITH_SHARES: Level = Level(11);
 /// From this level, the state records the last write of data.
 pub(crate) const WITH_LAST_WRITE: Level = Level(11);

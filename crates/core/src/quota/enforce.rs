@@ -178,6 +178,26 @@ impl State {
     }
 }
 
+/// Checks the size of a network's processes before they are copied for each shard.
+///
+/// # Errors
+/// Fails only if apply would reject the network too: it exceeds a command, or the whole store.
+pub fn check_process_bytes(state: &State, bytes: u64) -> Result<(), Rejection> {
+    let max = state.settings.command_bytes_max;
+    if bytes > max {
+        return Err(Rejection::limit("changes", "command_bytes_max", bytes, max));
+    }
+    // It may replace a network that is as large, in a store that is above its quota.
+    let usage = state.quotas.usage;
+    let needed = Usage::of_spec(bytes);
+    match state.quotas.store_limit() {
+        Some(max) if needed.total() > max.max(usage.total()) => {
+            Err(exceeded("store quota", max, usage, needed))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn is_fenced(command: &Command) -> bool {
     let Some(transaction) = transaction_of(command) else { return false };
     transaction.guards.iter().any(|guard| matches!(guard, Guard::Partition { .. }))

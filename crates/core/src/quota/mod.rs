@@ -26,11 +26,11 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::facts::QuotaId;
-pub use self::usage::record_bytes;
 use self::{
     disk::DiskBudget,
     usage::{Class, Usage},
 };
+pub use self::{enforce::check_process_bytes, usage::record_bytes};
 use crate::{
     access::AccountName,
     id::{MemberId, Revision},

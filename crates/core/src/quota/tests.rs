@@ -387,3 +387,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_network_is_refused_early_only_if_it_could_replace_nothing_as_large() {
+    let mut state = state_with(QuotaId::Store, 8 * MIB);
+    let reasons = |state: &State| {
+        [1, 2, 3, 65].map(|it| check_process_bytes(state, it * MIB).err().map(|it| it.reason))
+    };
+    let full = Some(Reason::QuotaExceeded);
+    assert_eq!(reasons(&state), [None, None, full, Some(Reason::LimitExceeded)]);
+    fill(&mut state, |at| write(at, 1 << 20, None));
+    accept(&mut state, &set_quota(QuotaId::Store, Some(1)));
+    assert_eq!(reasons(&state)[..2], [None, full]);
+}

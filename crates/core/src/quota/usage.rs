@@ -84,6 +84,11 @@ impl Usage {
         Self::of(Class::Replies, bytes)
     }
 
+    /// Returns the usage of a network's record of this size.
+    pub(super) fn of_spec(bytes: u64) -> Self {
+        Self::of(Class::Data, STRUCTURE_FACTOR * bytes)
+    }
+
     /// Returns the usage of this many deadlines. A negative count frees bytes.
     pub(super) fn of_deadlines(count: i64) -> Self {
         Self::of(Class::Data, (count * DEADLINE_OVERHEAD).cast_unsigned())
