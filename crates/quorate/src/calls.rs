@@ -27,7 +27,7 @@ pub use quorate_client::{
     reshape::{Merge, PlanMerge, PlanSplit, Split},
     scale::{PlanScale, ScaleNetwork},
     sessions::{EndSession, ListSessions},
-    snapshot::SaveSnapshot,
+    snapshot::{OpenedSnapshot, SaveSnapshot},
     workers::{
         DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,
         ReportThroughput, WorkerRegistration,

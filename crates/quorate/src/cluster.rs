@@ -18,7 +18,7 @@ pub use quorate_client::{
         ProcessOptions as FlowProcessOptions,
     },
     policies::Hold,
-    quotas::Quota,
+    quotas::{AccountUsage, Quota},
     scale::ScaleOutcome,
 };
 pub use quorate_core::{
