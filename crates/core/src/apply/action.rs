@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::{Effects, draft::Draft};
 use crate::{
     action::{self, Action, MemberAction},
-    command::Command,
+    command::{Command, Origin},
     event::Change,
     key::{Key, Kind},
     kind::RecordValue as _,
@@ -23,10 +23,11 @@ use crate::{
 };
 
 /// Adds the record of the action that a command is, if it is one.
-pub(super) fn record(state: &State, command: &Command, effects: &mut Effects) {
-    if state.level() < WITH_ACTIONS {
+pub(super) fn record(state: &State, command: &Command, origin: &Origin, effects: &mut Effects) {
+    if state.level() < WITH_ACTIONS || is_own_release(state, command, origin) {
         return;
     }
+
     let mut draft = Draft::new(state);
     match command {
         Command::DeleteNetwork { name } => forget(&mut draft, &Key::network(name)),
@@ -40,6 +41,13 @@ pub(super) fn record(state: &State, command: &Command, effects: &mut Effects) {
         draft.put(&key, Record::Action(Arc::new(action)));
     }
     effects.changes.extend(draft.into_changes());
+}
+
+/// Returns whether a holder releases its own allocation, as far as its account and label show, and gives no reason.
+fn is_own_release(state: &State, command: &Command, origin: &Origin) -> bool {
+    let Command::ReleaseAllocation { id, .. } = command else { return false };
+    let holder = state.allocation(id).and_then(|it| state.session(it.session()?));
+    origin.reason.is_empty() && holder.is_some_and(|it| it.label == origin.label)
 }
 
 /// Deletes the actions of a network or pool.

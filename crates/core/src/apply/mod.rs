@@ -166,7 +166,7 @@ fn run(
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
     };
-    action::record(state, command, &mut effects);
+    action::record(state, command, origin, &mut effects);
     let Effects { changes, policies, deadlines } = effects;
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };

@@ -145,7 +145,7 @@ kinds! {
     PoolChanged = "pool_changed",
     /// A pool was deleted.
     PoolDeleted = "pool_deleted",
-    /// An allocation was released or withdrawn, by its holder or an operator.
+    /// An allocation was released or withdrawn with a reason, or under another label than its holder's.
     AllocationReleased = "allocation_released",
     /// A quota was set. The subject is its prefix, which is empty for the store.
     QuotaSet = "quota_set",

@@ -1,8 +1,8 @@
 //! An operator's action leaves an event with its author and reason.
 
 use quorate_core::{
-    AccessChange, AccountName, Command, Key, KeyRange, Kind, Level, MemberId, Operation, Origin,
-    Pool, Request, Role, Stamp, State, Transaction, apply_request,
+    AccessChange, AccountName, Allocation, Command, Key, KeyRange, Kind, Level, MemberId,
+    Operation, Origin, Pool, Request, Role, Stamp, State, Transaction, apply_request,
     fixtures::{accept, empty_state, every_kind, name, partition},
     internal::{MemberAction, Visible, limit_prefix, policy::PolicyCommand, report_memory},
     notice,
@@ -100,6 +100,18 @@ fn a_team_sees_the_actions_within_its_network_which_are_deleted_with_it() {
     assert_eq!(seen(&state), ["partition_pinned/m"]);
     accept(&mut state, &Command::DeleteNetwork { name: name("m") });
     assert!(seen(&state).is_empty());
+}
+
+#[test]
+fn a_release_is_an_action_unless_its_holder_sends_it() {
+    for (label, notices) in [("a", 0), ("operator", 1)] {
+        let mut state = every_kind();
+        let (id, _) = state.all::<Allocation>().next().unwrap();
+        let command = Command::ReleaseAllocation { id, epoch: None };
+        let request = Request { origin: Origin::new(label, ""), ..command.into() };
+        let event = apply_request(&mut state, Stamp::at(0), &request).event.unwrap();
+        assert_eq!(notice::of_event(&event).len(), notices);
+    }
 }
 
 #[test]
