@@ -1,15 +1,13 @@
 //! The history of ownership outlives key traffic, within its share.
 
-use std::sync::Arc;
-
 use quorate_core::{
     Change, Command, Filter, Grant, Key, Kind, Level, Record, Revision, State, Transaction,
-    checkpoint::Builder,
     fixtures::{accept, chain, empty_state, partition, put, register_worker},
     internal::watch::{Projection, Selection},
 };
 
 use crate::{
+    checkpoint::Pieces,
     expiry::{put_entry, run},
     large_deletes::set,
 };
@@ -53,13 +51,6 @@ fn watched(state: &State, kind: Kind, from: Revision) -> Option<Vec<(Revision, C
     selection.can_start_at(from, state).then(|| changes.collect())
 }
 
-fn reloaded(state: &State) -> State {
-    let mut builder = Builder::new(state.summary()).at_level(state.level());
-    state.records_from(&Key::entry("")).for_each(|(key, it)| builder.record(key, it).unwrap());
-    state.history().from(Revision(0)).for_each(|it| builder.event(Arc::clone(it)).unwrap());
-    builder.finish().unwrap()
-}
-
 #[test]
 fn from_level_11_a_failover_outlives_key_traffic_but_not_the_age_limit() {
     for level in [10, 11] {
@@ -95,7 +86,7 @@ fn a_full_archive_is_exact_and_leaves_three_quarters_to_keys() {
     let mut all = Vec::new();
     for round in 0..40 {
         all.extend(fail_over(&mut state, 20));
-        let mut restarted = reloaded(&state);
+        let mut restarted = Pieces::of(&state).build_at(state.level()).unwrap();
         write_keys(&mut state, round % 7);
         write_keys(&mut restarted, round % 7);
         assert_eq!(state.hash(), restarted.hash());

@@ -120,7 +120,7 @@ fn kinds_have_names() {
     }
     assert!(quorate_core::internal::KINDS.is_sorted());
     assert_eq!(Kind::from_text("Entry"), None);
-    assert!(Kind::try_from(23).is_err());
+    assert!(Kind::try_from(27).is_err());
     assert_eq!(KeyRange::all(Kind::Worker).kind(), Kind::Worker);
 }
 
