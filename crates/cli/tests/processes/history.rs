@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quorate_testkit::internal::until_blocking;
 use serde_json::json;
 
 use crate::harness::{Cluster, NETWORK};
@@ -13,6 +14,10 @@ fn actions_and_partitions_outlive_key_traffic_and_a_cut_is_named() {
     let file = cluster.dir().join("net.toml");
     fs::write(&file, NETWORK).unwrap();
     cluster.json(&["network", "apply", file.to_str().unwrap()]);
+    let _worker = cluster.register("w1", &[]);
+    until_blocking("the history names the owner", || {
+        cluster.run(&["history", "net/0"]).text(0).contains("assigned on w1")
+    });
     cluster.json(&["kv", "put", "net/0", "a key of the same name"]);
     cluster.json(&["member", "transfer", "--label", "operator", "--reason", "new disk, größer"]);
     let both = cluster.run(&["history", "net/0"]);

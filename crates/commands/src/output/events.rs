@@ -87,6 +87,20 @@ fn who(origin: &Origin) -> Option<String> {
     (!known.is_empty()).then(|| text::cell(known.join(": ").as_bytes()))
 }
 
+fn partition_summary(partition: &quorate_core::Partition) -> String {
+    let ids: Vec<_> = partition.processes.iter().map(|it| it.id.as_str()).collect();
+    let mut summary = text::shorten(&ids.join(" "));
+    if let Some(owner) = &partition.owner {
+        summary += &format!(", {} on {}", partition.state, owner.worker);
+    } else if partition.epoch.is_some() {
+        summary += ", no owner";
+    }
+    if let Some(target) = &partition.target {
+        summary += &format!(", moving to {target}");
+    }
+    summary
+}
+
 fn lease_summary(status: &quorate_core::AllocationStatus) -> String {
     let lease = status.cause.map_or("lease".to_owned(), |it| format!("lease ({it})"));
     let parts = [status.is_lease().then_some(lease), Some(super::pools::units(&status.units))];
@@ -152,10 +166,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             network.spec.processes.len(),
             network.spec.policy.partitions
         ),
-        TypedRecord::Partition(_, partition) => {
-            let ids: Vec<_> = partition.processes.iter().map(|p| p.id.as_str()).collect();
-            text::shorten(&ids.join(" "))
-        }
+        TypedRecord::Partition(_, partition) => partition_summary(partition),
         TypedRecord::ConnectionStatus(_, status) => match status.error.as_ref() {
             "" => status.state.as_str().to_owned(),
             error => text::shorten(&format!("{}: {error}", status.state.as_str())),
