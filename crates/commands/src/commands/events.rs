@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use quorate_client::WatchEvent;
-use quorate_core::{Filter, Kind, Notice, notice};
+use quorate_core::{Filter, Key, KeyRange, Notice, notice};
 use quorate_json::notices::NoticeRow;
 
 use super::{
@@ -14,12 +14,20 @@ use crate::{args::Events, output::notices};
 /// Prints the retained events, and with `--follow` also new ones.
 pub(super) async fn run(context: &Context, args: Events) -> Result<()> {
     let client = context.client()?;
+    if let Some(network) = &args.network {
+        // The stream omits what the account may not read, which would look like a quiet network.
+        let record = KeyRange::Single(Key::network(network));
+        client.count(record).await.map_err(|error| context.explain(&error))?;
+    }
+
     let end = match args.follow {
         true => None,
         false => Some(changes::now(&client).await.map_err(|error| context.explain(&error))?),
     };
-    let filter =
-        Filter { kinds: notice::kinds().chain([Kind::Action]).collect(), ..Filter::default() };
+    let filter = Filter {
+        kinds: notice::kinds().chain(changes::NEWER_KINDS).collect(),
+        ..Filter::default()
+    };
     let kept = Changes { from: args.from, end, filter, with_previous: true };
     let show = |event: WatchEvent| {
         let found = found(&event);

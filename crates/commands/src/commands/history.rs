@@ -9,7 +9,7 @@ use super::{
     Context,
     changes::{self, Changes, note_cut},
 };
-use crate::{args::History, output::events::line};
+use crate::{args::History, explain::explain, output::events::line};
 
 pub(super) async fn run(context: &Context, args: History) -> Result<()> {
     replay(context, &args).await.map_err(|error| changes::explain(context, error))
@@ -21,8 +21,12 @@ async fn replay(context: &Context, args: &History) -> Result<()> {
 
     // A partition and a key can have the same name. They need a stream each, since their histories are cut at
     // different revisions and need different permissions.
+    let mut denial = None;
     let of_partition = match partition_changes(context, &client, args, end).await {
-        Err(error) if reason(&error) == Some(Reason::PermissionDenied) => None,
+        Err(error) if reason(&error) == Some(Reason::PermissionDenied) => {
+            denial = Some(error);
+            None
+        }
         result => result?,
     };
     let is_partition = of_partition.is_some();
@@ -44,6 +48,14 @@ async fn replay(context: &Context, args: &History) -> Result<()> {
     };
     match kept.each(context, &client, on_cut, show).await {
         Err(error) if is_partition && reason(&error) == Some(Reason::PermissionDenied) => {}
+        Err(error) if reason(&error) == Some(Reason::PermissionDenied) => {
+            return Err(match (denial, error.downcast_ref::<Error>()) {
+                (Some(of_partition), Some(of_key)) => explain(of_key, &context.global.endpoints)
+                    .hint(format!("if you mean the partition: {of_partition}"))
+                    .into(),
+                _ => error,
+            });
+        }
         result => result?,
     }
     of_partition.try_for_each(|event| write(context, args, event))

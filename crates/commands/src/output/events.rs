@@ -90,8 +90,8 @@ fn who(origin: &Origin) -> Option<String> {
 fn partition_summary(partition: &quorate_core::Partition) -> String {
     let ids: Vec<_> = partition.processes.iter().map(|it| it.id.as_str()).collect();
     let mut summary = text::shorten(&ids.join(" "));
-    if let Some(owner) = &partition.owner {
-        summary += &format!(", {} on {}", partition.state, owner.worker);
+    if let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) {
+        summary += &format!(", {} on {} in epoch {epoch}", partition.state, owner.worker);
     } else if partition.epoch.is_some() {
         summary += ", no owner";
     }

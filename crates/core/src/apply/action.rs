@@ -75,12 +75,10 @@ fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(No
         },
         _ if changes.is_empty() && effects.policies.is_empty() => return None,
         Command::Policy(command) => of_policy(command)?,
-        Command::PutPool { name, .. }
-        | Command::Pool(PoolCommand::Create(name, _) | PoolCommand::Set(name, _)) => {
-            match state.pool(name) {
-                Some(_) => (NoticeKind::PoolChanged, Action::on([name])),
-                None => (NoticeKind::PoolCreated, Action::on([name])),
-            }
+        Command::PutPool { name, .. } => (pool_event(state, name), Action::on([name])),
+        Command::Pool(PoolCommand::Create(name, change) | PoolCommand::Set(name, change)) => {
+            let settings = serde_json::to_string(change).unwrap_or_default();
+            (pool_event(state, name), Action::on([name]).with_detail(&settings))
         }
         Command::DeletePool { name } => (NoticeKind::PoolDeleted, Action::on([name])),
         Command::ReleaseAllocation { id, .. } => (NoticeKind::AllocationReleased, Action::on([id])),
@@ -98,6 +96,10 @@ fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(No
         Command::DefineNetwork(_) | Command::Transaction(_) => of_entries(changes)?,
         _ => return None,
     })
+}
+
+fn pool_event(state: &State, pool: &Name) -> NoticeKind {
+    if state.pool(pool).is_some() { NoticeKind::PoolChanged } else { NoticeKind::PoolCreated }
 }
 
 fn of_policy(command: &PolicyCommand) -> Option<(NoticeKind, Action)> {

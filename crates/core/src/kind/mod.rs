@@ -395,7 +395,7 @@ define_kinds! {
         worker: None,
         session: None,
         size: |status| size::len(status.error.as_bytes()),
-        notice: None,
+        notice: Some(notice::partition_status),
     }
 
     /// The lease and the units of an allocation.

@@ -20,7 +20,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub(crate) use partition::partition;
+pub(crate) use partition::{partition, partition_status};
 pub(crate) use record::{account, alert, member, network, role, session, setting, worker};
 
 use crate::{
@@ -113,6 +113,8 @@ kinds! {
     SessionEvicted = "session_evicted",
     /// A partition is to move to a worker, and no owner has been asked to release it yet.
     PartitionMovePlanned = "partition_move_planned",
+    /// An owner reported that it cannot load, serve or save a partition.
+    PartitionError = "partition_error",
     /// A worker was cordoned.
     WorkerCordoned = "worker_cordoned",
     /// A worker's cordon was removed.
@@ -217,9 +219,10 @@ impl<'a> From<&'a Change> for ChangedRecord<'a> {
 /// Returns the record kinds that have notices. [`of_changes`] needs the changes of all of them,
 /// because a partition's notice depends on what happened to its worker.
 ///
-/// [`Kind::Action`] has notices too. It is not listed, because older clusters reject a filter that names it.
+/// [`Kind::PartitionStatus`] and [`Kind::Action`] have notices too. They are not listed, because older
+/// clusters reject a filter that names them.
 pub fn kinds() -> impl Iterator<Item = Kind> {
-    crate::kind::KINDS.into_iter().filter(|kind| kind.notice().is_some())
+    Kind::ALL.into_iter().filter(|kind| kind.notice().is_some())
 }
 
 /// Returns the notices of an event.

@@ -8,6 +8,7 @@ use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
     name::Name,
     record::{Owner, Partition, PartitionState},
+    status::{OwnerState, PartitionStatus},
 };
 
 pub(crate) fn partition(change: ChangedRecord<'_>, context: &Context) -> Option<NoticeBody> {
@@ -29,6 +30,30 @@ pub(crate) fn partition(change: ChangedRecord<'_>, context: &Context) -> Option<
     let network = change.key.as_partition().map(|id| id.network);
     let subject = change.key.text().into_owned();
     Some(NoticeBody { kind, subject, text, network, worker: Some(worker) })
+}
+
+pub(crate) fn partition_status(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
+    let (before, after) = change.values::<PartitionStatus>();
+    let PartitionStatus { state, worker, error, .. } = after?;
+    let worker = worker.clone()?;
+
+    // An error stays in the record while the next owners load and serve.
+    let text = if *state == OwnerState::Failed && before.is_none_or(|it| it.state != *state) {
+        format!("worker {worker} gave it back: {error}")
+    } else if !error.is_empty() && before.is_none_or(|it| it.error != *error) {
+        format!("on worker {worker}: {error}")
+    } else {
+        return None;
+    };
+    let network = change.key.id::<PartitionStatus>().map(|id| id.network);
+    let subject = change.key.text().into_owned();
+    Some(NoticeBody {
+        kind: NoticeKind::PartitionError,
+        subject,
+        text,
+        network,
+        worker: Some(worker),
+    })
 }
 
 fn is_deleted(partition: Option<&Partition>) -> bool {

@@ -4,7 +4,9 @@ use quorate_core::{
     AccessChange, AccountName, Allocation, Command, Key, KeyRange, Kind, Level, MemberId,
     Operation, Origin, Pool, Request, Role, Stamp, State, Transaction, apply_request,
     fixtures::{accept, empty_state, every_kind, name, partition},
-    internal::{MemberAction, Visible, limit_prefix, policy::PolicyCommand, report_memory},
+    internal::{
+        MemberAction, Visible, limit_prefix, policy::PolicyCommand, report_memory, status::Report,
+    },
     notice,
 };
 
@@ -121,4 +123,25 @@ fn below_level_11_an_action_takes_no_revision() {
     accept(&mut state, &limit_prefix("a/", Some(9)));
     accept(&mut state, &Command::Policy(PolicyCommand::Cordon(name("w"))));
     assert_eq!(state.revision().0, 0);
+}
+
+#[test]
+fn notices_name_the_new_settings_of_a_pool_and_the_errors_of_owners() {
+    let mut state = every_kind();
+    let id = partition("m/0");
+    let granted = state.partition(&id).unwrap().clone();
+    let reports = vec![(id, Report::Failed(granted.epoch.unwrap(), "disk broken".into()))];
+    let session = granted.owner.as_ref().unwrap().session;
+    accept(&mut state, &Command::Policy(PolicyCommand::Report(session, reports)));
+
+    let notices =
+        state.history().from(state.history().oldest()).flat_map(|it| notice::of_event(it));
+    let wanted =
+        notices.filter(|it| ["pool_changed", "partition_error"].contains(&it.kind.as_str()));
+    let expected = [
+        r#"changed: {"units":{"gpu":["0","1","2","3"]}}"#,
+        "on worker b: disk full",
+        "worker a gave it back: disk broken",
+    ];
+    assert_eq!(wanted.map(|it| it.text).collect::<Vec<_>>(), expected);
 }

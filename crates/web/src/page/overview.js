@@ -56,7 +56,7 @@ async function events(place, signal) {
     notices.length = Math.min(notices.length, NOTICES);
     show();
   }, signal);
-  await watch([...KINDS, "action"]).catch(ifUnknownKind(() => watch(KINDS)));
+  await watch([...KINDS, "partition_status", "action"]).catch(ifUnknownKind(() => watch(KINDS)));
 }
 
 const alert = ({ severity, message, subject, since }) => el("li", {},
