@@ -21,7 +21,7 @@ use quorate_core::{
     Kind, MemberId, NetworkSpec, Revision,
     fixtures::{chain, name, partition},
 };
-use quorate_proto::{Reason, v1};
+use quorate_proto::{ConvertError, Reason, v1};
 use quorate_testkit::{
     SimCluster,
     internal::{Channel, simulated, until},
@@ -240,7 +240,8 @@ async fn forward(
             let frame = body.collect().await.unwrap().to_bytes();
             let filter = v1::WatchRequest::decode(&frame[5..]).unwrap().filter.unwrap();
             if filter.kinds().any(|it| it >= v1::Kind::Route) {
-                return Status::invalid_argument("unknown kind").into_http();
+                return Status::from(ConvertError::new("filter.kinds[0]", "unknown kind"))
+                    .into_http();
             }
             body = Body::new(Full::new(frame));
         }
