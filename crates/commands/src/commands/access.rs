@@ -39,6 +39,7 @@ pub(super) async fn run_role(context: &Context, command: RoleCommand) -> Result<
             context.output.rows(&rows.collect::<Vec<_>>())
         }
         RoleCommand::Set { name, allow } => {
+            allow.iter().for_each(super::wildcard::check_permission);
             let role = Role { permissions: allow.into_iter().collect() };
             changed(context, "role", name.as_str(), client.put_role(&name, role)).await
         }

@@ -1,4 +1,6 @@
-//! Warns of a `*` in a key prefix. Roles spell a prefix that way, but everywhere else it is an ordinary character.
+//! Warns of a misplaced or missing `*`. Roles spell a prefix with it, but everywhere else it is an ordinary character.
+
+use quorate_core::Permission;
 
 use crate::{
     args::{Command, KvCommand, QuotaCommand},
@@ -18,6 +20,14 @@ pub(super) fn check_command(command: &Command) {
     };
     if let Some(prefix) = prefix {
         check_prefix(prefix.as_bytes());
+    }
+}
+
+/// Warns if a permission names what looks like a prefix without a `*`.
+pub(super) fn check_permission(permission: &Permission) {
+    if permission.names.ends_with('/') {
+        let text = cell(permission.to_string().as_bytes());
+        note(&format!("warning: '{text}' matches only that exact name; did you mean '{text}*'?"));
     }
 }
 
