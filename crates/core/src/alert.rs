@@ -80,6 +80,11 @@ impl AlertId {
         Self::is_subject(subject).then(|| Self { check, subject: subject.to_owned() })
     }
 
+    /// Returns the network whose team gets this alert too. The messages of other checks may name other teams' records.
+    pub(crate) fn network(&self) -> Option<Name> {
+        Name::new(&self.subject).ok().filter(|_| self.check.as_str() == "pool_lost")
+    }
+
     /// Returns whether `text` is a valid subject: 1 to 320 bytes, without control characters.
     #[must_use]
     pub fn is_subject(text: &str) -> bool {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    AccessChange, AccountName, AllocationId, Command, Holder, Kind, MemberId, Name, NetworkSpec,
-    PartitionId, Pool, PoolPolicy, Reason, Record, RegisterWorker, Reply, RequestAllocation,
-    Resources, Role, State, Tenant, fixtures::name,
+    AccessChange, AccountName, AllocationId, Command, Holder, Key, Kind, MemberId, Name,
+    NetworkSpec, PartitionId, Pool, PoolPolicy, Reason, Record, RegisterWorker, Reply,
+    RequestAllocation, Resources, Role, State, Tenant, fixtures::name, internal::Visible,
 };
 use quorate_node::{
     Coordinator,
@@ -246,6 +246,12 @@ async fn a_network_loses_and_regains_a_pool_with_its_team() {
     assert!(cluster.client().request_allocation(raw).await.is_err());
     let alerts = cluster.client().list_alerts().await.unwrap().value;
     assert!(alerts.iter().any(|it| it.alert.message.contains("write pools:p")), "{alerts:?}");
+    let alert = Key { kind: Kind::Alert, bytes: "pool_lost/net".into() };
+    for (who, is_shown) in [("first", true), ("neighbor", false)] {
+        let state = &one.view().state;
+        let visible = Visible::to(state, &AccountName::new(who).unwrap());
+        assert_eq!(visible.shows(state, &alert), is_shown, "{who}");
+    }
 
     allow(one, "first", &MEMBER).await;
     assert_eq!(allocations().await, 4);

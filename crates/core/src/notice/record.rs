@@ -3,7 +3,7 @@
 use super::{ChangedRecord, Context, NoticeBody, NoticeKind};
 use crate::{
     access::{Account, Role},
-    alert::Alert,
+    alert::{Alert, AlertId},
     record::{Member, MemberState, Network, Session, Worker, WorkerState},
     setting,
 };
@@ -118,9 +118,10 @@ pub(crate) fn alert(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody
         (None, None) => return None,
     };
     let id = change.key.id::<Alert>();
+    let network = id.as_ref().and_then(AlertId::network);
     let of_worker = id.filter(|id| id.check.as_str().starts_with("worker_"));
     let worker = of_worker.and_then(|id| id.subject.parse().ok());
-    Some(NoticeBody { worker, ..body(change, kind, text) })
+    Some(NoticeBody { network, worker, ..body(change, kind, text) })
 }
 
 pub(crate) fn role(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
@@ -133,7 +134,7 @@ pub(crate) fn role(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody>
 }
 
 pub(crate) fn account(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBody> {
-    let text = match change.values::<Account>() {
+    let mut text = match change.values::<Account>() {
         (_, Some(Account { roles, tokens })) => match (roles.len(), tokens.len()) {
             (0, 0) => "no roles".to_owned(),
             (0, tokens) => format!("no roles, {tokens} tokens"),
@@ -142,6 +143,11 @@ pub(crate) fn account(change: ChangedRecord<'_>, _: &Context) -> Option<NoticeBo
         },
         (_, None) => "deleted".to_owned(),
     };
+    if let (Some(before), Some(after)) = change.values::<Account>() {
+        for id in before.tokens.keys().filter(|id| !after.tokens.contains_key(*id)) {
+            text += &format!("; token {id} was revoked");
+        }
+    }
     Some(body(change, NoticeKind::AccountChanged, text))
 }
 

@@ -6,6 +6,7 @@ use super::{deletions::missed_nothing, family, past::record_at};
 use crate::{
     access::{Account, AccountName, Need, Permission, Role},
     action,
+    alert::Alert,
     id::Revision,
     key::{Key, KeyRange, Kind},
     kind::RecordValue,
@@ -77,6 +78,10 @@ impl Viewer {
             || match key.kind {
                 Kind::Load => self.reads_all_loads(),
                 Kind::Action => action::scope_of_key(key).is_some_and(|it| self.may_read(it)),
+                Kind::Alert => {
+                    let network = key.id::<Alert>().and_then(|it| it.network());
+                    network.is_some_and(|it| self.may_read(Key::network(&it)))
+                }
                 Kind::Session | Kind::Allocation | Kind::AllocationStatus => {
                     record_at(state, &subject, at).is_some_and(|it| is_own(&it.value))
                 }
