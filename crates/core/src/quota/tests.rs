@@ -144,7 +144,7 @@ fn an_exclusion_outlasts_its_member_but_not_a_restore() {
         assert_eq!(presence(&reloaded(&state), id), Some(report));
     }
     accept(&mut state, &exclude(id, true));
-    assert_eq!(state.revision().0, 0, "clients do not see reports");
+    assert_eq!(state.revision().0, 1, "clients see the quota, but no reports");
     let identity = Identity { restore_epoch: RestoreEpoch(2), ..state.identity() };
     let restored = state.clone().restored(identity);
     assert_eq!((presence(&restored, id), is_excluded(&restored, id)), (None, false));

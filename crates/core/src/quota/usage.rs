@@ -136,6 +136,10 @@ impl Usage {
     }
 
     fn of_record(key: &Key, record: &Record) -> Self {
+        // No quota rejects it, so it must not take the store above one. `action` bounds these records.
+        if matches!(record, Record::Action(_)) {
+            return Self::default();
+        }
         let (below_network, key, value) =
             (below_network(key), size::len(&key.bytes), record.size());
         let data = match below_network {
