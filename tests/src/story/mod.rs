@@ -346,7 +346,7 @@ impl Story {
             before.ended(DEADLINE).context("the command before")?;
         }
         let until = Instant::now() + DEADLINE;
-        while LOOKS.iter().any(|look| told.starts_with(look)) {
+        while LOOKS.iter().any(|look| told.starts_with(look)) && !told.ends_with("--watch") {
             let shown = self.type_in(&command)?.rest(until)?;
             let shown: Vec<_> = shown.iter().map(|line| self.as_told(line)).collect();
             if self.names.same(&step.shown, &shown) {

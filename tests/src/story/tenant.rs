@@ -25,9 +25,10 @@ const NAMES: [(&str, &str); 9] = [
 /// The commands that an operator types for the tenant. A tenant's `status` lacks the line about the voters.
 const OF_OPERATORS: [&str; 4] =
     ["quorate status", "quorate pool create", "quorate pool set", "quorate settings"];
-/// What the other tenant has.
+/// What the other tenant has. Its network needs no resources, which would count in the fair share of all workers.
 const NEIGHBOR: &str = "quorate kv put ads/greeting secret
-    quorate network apply config/networks/clickstream.toml --name ads-clicks";
+    echo 'processes = [{ id = \"in\", component = \"clicks\" }]' > ads-clicks.toml
+    quorate network apply ads-clicks.toml";
 
 /// Returns the command with which the security page creates the role `shop`.
 ///
@@ -55,7 +56,7 @@ impl Story {
             self.prepare(&format!("quorate certificate client {tenant} --dir {dir}"))?;
         }
         self.prepare("quorate pool create ads --capacity gpu=1")?;
-        self.prepare(&format!("{PROFILE}{dir}/ads.toml; {NEIGHBOR}"))?;
+        self.prepare(&format!("cd {dir}; {PROFILE}{dir}/ads.toml; {NEIGHBOR}"))?;
         self.environment.push(("QUORATE_PROFILE", format!("{dir}/shop.toml")));
 
         let networks = self.folder.path().join("config/networks");
