@@ -65,6 +65,8 @@ impl Story {
             self.typed_as.push((told.to_owned(), own.to_owned()));
             self.shown_as.push((own.to_owned(), told.to_owned()));
         }
+        // The longer names would wrap this table.
+        self.typed_as.push(("balance --dry-run".to_owned(), "balance --dry-run --wide".to_owned()));
         // Changes and sessions name their account.
         self.shown_as.push((" shop: ".to_owned(), " ".to_owned()));
 
