@@ -206,7 +206,7 @@ class Views:
             self.show("network/orders")
             self.shows(r"store [\d.]+ msg/s \d+% busy backlog [1-9].* Bottleneck", ".drawing")
             self.shows("Bottleneck: store", "#findings")
-            self.shows(r"orders/0 serving shop 127\.0\.0\.1:\d+", "#routes")
+            self.shows(r"orders/0 serving shop (https://)?127\.0\.0\.1:\d+", "#routes")
             self.shows(r"[1-9] failed", ".box[aria-label=check]")
             self.shows(f"messages .* check {re.escape(MARKUP)}", "#dead-letters")
             self.show("networks")
