@@ -285,13 +285,10 @@ impl Lock<'_> {
             return Ok(Vec::new());
         }
         // Owners without components do not use the worker library, and keep no state here.
-        // One that the caller's roles hide still counts.
-        for found in client.list_workers().await?.value {
-            if !names_components(&found.worker.value.labels) {
-                owners.remove(&found.name);
-            }
-        }
-        Ok(owners.into_iter().collect())
+        let workers = client.list_workers().await?.value.into_iter();
+        let late = workers
+            .filter(|it| owners.contains(&it.name) && names_components(&it.worker.value.labels));
+        Ok(late.map(|it| it.name).collect())
     }
 }
 

@@ -13,12 +13,9 @@ use super::{
     pager::{Pager, skip_to},
 };
 
+/// Never filtered by role: released commands that edit a network's state wait only for the workers in it.
 impl List for v1::ListWorkersRequest {
     type Response = v1::ListWorkersResponse;
-
-    fn need(&self) -> Result<Need, ConvertError> {
-        self.range().map(Need::read).map(partial)
-    }
 
     fn range(&self) -> Result<KeyRange, ConvertError> {
         Ok(KeyRange::all(Kind::Worker))

@@ -14,7 +14,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate_client::{Client, Error, OwnedPartition, Reason, WatchEvent, internal::Holder};
-use quorate_core::{ClusterId, Epoch, KeyRange, Kind, Name, PartitionId, SessionId};
+use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
 use quorate_tls_core::Acceptor;
 use tokio::{
     net::TcpListener,
@@ -516,10 +516,10 @@ fn serve_links(
 }
 
 /// Fetches the cluster id. Retries, since an outage or pause right after registering must not end
-/// the worker. Fails unless the worker may read all its peers.
+/// the worker.
 async fn cluster_id(client: &Client) -> Result<ClusterId, Error> {
     loop {
-        match client.count(KeyRange::all(Kind::Worker)).await {
+        match client.list_workers().await {
             Err(error) if error.is_retryable() => tracing::warn!(%error, "cannot start yet"),
             listed => return Ok(listed?.header.cluster_id),
         }
