@@ -11,10 +11,7 @@ use quorate_proto::{
     ErrorDetails, Reason,
     v1::{self, ExportEntriesResponse as Message, export_service_server::ExportService},
 };
-use tokio::{
-    sync::mpsc,
-    time::{Instant, timeout},
-};
+use tokio::{sync::mpsc, time::timeout};
 use tonic::{Code, Request, Response, Status, async_trait};
 
 use super::{
@@ -60,16 +57,8 @@ impl ExportService for Exports {
         let (request, caller) = self.reader.open(request);
         let range = KeyRange::Prefix(Kind::Entry, request.prefix);
         let needs = [Need::read(range.clone())];
-        let (view, _) = self.reader.view(request.read, &caller, &needs).await?;
-        let account = caller.identity.limited_account(&view.state)?;
-        drop(view);
-
-        // No state is held while waiting, and a refusal arrives before the deadline.
-        let now = Instant::now();
-        let until = now + caller.deadline.saturating_duration_since(now) / 2;
-        let permit = self.slots.wait(account, until).await?;
-
         let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let permit = self.slots.take(caller.identity.limited_account(&view.state)?)?;
         let Context { coordinator, config, tasks, shutdown, metrics } = self.context.clone();
         let (idle_ms, identity, (sender, receiver)) =
             (config.limits.snapshot_idle_ms_max, caller.identity, mpsc::channel(AHEAD));

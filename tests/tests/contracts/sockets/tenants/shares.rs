@@ -16,10 +16,9 @@ use crate::{
 };
 
 async fn two_teams(dir: &Path) -> TestCluster {
-    // As few watches as exports, and a short wait for an export's turn.
+    // As few watches as exports.
     let cluster = start_cluster_with(1, |config| {
         config.limits.watchers_max = config.limits.snapshots_max;
-        config.limits.deadline_ms_max = config.limits.deadline_ms_default;
     });
     let cluster = secure(cluster.await, dir, SecurityMode::Tls, &["alice", "shop", "ads"]).await;
     let admin = client(&cluster, of_client(dir, "alice"));
@@ -48,9 +47,10 @@ async fn no_account_takes_the_last_watch_or_export() {
             _ => json!({ "prefix": prefix }),
         };
         let first = open(&shop, method, &of("shop/")).await.unwrap();
+        let _second = open(&shop, method, &of("shop/")).await.unwrap();
         let refused = open(&shop, method, &of("shop/")).await.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
-        assert!(refused.message().contains("account shop has 1 of"), "{refused}");
+        assert!(refused.message().contains("account shop has 2 of"), "{refused}");
         open(&ads, method, &of("ads/")).await.unwrap();
 
         drop(first);
