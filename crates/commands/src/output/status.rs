@@ -31,6 +31,17 @@ pub(crate) struct Reported {
 impl Reported {
     pub(crate) fn new(route: Option<&Route>) -> Self {
         let Some(route) = route else { return Self::default() };
+        let destination = Self {
+            served_by: Some(route.served_by.to_string()),
+            address: route.owner.as_ref().map(|it| it.address.clone()).filter(|it| !it.is_empty()),
+            copies: Some(copies_of_route(route)).filter(|it| !it.is_empty()),
+            ..Self::default()
+        };
+        // The other fields describe the partition itself, and a new shard has no copy until its parent splits.
+        if route.served_by != route.partition {
+            return destination;
+        }
+
         let state = match route.state {
             RouteState::Unowned => None,
             RouteState::Failed => Some(OwnerState::Failed),
@@ -42,10 +53,8 @@ impl Reported {
         Self {
             status: state.map(OwnerState::as_str),
             error: Some(route.error.clone()).filter(|it| !it.is_empty()),
-            served_by: Some(route.served_by.to_string()),
-            address: route.owner.as_ref().map(|it| it.address.clone()).filter(|it| !it.is_empty()),
             standbys: standbys.collect(),
-            copies: Some(copies_of_route(route)).filter(|it| !it.is_empty()),
+            ..destination
         }
     }
 

@@ -153,11 +153,12 @@ impl OwnerMap {
 
     fn owner(&self, key: &Key) -> Option<PartitionOwner> {
         let route = Route::of(self.routes.get(key)?)?;
+        let is_split = route.served_by == route.partition;
         self.set.as_ref().is_none_or(|set| set.includes(route)).then(|| PartitionOwner {
             partition: route.partition.clone(),
             shard: self.set.as_ref().and(route.shards.first().copied()),
             worker: destination(route).map(|it| (it.worker.clone(), it.address.clone())),
-            standbys: route.standbys.clone(),
+            standbys: if is_split { route.standbys.clone() } else { Vec::new() },
         })
     }
 }
