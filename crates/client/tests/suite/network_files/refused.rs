@@ -90,9 +90,9 @@ fn a_resource_has_one_amount() {
         "net.toml:4:33: processes[0].needs.cpu_millis: is the same resource as cpu"
     );
     assert_eq!(
-        with("memory = \"8G\""),
+        with("memory = \"8X\""),
         "net.toml:4:20: processes[0].needs.memory: must be a number of bytes, such as 1048576, \
-         256MiB or 32GB, is \"8G\""
+         256MiB or 32GB, is \"8X\""
     );
 }
 
