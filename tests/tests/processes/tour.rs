@@ -65,7 +65,7 @@ mod as_a_tenant {
     #[test]
     #[ignore = "slow"]
     fn grpcurl() -> Result<()> {
-        if quorate_skip::missing_programs(&["grpcurl", "jq"]) {
+        if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
             return Ok(());
         }
         story::follow_as_tenant("docs/start/grpc.md", "With grpcurl")
