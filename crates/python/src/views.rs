@@ -57,7 +57,13 @@ trait Row {
 
 #[pymethods]
 impl Views {
-    fn routes(&self, py: Python<'_>, network: Option<&str>, key: Option<Text>, at: u64) -> PyResult<Py<PyAny>> {
+    fn routes(
+        &self,
+        py: Python<'_>,
+        network: Option<&str>,
+        key: Option<Text>,
+        at: u64,
+    ) -> PyResult<Py<PyAny>> {
         let mut call = self.client.checked()?.list_routes(network.map(name).transpose()?.as_ref());
         if let Some(key) = key {
             call = call.of_key(key.0);
@@ -77,22 +83,35 @@ impl Views {
 
     fn follow_routes(&self, py: Python<'_>, network: Option<String>) -> PyResult<Py<PyAny>> {
         let client = self.client.checked()?.clone();
-        self.open(py, async move { client.follow_routes(network.as_deref()).await.map(Rows::Routes) }.boxed())
+        self.open(
+            py,
+            async move { client.follow_routes(network.as_deref()).await.map(Rows::Routes) }.boxed(),
+        )
     }
 
     fn follow_grants(&self, py: Python<'_>, pool: Option<String>) -> PyResult<Py<PyAny>> {
         let client = self.client.checked()?.clone();
-        self.open(py, async move { client.follow_grants(pool.as_deref()).await.map(Rows::Grants) }.boxed())
+        self.open(
+            py,
+            async move { client.follow_grants(pool.as_deref()).await.map(Rows::Grants) }.boxed(),
+        )
     }
 
     fn follow_paths(&self, py: Python<'_>, network: Option<String>) -> PyResult<Py<PyAny>> {
         let client = self.client.checked()?.clone();
-        self.open(py, async move { client.follow_paths(network.as_deref()).await.map(Rows::Paths) }.boxed())
+        self.open(
+            py,
+            async move { client.follow_paths(network.as_deref()).await.map(Rows::Paths) }.boxed(),
+        )
     }
 }
 
 impl Views {
-    fn open(&self, py: Python<'_>, rows: BoxFuture<'static, Result<Rows, quorate::Error>>) -> PyResult<Py<PyAny>> {
+    fn open(
+        &self,
+        py: Python<'_>,
+        rows: BoxFuture<'static, Result<Rows, quorate::Error>>,
+    ) -> PyResult<Py<PyAny>> {
         let face = self.face;
         face.run(py, async move {
             let rows = InRuntime::new(Mutex::new(Some(rows.await?)));
@@ -157,7 +176,11 @@ impl Table {
 
 impl Table {
     fn handle(&self) -> PyResult<Rows> {
-        self.rows.checked()?.lock().clone().ok_or_else(|| PyValueError::new_err("the table is closed"))
+        self.rows
+            .checked()?
+            .lock()
+            .clone()
+            .ok_or_else(|| PyValueError::new_err("the table is closed"))
     }
 }
 
@@ -173,7 +196,10 @@ fn encode<'a, R: Row + 'a>(rows: impl IntoIterator<Item = &'a R>) -> String {
 
 impl Row for Route {
     fn fields(&self) -> Value {
-        let standbys = self.standbys.iter().map(|it| json!({ "worker": it.worker, "address": it.address, "ready": it.is_ready }));
+        let standbys = self
+            .standbys
+            .iter()
+            .map(|it| json!({ "worker": it.worker, "address": it.address, "ready": it.is_ready }));
         json!({
             "partition": self.partition.to_string(),
             "served_by": self.served_by.to_string(),
