@@ -42,9 +42,7 @@ pub struct Planner {
 #[non_exhaustive]
 pub enum NoPlan {
     /// The planner had no free capacity before the deadline.
-    #[error(
-        "too many plans are being computed: limits.plans_max = {max}, and one for large networks"
-    )]
+    #[error("too many plans are being computed, or another large one: limits.plans_max = {max}")]
     Busy {
         /// The concurrency limit, `limits.plans_max`.
         max: usize,
