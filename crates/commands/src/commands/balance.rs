@@ -25,7 +25,7 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
         if context.output.is_json() {
             return context.output.one("", &plan_json(&plan));
         }
-        return context.output.text(&(plan_text(&plan) + gate_note(&client).await));
+        return context.output.text(&(plan_text(&plan, context.output) + gate_note(&client).await));
     }
     let done = client.balance().await.map_err(|error| context.explain(&error))?.value;
     if context.output.is_json() {
@@ -38,7 +38,11 @@ pub(super) async fn run(context: &Context, args: Balance) -> Result<()> {
         0 => "No move was started.\n\n".to_owned(),
         changed => format!("Started to move {}.\n\n", text::count(changed.into(), "partition")),
     };
-    context.output.text(&format!("{started}{}{}", plan_text(&done.plan), gate_note(&client).await))
+    context.output.text(&format!(
+        "{started}{}{}",
+        plan_text(&done.plan, context.output),
+        gate_note(&client).await
+    ))
 }
 
 /// Returns a remark on what the plan does not show. It is empty if that cannot be read, as on an older cluster.

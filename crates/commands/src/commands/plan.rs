@@ -61,7 +61,11 @@ pub(super) async fn plan_network(context: &Context, args: NetworkPlan) -> Result
          cross partitions.\n",
         row.name, row.processes, row.partitions, row.connections, row.cut_rate, row.total_rate
     );
-    context.output.text(&format!("{head}\n{}{}", network_text(&planned.plan), holds_text(&holds)))
+    context.output.text(&format!(
+        "{head}\n{}{}",
+        network_text(&planned.plan, context.output),
+        holds_text(&holds)
+    ))
 }
 
 /// Runs `network explain`: shows how a network is partitioned, and the leader's recent decisions.
@@ -167,7 +171,11 @@ pub(super) async fn what_if_lost(context: &Context, names: Vec<Name>, check: boo
         let lines: Vec<_> =
             risks.iter().map(|(id, reason)| format!("  {id}: {reason}\n")).collect();
         let heading = if lines.is_empty() { "" } else { "\nAt risk:\n" };
-        context.output.text(&format!("{}{heading}{}", plan_text(&plan), lines.concat()))?;
+        context.output.text(&format!(
+            "{}{heading}{}",
+            plan_text(&plan, context.output),
+            lines.concat()
+        ))?;
     }
     match risks.first().filter(|_| check) {
         None => Ok(()),

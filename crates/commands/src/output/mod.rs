@@ -77,6 +77,12 @@ impl Output {
         }
     }
 
+    /// Starts a table, which has no width limit if `wide` is set.
+    fn empty_table(self, columns: &'static [Column]) -> Table {
+        let table = Table::new(columns);
+        if self.wide { table.wide() } else { table }
+    }
+
     /// Builds the table for `rows`. Unless `wide` is set, optional columns are dropped to fit.
     pub(crate) fn table<R: Row>(self, rows: &[R]) -> Table {
         let has_remark = |row: &R| row.cells().last().is_some_and(|it| !it.is_empty());

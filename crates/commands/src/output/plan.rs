@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{
     Column::{self, Left, Prose, Right},
-    Table,
+    Output, Table,
     cluster::NetworkRow,
     graph::Places,
     policies::HoldRow,
@@ -55,7 +55,7 @@ fn bar(load_ppm: u64, largest: u64) -> String {
 }
 
 /// Formats the plan for applying a network as text.
-pub(crate) fn network_text(plan: &NetworkPlan) -> String {
+pub(crate) fn network_text(plan: &NetworkPlan, output: Output) -> String {
     let NetworkPlan { before, after, moves, placement, .. } = plan;
     let mut out = layout_text(before, after);
     if let Some(GranularityLimit { process, share_ppm }) = &after.limited {
@@ -72,7 +72,7 @@ pub(crate) fn network_text(plan: &NetworkPlan) -> String {
         false => moves.iter().collect(),
     };
     if !moves.is_empty() {
-        let mut table = Table::new(PROCESS_MOVES);
+        let mut table = output.empty_table(PROCESS_MOVES);
         for one in moves.iter().take(MOVES_SHOWN) {
             table.push(vec![
                 one.process.to_string(),
@@ -85,7 +85,7 @@ pub(crate) fn network_text(plan: &NetworkPlan) -> String {
         write!(out, "\n{table}{}", more(moves.len())).expect("a String takes everything");
     }
     out.push('\n');
-    out.push_str(&plan_text(placement));
+    out.push_str(&plan_text(placement, output));
     out
 }
 
@@ -114,7 +114,7 @@ fn more(count: usize) -> String {
 }
 
 /// Formats a placement plan as text.
-pub(crate) fn plan_text(plan: &Plan) -> String {
+pub(crate) fn plan_text(plan: &Plan, output: Output) -> String {
     let mut out = String::new();
     let moves: Vec<(usize, &Move)> = (1..)
         .zip(&plan.waves)
@@ -124,7 +124,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
         out.push_str("No partition needs to move.\n");
     }
     if !moves.is_empty() {
-        let mut table = Table::new(MOVES);
+        let mut table = output.empty_table(MOVES);
         for (wave, one) in moves.iter().take(MOVES_SHOWN) {
             table.push(vec![
                 wave.to_string(),
@@ -138,7 +138,7 @@ pub(crate) fn plan_text(plan: &Plan) -> String {
         write!(out, "{table}{}", more(moves.len())).expect("a String takes everything");
     }
     if !plan.rejected.is_empty() {
-        let mut table = Table::new(REJECTED);
+        let mut table = output.empty_table(REJECTED);
         for rejected in plan.rejected.iter().take(MOVES_SHOWN) {
             table.push(vec![rejected.partition.to_string(), rejected.blocked.to_string()]);
         }
@@ -503,7 +503,7 @@ mod tests {
             waves: vec![(0..60).map(one).collect()],
             rejected: Vec::new(),
         };
-        let text = plan_text(&plan);
+        let text = plan_text(&plan, Output { format: crate::output::Format::Table, wide: false });
         assert_eq!(text.lines().count(), 52);
         assert!(text.ends_with("and 10 more; --output json shows all\n"), "{text}");
         assert_eq!(plan_json(&plan)["waves"][0].as_array().unwrap().len(), 60);
