@@ -69,6 +69,10 @@ pub(super) fn step(draft: &mut Draft<'_>, id: &PartitionId, step: &ReplicaStep) 
             let is_at_rest = is_served(state, id) && !is_warming_up(state, &found);
             record.standbys.retain(|it| it.worker != *name || (it.is_ready && !is_at_rest));
         }
+        // `settle` adds the target again.
+        ReplicaStep::Drop(name) if has_gate(state) => {
+            record.standbys.retain(|it| it.worker != *name || it.is_ready);
+        }
         ReplicaStep::Clear if !is_wanted => (record.standbys, record.error) = Default::default(),
         ReplicaStep::Split
             if record.splits_into.is_some() && !draft.policy(id).failures.is_unsaved =>

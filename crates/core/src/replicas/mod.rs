@@ -85,7 +85,7 @@ pub enum ReplicaStep {
     Add(Name),
     /// Marks a standby as leaving.
     Retire(Name),
-    /// Removes a standby, unless it is the last ready copy.
+    /// Removes a standby, unless it is the last ready copy. A move's target starts again instead, unless it is ready.
     Drop(Name),
     /// Removes all standbys, if the network asks for none.
     Clear,

@@ -1,20 +1,19 @@
 //! What a leader has seen of standbys that are catching up. A new leader starts these clocks again.
 //!
 //! No fixed limit distinguishes a standby that is stuck from one that copies much data. So the limit is twice the longest
-//! time that a standby of the same network has needed, or has had before it was given up. Without such a time there is none.
+//! time that a standby of the same network has needed, or has had before it was given up, and at least five minutes.
+//! There is none until a standby of the network is ready.
 
 use std::collections::BTreeMap;
 
 use quorate_core::{
-    Name, PartitionId, Replicas, Revision, SessionId, Standby, State,
+    Name, PartitionId, Replicas, SessionId, Standby, State,
     internal::timing::{AVOID_MS, PATIENCE_MS, WAIT_MS_MAX},
 };
 
 /// The clocks of the standbys that are not ready.
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// The first revision that was read. It is not known how long older standbys took.
-    first: Option<Revision>,
     behind: BTreeMap<PartitionId, BTreeMap<SessionId, CatchUp>>,
     /// The longest catch-up of each network.
     longest_ms: BTreeMap<Name, u64>,
@@ -35,7 +34,6 @@ impl Lag {
         self.beaten_ms.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < AVOID_MS);
         self.longest_ms.retain(|network, _| state.all_in::<Replicas>(network).next().is_some());
 
-        let first = *self.first.get_or_insert(state.revision());
         let before = std::mem::take(&mut self.behind);
         for (id, record) in state.all::<Replicas>() {
             for standby in &record.standbys {
@@ -44,7 +42,7 @@ impl Lag {
                 if !standby.is_ready {
                     let catch_up = CatchUp { since_ms, limit_ms: known.and_then(|it| it.limit_ms) };
                     self.behind.entry(id.clone()).or_default().insert(standby.session, catch_up);
-                } else if standby.since.revision > first {
+                } else {
                     self.measure(&id.network, now_ms - since_ms);
                 }
             }
@@ -72,7 +70,7 @@ impl Lag {
         if let Some(limit_ms) = self.of(id, standby).and_then(|it| it.limit_ms) {
             self.measure(&id.network, limit_ms);
         }
-        // The balancer may choose the same worker again before the next plan.
+        // The same worker may start again before the next plan.
         self.behind.entry(id.clone()).or_default().remove(&standby.session);
     }
 

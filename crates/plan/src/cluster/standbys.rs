@@ -5,7 +5,7 @@
 //! served, or is suspected of killing workers, gets no new standby.
 //!
 //! A standby that is late may be stuck, or merely slow. So it stays, and gets a competitor on a worker that has caught up with
-//! everything else. The first to be ready wins. A move's target can have no competitor, so the balancer's moves have a limit (`lag`).
+//! everything else. The first to be ready wins. A move's target can have no competitor, so it has a limit (`lag`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -152,7 +152,7 @@ impl<'a> Placer<'a> {
         if let Some(target) = target.filter(is_missing) {
             return self.step(it, ReplicaStep::Add, target);
         }
-        if self.cancel_stuck_move(it, &kept) {
+        if self.drop_stuck_target(it, &kept) {
             return;
         }
         let needed = wanted.max(self.needed_with_competitor(it, &kept));
@@ -202,20 +202,22 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// Cancels a move of the balancer whose target is stuck, and drops that standby. Returns whether it did.
-    fn cancel_stuck_move(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> bool {
+    /// Drops a target that is stuck, and returns whether it did. The balancer's move is cancelled, and any other starts again.
+    fn drop_stuck_target(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> bool {
         let target = kept.iter().find(|(_, one)| Some(&one.worker) == it.partition.target.as_ref());
         let Some(&(worker, standby)) = target else { return false };
         let Some(stuck_ms) = self.lag.stuck_ms(it.id, standby) else { return false };
-        self.expect(stuck_ms);
+        if self.now_ms < stuck_ms {
+            self.expect(stuck_ms);
+            return false;
+        }
 
         let is_optional = self.usage.view.is_active(it.owner)
             && policy::of_partition(self.state, it.id).is_some_and(|facts| facts.is_gated);
-        if !is_optional || self.now_ms < stuck_ms {
-            return false;
+        if is_optional {
+            self.plan.cancellations.push(it.id.clone());
         }
         self.lag.give_up(it.id, standby);
-        self.plan.cancellations.push(it.id.clone());
         self.step(it, ReplicaStep::Drop, worker);
         true
     }

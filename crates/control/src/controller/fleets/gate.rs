@@ -415,6 +415,32 @@ fn a_move_whose_target_is_stuck_is_planned_again() {
 }
 
 #[test]
+fn a_new_leader_plans_a_stuck_move_again() {
+    let mut world = set(2, 6, 1);
+    world.add("w2", Agent { follows_ms: Some(NEVER_MS), ..copy(0, 6) });
+    world.run(20_000);
+    world.change_leader();
+    world.agent("w2").follows_ms = Some(0);
+    world.run(330_000);
+    assert_eq!(spread(&world), [2, 2, 2]);
+}
+
+#[test]
+fn the_stuck_target_of_an_operators_move_starts_again() {
+    let id = partition("s/0");
+    let mut world = set(2, 1, 1);
+    world.add("w2", Agent { follows_ms: Some(NEVER_MS), ..copy(0, 1) });
+    world.run(1_000);
+    move_to(&mut world, &id, "w2");
+    world.run(20_000);
+
+    world.agent("w2").follows_ms = Some(60_000);
+    world.run_with(330_000, |it| assert!(it.unserved() == 0 && it.owned_by("w2").is_empty()));
+    world.run(20_000);
+    assert_eq!(world.owned_by("w2"), [id]);
+}
+
+#[test]
 fn a_move_whose_target_is_slow_completes_and_later_ones_are_not_interrupted() {
     let slow = Agent { follows_ms: Some(500_000), ..copy(0, 4) };
     let mut world = set(2, 4, 1);
