@@ -140,11 +140,17 @@ impl Pipeline {
         message_bytes_max: usize,
         embedding: &Embedding,
     ) -> Self {
-        let is_unsupported = AtomicBool::new(false);
-        let (queue, direct) = (Mutex::default(), embedding.direct.clone());
+        let direct = embedding.direct.clone();
         let runtime =
             direct.as_ref().map(|it| it.runtime()).or(embedding.runtime.as_ref()).cloned();
-        Self { channel, message_bytes_max, is_unsupported, queue, runtime, direct }
+        Self {
+            channel,
+            message_bytes_max,
+            is_unsupported: AtomicBool::new(false),
+            queue: Mutex::default(),
+            runtime,
+            direct,
+        }
     }
 
     /// Sends a request on the stream and waits for its response.
@@ -163,6 +169,8 @@ impl Pipeline {
         {
             return Err(request);
         }
+
+        // On the wire, 0 means that the call names no timeout.
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         let (answer, result) = oneshot::channel();
         let waiting = QueuedCall { wrapped: request.wrap(), timeout_ms, mark, answer };
@@ -170,6 +178,7 @@ impl Pipeline {
             // The stream or its runtime has ended. A unary RPC will surface the cause.
             return M::unwrap_request(wrapped).map_or_else(|| Ok(Err(broken())), Err);
         }
+
         let wrong =
             || Status::internal("the coordinator's response is for a different kind of call");
         match result.await {
@@ -185,7 +194,8 @@ impl Pipeline {
 
     /// Returns the stream's input queue, opening the stream if necessary.
     fn queue(&self) -> mpsc::Sender<QueuedCall> {
-        let (mut queue, token) = (self.queue.lock(), self.channel.token());
+        let mut queue = self.queue.lock();
+        let token = self.channel.token();
         match &*queue {
             // A stream is authenticated by the token it was opened with, so a new token needs a new
             // stream.
@@ -218,6 +228,7 @@ async fn run(
         Some(direct) => direct.pipeline(Box::pin(outgoing)),
         None => client.pipeline(outgoing).await.map(|it| Box::pin(it.into_inner()) as Responses),
     };
+
     let failure = match opened {
         Ok(answers) => {
             let mut in_flight = InFlight::default();
@@ -229,6 +240,8 @@ async fn run(
         }
         Err(status) => status,
     };
+
+    // These calls were never sent, so they can still become unary RPCs.
     waiting.close();
     while let Some(QueuedCall { wrapped, answer, .. }) = waiting.recv().await {
         let result = match failure.code() {
@@ -272,6 +285,8 @@ async fn pump(
                 None => requests = None,
             },
         }
+
+        // The stream takes no more calls, and ends after its last response.
         if requests.is_none() {
             while let Some(unsent) = first.take().or_else(|| waiting.try_recv().ok()) {
                 drop(unsent.answer.send(CallResult::Failure(broken())));
@@ -303,8 +318,11 @@ impl InFlight {
         first: QueuedCall,
         waiting: &mut mpsc::Receiver<QueuedCall>,
     ) -> v1::PipelineRequest {
-        let (mut next, mut bytes, mut calls) = (Some(first), 0, Vec::new());
+        let mut next = Some(first);
+        let mut bytes = 0;
+        let mut calls = Vec::new();
         while let Some(QueuedCall { wrapped, timeout_ms, mark, answer }) = next {
+            // Skip a call whose caller has given up.
             if !answer.is_closed() {
                 self.last_id += 1;
                 self.answers.insert(self.last_id, answer);
@@ -316,16 +334,18 @@ impl InFlight {
             }
             next = if bytes < MESSAGE_BYTES { waiting.try_recv().ok() } else { None };
         }
+
         v1::PipelineRequest { calls }
     }
 
     fn complete(&mut self, answer: v1::PipelinedAnswer) {
         // A response that no caller waits for is dropped.
         let Some(caller) = self.answers.remove(&answer.id) else { return };
+
         let result = match answer.answer {
             Some(Answer::Failure(failure)) => {
-                let (code, message) = (Code::from_i32(failure.code), failure.message);
-                CallResult::Failure(Status::with_details(code, message, failure.details))
+                let code = Code::from_i32(failure.code);
+                CallResult::Failure(Status::with_details(code, failure.message, failure.details))
             }
             Some(answer) => CallResult::Answer(Box::new(answer)),
             None => CallResult::Failure(Status::internal("the coordinator's response is empty")),

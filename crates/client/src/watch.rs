@@ -235,6 +235,8 @@ impl Watch {
 
     /// Receives and buffers one message, connecting first if necessary.
     async fn fill(&mut self) -> Result<(), Error> {
+        debug_assert!(self.ready.is_empty(), "at most one message is buffered");
+
         if let Some(until) = self.attempts.retry_at.filter(|at| *at > Instant::now()) {
             sleep_until(until).await;
         }
@@ -244,6 +246,7 @@ impl Watch {
         if self.connection.is_none() {
             self.connect().boxed().await?;
         }
+
         let silence = self.silence_max();
         let connection = self.connection.as_mut().expect("connected above");
         let message = match connection.silence.limit(silence, connection.messages.message()).await {
@@ -254,6 +257,7 @@ impl Watch {
             }
             Some(Ok(Some(message))) => message,
         };
+
         let index = connection.index;
         self.process(message)?;
         self.client.channels().succeeded(index);
@@ -291,6 +295,7 @@ impl Watch {
             };
             Connection::open(self.client.clone(), index, spec)
         };
+
         self.connection = Some(self.connecting.resume_or(start).await?);
         Ok(())
     }
@@ -300,12 +305,15 @@ impl Watch {
         let header = Header::of(message.header).map_err(unreadable)?;
         let wrong = |message| Error::wrong_cluster(Effect::None, message);
         self.client.watermark().observe(&header).map_err(wrong)?;
+
         let Header { cluster_id, restore_epoch, .. } = header;
         let events = message.events.into_iter().map(decoded::event);
         let events = events.collect::<Result<_, _>>().map_err(unreadable)?;
         let resume = message.resume.map(|token| Revision(token.revision));
         let identity = Identity { cluster_id, restore_epoch };
         let steps = self.cursor.process(identity, events, resume).map_err(unreadable)?;
+
+        // A message without events can still advance the position.
         if steps.is_empty() && self.ready.is_empty() {
             self.advance_to(self.cursor.token());
         }
@@ -335,6 +343,7 @@ impl Watch {
         let may_go_on = error.is_retryable()
             || self.connection.is_some() && error.code() == Code::Unauthenticated;
         let was_connected = self.connection.is_some();
+
         let error = match self.connection.take() {
             Some(Connection { index, .. }) => {
                 self.cursor.lost();
@@ -347,10 +356,12 @@ impl Watch {
             None => error,
         };
         tracing::debug!(%error, start = ?self.cursor.start(), "change stream lost");
+
         if !may_go_on {
             self.ended = Some(error.clone());
             return Err(error);
         }
+
         let now = Instant::now();
         let out_of_contact = now.duration_since(self.attempts.since);
         let has_tried_all = self.only.is_some() || self.attempts.tried.len() >= pool.len();
@@ -360,6 +371,7 @@ impl Watch {
             self.attempts.since = now;
             return Err(error);
         }
+
         let mut wait = Duration::ZERO;
         if has_tried_all {
             wait = delay(self.client.config().backoff, self.attempts.rounds);
@@ -398,6 +410,7 @@ impl Connection {
             Ok(Err(status)) => Error::from_status(&status, Effect::None),
             Err(_) => Error::timed_out(Effect::None, config.attempt_timeout),
         };
+
         if error.is_retryable() {
             pool.failed(index);
         }

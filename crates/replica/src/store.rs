@@ -170,14 +170,18 @@ impl Store {
         if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() {
             return Ok(self.answer_early(request, deadline));
         }
+
         self.await_leases(&request.command, deadline).await?;
-        let (proposer, encoded) = (&self.parts.proposer, EncodedRequest::new(&request));
+        let proposer = &self.parts.proposer;
+        let encoded = EncodedRequest::new(&request);
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
         let is_early = self.level_known() > Level::RELEASED
             && is_before_first_raise(&self.view().state)
             && request.origin != initial_settings_origin();
+        // Keep only the encoded copy while waiting.
         drop(request);
+
         let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
@@ -185,11 +189,13 @@ impl Store {
             if is_early {
                 Box::pin(self.wait_for_first_raise(deadline)).await;
             }
+
             let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
             let refused = match self.report_failure(self.outcome(waiting, deadline).await) {
                 Err(error) if error.is_retryable() => error,
                 answer => return answer,
             };
+
             // Nothing was applied, because leadership was changing. Retry while there is time.
             if Instant::now() + backoff.peek() >= wait_until {
                 return Err(refused);
@@ -204,6 +210,7 @@ impl Store {
         let now = Instant::now();
         let until = *self.parts.first_raise_by.get_or_init(|| now + FIRST_RAISE_MAX);
         let until = until.min(now + deadline.saturating_duration_since(now) / 2);
+
         let mut applied = self.published.subscribe();
         while is_before_first_raise(&self.view().state) {
             tokio::select! {
@@ -218,7 +225,8 @@ impl Store {
     /// Proposes a request, and returns its predicted outcome before it commits: the injected fault
     /// [`Mutation::AckBeforeQuorum`].
     fn answer_early(&self, request: Request, deadline: Instant) -> Committed {
-        let (view, here) = (self.view(), self.clone());
+        let view = self.view();
+        let here = self.clone();
         let at = Stamp { time_ms: 0, term: view.term };
         let outcome = apply_request(&mut view.state.clone(), at, &request).outcome;
         task::spawn(async move { here.propose_here(&request, deadline).await });
@@ -276,9 +284,11 @@ impl Store {
 
     async fn outcome(&self, mut waiting: oneshot::Receiver<Answer>, deadline: Instant) -> Answer {
         let unknown = |message: &str| {
-            let (fate, leader) = (Fate::Unknown, self.status().leader);
+            let fate = Fate::Unknown;
+            let leader = self.status().leader;
             Err(Unanswered::Unavailable { fate, leader, message: message.to_owned() })
         };
+
         let answer = tokio::select! {
             biased;
             answer = &mut waiting => answer,
@@ -336,6 +346,7 @@ impl Store {
                 Ok(Err(error)) => error,
                 Err(_) => return Err(self.no_leader("no quorum confirmed the read in time")),
             };
+
             if !refused.is_retryable() || Instant::now() + backoff.peek() >= wait_until {
                 return Err(refused);
             }
@@ -348,6 +359,7 @@ impl Store {
         if self.parts.contact.leader().is_some() {
             return Ok(());
         }
+
         match tokio::time::timeout_at(wait_until, self.parts.contact.regained()).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
@@ -363,7 +375,8 @@ impl Store {
     }
 
     fn no_leader(&self, message: &str) -> Unanswered {
-        let (fate, leader) = (Fate::NotApplied, self.status().leader);
+        let fate = Fate::NotApplied;
+        let leader = self.status().leader;
         Unanswered::Unavailable { fate, leader, message: message.to_owned() }
     }
 
@@ -376,6 +389,7 @@ impl Store {
         if view.index >= index {
             return Ok(view);
         }
+
         let mut applied = self.published.subscribe();
         tokio::select! {
             biased;
@@ -405,6 +419,8 @@ impl Store {
             if current >= wanted {
                 return Ok(view);
             }
+
+            // A view that is held while waiting would force apply to copy.
             drop(view);
             self.expect_commits();
             match tokio::time::timeout_at(deadline, applied.changed()).await {
@@ -497,6 +513,7 @@ impl Store {
         let Some(heard) = &metrics.heartbeat else { return Vec::new() };
         let others = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
         let others = others.filter(|id| *id != metrics.id);
+
         let contact = |id| {
             let silent = heard.get(&id).copied().flatten().map(|at| at.elapsed());
             let lost = silent.is_none_or(|silent| silent > self.parts.contact_max);

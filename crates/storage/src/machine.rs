@@ -92,6 +92,8 @@ impl StateMachine {
         if is_small && batch.as_ref().is_none_or(|it| self.is_brief(it)) {
             return Ok(self.apply_decoded(entry, batch));
         }
+
+        // The blocking thread needs handles of its own.
         let machine = Self {
             published: self.published.clone(),
             checkpoints: self.checkpoints.clone(),
@@ -116,13 +118,16 @@ impl StateMachine {
             }
             let outcomes =
                 batch.as_ref().map(|batch| self.apply_batch(&mut view.state, term, batch));
+
             // Set the index last, so that after a panic no reader considers the entry applied.
-            (view.index, view.term) = (index, term);
+            view.index = index;
+            view.term = term;
             self.published.mark(index, &view.state);
             self.log.raise_level(view.state.level());
             self.checkpoints.space().note_state(&view.state);
             outcomes.unwrap_or_default()
         };
+
         let outcomes = match batch.as_ref().is_some_and(|it| self.is_brief(it)) {
             true => self.published.change_in_place(apply),
             false => self.published.change_copy(apply),
@@ -134,7 +139,8 @@ impl StateMachine {
     fn decode(&self, entry: &Entry) -> io::Result<Option<Batch>> {
         let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(None) };
         proposal.decode_at(self.checkpoints.known()).map(Some).map_err(|error| {
-            let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+            let index = entry.log_id.index();
+            let term = entry.log_id.committed_leader_id().term;
             let fatal = Fatal(format!("storage failed: entry {index} of term {term}: {error}"));
             self.log.fail(&fatal);
             fatal.into()
@@ -169,9 +175,11 @@ fn single_keys(command: &Command) -> Option<usize> {
         let tests = txn.all_compares().map(|it| is_single(it.keys()));
         return tests.chain(operations).map(|is_single| is_single.then_some(1)).sum();
     }
+
     if let Command::Expiry(ExpiryCommand::Expire) = command {
         return Some(EXPIRED_KEYS_MAX);
     }
+
     let transaction = transaction_of(command)?;
     let tests = transaction.preconditions.iter().map(|condition| is_single(&condition.target));
     let operations = transaction.success.iter().chain(&transaction.failure).map(|it| match it {
@@ -205,7 +213,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let (began, mut commands) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut commands = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             // A backlog of cheap entries also takes long, so yield periodically.
@@ -213,7 +222,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 commands = 0;
                 tokio::task::yield_now().await;
             }
-            let (id, bytes) = (entry.log_id, entry_bytes(&entry));
+
+            let id = entry.log_id;
+            let bytes = entry_bytes(&entry);
             let outcomes = self.apply_entry(entry).await?;
             self.last = Some(id);
             self.checkpoints.backlog().add(id.index(), bytes);
@@ -222,6 +233,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(outcomes);
             }
         }
+
         self.metrics.apply.observe(began.elapsed());
         Ok(())
     }
@@ -239,21 +251,25 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let message = format!("the checkpoint {} is not the one that was announced", meta);
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
+
         let identity = snapshot.summary().identity;
         if identity != self.published.load().state.identity() {
             let cluster = identity.cluster_id;
             let message = format!("the checkpoint belongs to another cluster: {cluster}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
+
         let installed = self.checkpoints.install(snapshot).await;
         let state = installed.inspect_err(|error| {
             self.log.fail_unless_closing("installing a checkpoint", error);
         })?;
+
         self.last = meta.last_log_id;
         self.log.raise_level(state.level());
         self.checkpoints.space().note_state(&state);
         self.published.forget_marks();
         self.metrics.installs.fetch_add(1, Ordering::Relaxed);
+
         let installs = self.published.load().installs + 1;
         self.published.publish(view(state, meta, installs));
         self.checkpoints.backlog().add(self.published.load().index.get(), 0);

@@ -134,6 +134,7 @@ impl Published {
         if index.get() == 0 || !index.get().is_multiple_of(Mark::EVERY) {
             return;
         }
+
         let mut marks = self.marks.lock();
         if marks.len() == Mark::KEPT {
             marks.pop_front();

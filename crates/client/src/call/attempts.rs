@@ -103,6 +103,7 @@ impl<'a> Attempts<'a> {
             Safety::Read | Safety::Probe => Effect::None,
             Safety::Write | Safety::Control | Safety::Repeatable => Effect::Write,
         };
+
         let started = options.started.unwrap_or_else(Instant::now);
         let timeout = options.timeout.unwrap_or(client.config().timeout);
         Ok(Self {
@@ -126,6 +127,7 @@ impl<'a> Attempts<'a> {
     async fn run(&mut self, exchange: &mut dyn Exchange) -> Result<Header, Error> {
         let mut earlier: Option<Error> = None;
         loop {
+            // Retries keep the ticket, so that the cluster recognizes them as the same write.
             if self.is_exactly_once() && self.ticket.is_none() {
                 let Self { client, options, .. } = *self;
                 let ticket = client.writes().begin(client, options.via.as_ref(), self.deadline);
@@ -135,7 +137,9 @@ impl<'a> Attempts<'a> {
                 Ok(index) => index,
                 Err(error) => return Err(self.in_doubt(error.or_more_informative(earlier))),
             };
-            let (pool, sent_at) = (self.client.channels(), Instant::now());
+
+            let pool = self.client.channels();
+            let sent_at = Instant::now();
             let error = match self.attempt(index, exchange).await {
                 Ok(header) => {
                     pool.succeeded(index);
@@ -143,6 +147,7 @@ impl<'a> Attempts<'a> {
                 }
                 Err(error) => error.at(pool.endpoint(index)),
             };
+
             self.failed_at(index, sent_at, &error);
             tracing::debug!(endpoint = %pool.endpoint(index), %error, "attempt failed");
             match self.next(&error) {
@@ -150,6 +155,7 @@ impl<'a> Attempts<'a> {
                 Next::RetryInNewSession => self.ticket = None,
                 Next::Fail(error) => return Err(error),
             }
+
             let has_time_left = self.pause(&error).await;
             let best_error = error.or_more_informative(earlier);
             if !has_time_left {
@@ -161,7 +167,8 @@ impl<'a> Attempts<'a> {
 
     /// Updates the endpoint's health and the attempt timeout after a failure.
     fn failed_at(&mut self, index: EndpointIndex, sent_at: Instant, error: &Error) {
-        let (pool, took) = (self.client.channels(), sent_at.elapsed());
+        let pool = self.client.channels();
+        let took = sent_at.elapsed();
         // The endpoint is alive: it reported a failure after waiting for another coordinator, such
         // as a dead leader.
         if !self.retried_same_endpoint && took >= self.stagger() && error.reason().is_some() {
@@ -169,9 +176,11 @@ impl<'a> Attempts<'a> {
             self.tried.remove(index);
             return;
         }
+
         if took >= self.attempt_timeout {
             self.attempt_timeout = self.attempt_timeout.saturating_mul(2);
         }
+
         if error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown {
             pool.failed(index);
         } else {
@@ -195,10 +204,12 @@ impl<'a> Attempts<'a> {
         if let Some(index) = self.only {
             return Ok(index);
         }
-        let (index, client) = (self.pick(), self.client);
+        let index = self.pick();
+        let client = self.client;
         if !self.uses_full_timeout() || client.channels().responded_recently(index) {
             return Ok(index);
         }
+
         let read = self.read_as(client.watermark().revision());
         probe::find(client, index, read, self.stagger(), self.deadline).boxed().await
     }
@@ -222,6 +233,7 @@ impl<'a> Attempts<'a> {
         if let (Some(DedupError::SessionEnded), Some(ticket)) = (dedup_error, &self.ticket) {
             ticket.session_ended();
         }
+
         match (error.kind(), dedup_error) {
             (_, Some(DedupError::SessionEnded))
                 if InternalMutation::ResendInNewSession.is_planted() =>
@@ -263,6 +275,7 @@ impl<'a> Attempts<'a> {
             wait = delay(self.client.config().backoff, self.rounds);
             self.rounds += 1;
         }
+
         let now = Instant::now();
         let wait = wait.max(error.retry_after().unwrap_or_default());
         // An attempt that is cut short would hide this error behind a timeout.
@@ -270,6 +283,7 @@ impl<'a> Attempts<'a> {
         if now + wait + needed >= self.deadline {
             return false;
         }
+
         if wait > Duration::ZERO {
             sleep_until(now + wait).await;
         }
@@ -281,6 +295,12 @@ impl<'a> Attempts<'a> {
         index: EndpointIndex,
         exchange: &mut dyn Exchange,
     ) -> Result<Header, Error> {
+        debug_assert_eq!(
+            self.ticket.is_some(),
+            self.is_exactly_once(),
+            "only deduplicated writes have a ticket"
+        );
+
         let client = self.client;
         let floor = client.watermark().revision();
         let now = Instant::now();
@@ -289,12 +309,14 @@ impl<'a> Attempts<'a> {
             true => self.deadline,
             false => now + left.min(self.attempt_timeout),
         };
+
         let carried = Carried { read: self.read_as(floor), context: self.context() };
         let mark = SentMark::default();
         let (channel, pipeline) = client.channels().connection(index);
         let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, end - now);
         let sent = exchange.send(carried, channel, client.config().message_bytes_max);
         let result = self.await_response(index, now, end, sent).await;
+
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
         let header = match result {
@@ -317,10 +339,12 @@ impl<'a> Attempts<'a> {
         if self.only.is_some() || self.uses_full_timeout() {
             return timeout_at(end, answer).await.ok();
         }
+
         let stagger = self.stagger();
         if let Ok(answer) = timeout_at(end.min(sent_at + stagger), &mut answer).await {
             return Some(answer);
         }
+
         let client = self.client;
         let read = self.read_as(client.watermark().revision());
         tokio::select! {
@@ -363,9 +387,12 @@ impl<'a> Attempts<'a> {
             let observed = self.client.watermark().observe(&header);
             observed.map_err(|message| Error::wrong_cluster(self.effect, message))?;
         }
+
+        // A lagging coordinator must not take this client back in time.
         if self.safety == Safety::Read && header.revision < floor {
             return Err(Error::stale(header.revision, floor));
         }
+
         exchange.read().map_err(unreadable)?;
         Ok(header)
     }

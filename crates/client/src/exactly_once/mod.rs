@@ -112,11 +112,14 @@ impl Writes {
     ) -> Result<Arc<DedupSession>, Error> {
         let late = |_| Error::deadline_exceeded("timed out opening a session");
         let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(late)?;
+        // Another write may have opened one while this one waited for the lock.
         if let Some(dedup) = self.current() {
             return Ok(dedup);
         }
+
         let config = client.config();
-        let (label, clock) = (config.label.clone(), config.clock.clone());
+        let label = config.label.clone();
+        let clock = config.clock.clone();
         let operation = OpenSession::new(config.exactly_once_ttl, label, clock.clone());
         let mut call = Call::new(client, operation);
         call = call.timeout(deadline.saturating_duration_since(Instant::now()));
@@ -124,9 +127,11 @@ impl Writes {
             call = call.via(endpoint);
         }
         let opened = call.await.map_err(Error::before_write)?.value;
+
         // No local expiry is needed here: the cluster reports when the session has ended.
         let lease = Arc::new(Lease::new(opened.id, clock.now(), None, clock));
         client.keeper().keep(lease.clone(), opened.ttl);
+
         let dedup =
             DedupSession { lease, serials: Mutex::default(), window_advanced: Notify::new() };
         let dedup = Arc::new(dedup);
@@ -158,6 +163,7 @@ impl DedupSession {
     /// Waits for a free sequence number. Returns `None` if the session has ended.
     async fn begin(dedup: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
         loop {
+            // Register before the checks, so that an advance after them is not missed.
             let mut window_advanced = std::pin::pin!(dedup.window_advanced.notified());
             window_advanced.as_mut().enable();
             if dedup.lease.remaining().is_err() {
@@ -166,6 +172,7 @@ impl DedupSession {
             if let Some(serial) = dedup.serials.lock().begin() {
                 return Ok(Some(Ticket { dedup: dedup.clone(), serial }));
             }
+
             let full = |_| Error::deadline_exceeded("this client has too many writes in flight");
             tokio::select! {
                 biased;

@@ -66,7 +66,7 @@ impl Incarnation {
         let watch = watch(&client, &worker, has_replicas);
         let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
         holdings.warms_up = warms_up;
-        let (releases, events) = (FuturesUnordered::new(), VecDeque::new());
+
         Self {
             client,
             worker,
@@ -74,9 +74,9 @@ impl Incarnation {
             watch,
             has_replicas,
             holdings,
-            releases,
+            releases: FuturesUnordered::new(),
             reports: FuturesUnordered::new(),
-            events,
+            events: VecDeque::new(),
             suspension: None,
             lease_min: Duration::ZERO,
         }
@@ -152,6 +152,7 @@ impl Incarnation {
             lease.extend(lease.now());
             return Suspension::CaughtUp;
         }
+
         Suspension::Confirming(Box::pin(async move {
             loop {
                 lease.confirmed(Duration::ZERO).await;
@@ -195,9 +196,11 @@ impl Incarnation {
         if !self.holdings.incoming.contains_key(id) {
             return;
         }
-        let (partition, session) = (id.clone(), self.session.id());
-        let (client, call) =
-            (self.client.clone(), ReportReady { partition: partition.clone(), session });
+
+        let partition = id.clone();
+        let client = self.client.clone();
+        let call = ReportReady { partition: partition.clone(), session: self.session.id() };
+
         self.reports.push(Box::pin(async move {
             while let Err(error) = Call::new(&client, call.clone()).await {
                 if !is_in_doubt(&error) {

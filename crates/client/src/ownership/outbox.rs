@@ -131,7 +131,9 @@ impl Outbox {
 
 async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact> {
     let reports = batch.iter().map(|(id, report, _)| (id.clone(), report.clone())).collect();
-    let (call, mut log) = (ReportPartitions(session, reports), LogLimit::default());
+    let call = ReportPartitions(session, reports);
+    let mut log = LogLimit::default();
+
     loop {
         let retry_at = Instant::now() + RETRY_AFTER;
         match if_supported(&client, call.clone()).await {

@@ -52,6 +52,8 @@ fn acquire(
     job: Option<&Job>,
 ) -> Result<Reply, Rejection> {
     let Acquire { pool, tenant, amount, priority, session } = request.clone();
+
+    // A session has one lease per pool, so a retry gets the same allocation.
     let state = draft.state();
     let mut held = state.bound_to(session).into_iter().flatten().filter_map(Key::as_allocation);
     let is_own = |id: &AllocationId| {
@@ -62,6 +64,7 @@ fn acquire(
     if let Some(id) = held.find(is_own) {
         return Ok(Reply::RequestAllocation { id });
     }
+
     validate_amount(&amount)?;
     if let Some(Job { user, host, program }) = job {
         validate::label("job.user", user)?;
@@ -69,7 +72,9 @@ fn acquire(
         validate::label("job.program", program)?;
     }
     check_satisfiable(state.pool(&pool).ok_or_else(|| pool::unknown(&pool))?, request)?;
-    let (holder, leased) = (Holder::Session(session), amount.clone());
+
+    let holder = Holder::Session(session);
+    let leased = amount.clone();
     let request = RequestAllocation { pool, tenant, amount, priority, holder, epoch: None };
     let id = allocation::enqueue(draft, &request)?;
     update(draft, &id, |it| {
@@ -84,6 +89,7 @@ fn check_satisfiable(pool: &Pool, request: &Acquire) -> Result<(), Rejection> {
     let Acquire { pool: name, tenant, amount, .. } = request;
     let list =
         |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+
     let is_known = pool.tenants.is_empty() || pool.tenants.contains_key(tenant);
     let Some(limit) = tenant_of(pool, tenant).filter(|_| is_known).map(|it| it.limit) else {
         let known = list(pool.tenants.keys().take(10).map(|it| it.as_str()).collect());
@@ -98,6 +104,7 @@ fn check_satisfiable(pool: &Pool, request: &Acquire) -> Result<(), Rejection> {
             ..Rejection::new(Reason::NotFound, message)
         });
     };
+
     for (resource, asked) in amount.iter() {
         let message = match (pool.capacity.get(resource), limit.get(resource)) {
             (0, _) => {
@@ -123,6 +130,7 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
         return Err(Rejection::invalid("uses", format!("at most {USES_MAX}")));
     }
     session::require(draft, session)?;
+
     let mut changed = 0;
     for Use { id, basis, amount } in uses {
         let keys = [Key::allocation(id), Key::of::<AllocationStatus>(id)];
@@ -130,6 +138,7 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
             keys.iter().filter_map(|key| draft.get(key)).all(|it| it.modified <= *basis);
         let found = allocation(draft, &keys[0]).filter(|it| is_current && it.required);
         let Some(found) = found.filter(|it| it.session() == Some(session)) else { continue };
+
         match found.state {
             AllocationState::Granted(_) if covers(&found.amount, amount) => {
                 // An empty status stays, so that older reports remain void.
@@ -148,9 +157,11 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
 pub(super) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) -> bool {
     let found = allocation(draft, &Key::allocation(id)).filter(|it| it.grant().is_some());
     let Some(found) = found.filter(|_| status(draft, id).is_lease()) else { return false };
+
     // The record of a revocation must name a claimant, so it names itself.
     if let Some((resource, _)) = found.amount.iter().next() {
-        let (tenant, resource) = (found.tenant.clone(), resource.clone());
+        let tenant = found.tenant.clone();
+        let resource = resource.clone();
         allocation::begin_revocation(
             draft,
             id,
@@ -158,6 +169,7 @@ pub(super) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: Revocation
             Preemption { request: id.clone(), tenant, resource },
         );
     }
+
     update(draft, id, |it| it.cause = Some(cause));
     true
 }
@@ -170,6 +182,7 @@ fn restore(draft: &mut Draft<'_>, id: &AllocationId, epoch: Epoch) -> bool {
     if grant.epoch != epoch || !is_preempted || eviction::is_evicted(draft.state(), grant.session) {
         return false;
     }
+
     let state = AllocationState::Granted(grant);
     allocation::put(draft, &key, Allocation { state, ..(*found).clone() });
     update(draft, id, |it| it.cause = None);

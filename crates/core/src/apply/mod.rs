@@ -121,6 +121,7 @@ pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
 /// than the cluster's.
 pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied {
     state.advance_clock(at.time_ms);
+
     let Request { command, call, origin } = request;
     let admitted = state.admits(command).and_then(|()| owns_call(state, origin, call.as_ref()));
     let applied = match (admitted, call) {
@@ -136,6 +137,7 @@ pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied
             }
         },
     };
+
     state.trim_history();
     applied
 }
@@ -166,15 +168,19 @@ fn run(
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
     };
+
     action::record(state, command, origin, &mut effects);
     let Effects { changes, policies, deadlines } = effects;
     let revision = if changes.is_empty() { state.revision } else { state.revision.next() };
     let outcome = Outcome { revision, result: Ok(reply) };
+    // The last check: a write whose outcome cannot be cached could be applied twice.
     if let Some(Err(rejection)) =
         cached_in.map(|session| exactly_once::can_keep(state, session, &outcome))
     {
         return unchanged(state, Err(rejection));
     }
+
+    // From here on, the command cannot be rejected.
     match command {
         Command::RaiseLevel { to } => state.raise_level(*to),
         Command::SetClockBack { to_ms } => state.set_clock_back(*to_ms),
@@ -183,6 +189,7 @@ fn run(
         Command::RetireMember { id } => state.forget_member(*id),
         _ => {}
     }
+
     let event = (!changes.is_empty()).then(|| {
         match has_unlimited_deletes(state, command) && !etcd::fits_history(state, &changes) {
             true => state.commit_compacted(changes, origin.clone()),
@@ -192,11 +199,18 @@ fn run(
     if let Some(event) = &event {
         state.note_write(at.term, command, event);
     }
-    deadlines.into_iter().for_each(|(key, it)| state.set_deadline(&key, it, revision));
-    policies.into_iter().for_each(|(id, record)| state.set_policy(&id, record));
+
+    for (key, deadline) in deadlines {
+        state.set_deadline(&key, deadline, revision);
+    }
+    for (id, record) in policies {
+        state.set_policy(&id, record);
+    }
     if let Ok(Reply::Evict { id, .. }) = outcome.result {
         exactly_once::drop_large_replies(state, id);
     }
+
+    debug_assert_eq!(state.revision, outcome.revision, "a command makes at most one revision");
     Applied { outcome, event }
 }
 
@@ -277,9 +291,13 @@ fn evaluate(
         Command::SetAccess(change) => access::set(&mut draft, change)?,
         Command::ReportThroughput { seen } => worker::report_throughput(&mut draft, seen),
     };
+
+    // Derived records change in the same revision as their cause.
     connection::update_statuses(&mut draft);
     replicas::settle(&mut draft);
-    let (policies, deadlines) = (mem::take(&mut draft.policies), mem::take(&mut draft.deadlines));
+
+    let policies = mem::take(&mut draft.policies);
+    let deadlines = mem::take(&mut draft.deadlines);
     let effects = Effects { changes: draft.into_changes(), policies, deadlines };
     check_changes(state, command, origin, &effects)?;
     Ok((reply, effects))
@@ -363,11 +381,15 @@ fn within_limits(state: &State, command: &Command, changes: &[Change]) -> Result
         _ => false,
     };
     let counted = || changes.iter().filter(|change| !is_uncounted(change));
-    let (count, count_max) = (counted().count() as u64, settings.command_changes_max);
+
+    let count = counted().count() as u64;
+    let count_max = settings.command_changes_max;
     if count > count_max {
         return Err(Rejection::limit("changes", "command_changes_max", count, count_max));
     }
-    let (bytes, bytes_max) = (counted().map(size::change).sum(), settings.command_bytes_max);
+
+    let bytes = counted().map(size::change).sum();
+    let bytes_max = settings.command_bytes_max;
     if bytes > bytes_max {
         return Err(Rejection::limit("changes", "command_bytes_max", bytes, bytes_max));
     }

@@ -63,6 +63,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     // A partition that is being moved counts against its current owner until it is released.
     let mut groups = GroupMembers::new(|it| it.owner.as_ref().map(|owner| &owner.worker));
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
+
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else { continue };
@@ -83,6 +84,8 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         {
             continue;
         }
+
+        debug_assert!(partition.owner.is_none(), "only an unowned partition is granted");
         let granted_to = Partition {
             owner: Some(owner.clone()),
             epoch: Some(epoch),
@@ -93,6 +96,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
         put(draft, &key, granted_to.clone());
+
         if partition.epoch.is_some() {
             policy::note_motion(draft, id, &partition);
         }
@@ -100,14 +104,16 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         draft.remember(id, |it| it.granted(&owner.worker, now_ms));
         status::granted(draft, id, owner);
         handoff::end_if_served(draft, id);
+
         if draft.state().worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining) {
             policy::begin_warm_up(draft, id, &granted_to, None);
         }
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
     }
+
     let mut changed = 0;
     for (worker, (added, session)) in granted {
-        check_partition_limit(draft, "grants", (worker, session), added)?;
+        check_partition_limit(draft, "grants", worker, session, added)?;
         changed += u32::try_from(added).unwrap_or(u32::MAX);
     }
     Ok(Reply::Changed { changed })
@@ -142,7 +148,8 @@ fn has_capacity<'a>(
 fn check_partition_limit(
     draft: &Draft<'_>,
     field: &str,
-    (worker, session): (&Name, SessionId),
+    worker: &Name,
+    session: SessionId,
     added: u64,
 ) -> Result<(), Rejection> {
     let max = draft.settings().worker_partitions_max;
@@ -176,6 +183,7 @@ pub(super) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result
     if current == Some(epoch) {
         return Ok(());
     }
+
     let now = current.map_or("has no owner".to_owned(), |now| format!("is owned in epoch {now}"));
     let message = format!("partition {id} {now}, not in epoch {epoch}");
     Err(Rejection::new(Reason::StaleEpoch, message))
@@ -189,29 +197,33 @@ pub(super) fn move_partitions(
     basis: &Basis,
 ) -> Result<Reply, Rejection> {
     not_stale(draft, basis)?;
+
+    let is_planned = *basis != Basis::default();
     let mut changed = 0;
     let mut targets = BTreeSet::new();
     // A partition that is being moved counts against its target.
     let mut groups = GroupMembers::new(counts_on);
+
     for (id, target) in moves {
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else {
             return Err(Rejection::new(Reason::NotFound, format!("no partition {id}")));
         };
-        let target = &target
-            .clone()
-            .map_or_else(|| standby_target(draft, id, &partition), |it| Ok(Some(it)))?;
+        let target = &match target {
+            Some(named) => Some(named.clone()),
+            None => standby_target(draft, id, &partition)?,
+        };
         if let Some(target) = target {
             takes_partition(draft, target, id, &partition)?;
             // The leader's plans may swap zones.
-            let is_strict =
-                *basis == Basis::default() && draft.options(&id.network).spread == Spread::Required;
-            stays_apart(draft, &mut groups, (id, &partition), target, is_strict)?;
+            let is_strict = !is_planned && draft.options(&id.network).spread == Spread::Required;
+            stays_apart(draft, &mut groups, id, &partition, target, is_strict)?;
         }
+
         let before = changed;
         let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
         let stays = target.is_some() && *target == owner;
-        let is_gated = *basis != Basis::default() && !stays && is_gated(draft, id, target.as_ref());
+        let is_gated = is_planned && !stays && is_gated(draft, id, target.as_ref());
         changed += match (partition.state, owner) {
             (PartitionState::Deleted, _) => {
                 let message = format!("partition {id} was deleted");
@@ -227,9 +239,7 @@ pub(super) fn move_partitions(
                 draft.remember(id, |it| it.is_gated = is_gated);
                 u32::from(policy::begin_warm_up(draft, id, &partition, target.as_ref()))
             }
-            (_, Some(_)) if *basis != Basis::default() && !policy::admit(draft, id, &partition) => {
-                0
-            }
+            (_, Some(_)) if is_planned && !policy::admit(draft, id, &partition) => 0,
             (_, Some(owner)) => u32::from(request_release(draft, &key, &owner, target.as_ref())),
             (_, None) if partition.target != *target => {
                 put(draft, &key, Partition { target: target.clone(), ..(*partition).clone() });
@@ -237,7 +247,8 @@ pub(super) fn move_partitions(
             }
             (_, None) => 0,
         };
-        if *basis == Basis::default() {
+
+        if !is_planned {
             policy::overrule(draft, id, target.as_ref());
         }
         if let Some(after) = self::partition(draft, &key) {
@@ -245,6 +256,8 @@ pub(super) fn move_partitions(
         }
         targets.extend(target.clone().filter(|_| changed > before && !stays));
     }
+
+    // Check the limits last, since several moves may share a target.
     fit(draft, &targets)?;
     Ok(Reply::Changed { changed })
 }
@@ -268,6 +281,7 @@ fn standby_target(
     if !replicas::waits_for_standby(draft, id, partition) {
         return Ok(None);
     }
+
     let best = standbys_of(draft.state(), id)
         .iter()
         .min_by_key(|it| (has_gate(draft.state()) && !it.is_ready, it.is_leaving, !it.is_ready));
@@ -280,7 +294,8 @@ fn standby_target(
 fn stays_apart(
     draft: &Draft<'_>,
     groups: &mut GroupMembers,
-    (id, partition): (&PartitionId, &Partition),
+    id: &PartitionId,
+    partition: &Partition,
     target: &Name,
     is_strict: bool,
 ) -> Result<(), Rejection> {
@@ -400,6 +415,7 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
     if targets.is_empty() {
         return Ok(());
     }
+
     let mut to: BTreeMap<&Name, ExpectedLoad> =
         targets.iter().map(|target| (target, ExpectedLoad::default())).collect();
     let moving = unsettled::<Partition>(draft.state()).filter(|(.., it)| it.target.is_some());
@@ -415,6 +431,7 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
             one.bytes += id.map_or(0, |id| draft.state().bytes_of_connections(&id));
         }
     }
+
     to.into_iter().try_for_each(|(target, one)| check_target_limits(draft, target, &one))
 }
 
@@ -426,9 +443,10 @@ fn check_target_limits(
     let Some(session) = worker(draft, target).and_then(|worker| worker.session) else {
         return Ok(());
     };
+
     let (records, held) = draft.held(session);
     let settings = draft.settings();
-    check_partition_limit(draft, "target", (target, session), one.coming)?;
+    check_partition_limit(draft, "target", target, session, one.coming)?;
     let limits = [
         (records + one.coming, "session_records_max", settings.session_records_max),
         (held + one.bytes, "session_record_bytes_max", settings.session_record_bytes_max),
@@ -466,6 +484,7 @@ pub(super) fn request_release(
     if !owns || partition.state == PartitionState::Deleted {
         return false;
     }
+
     let asked = Partition {
         state: PartitionState::Releasing,
         target: target.cloned(),
@@ -498,6 +517,7 @@ pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
             target = None;
         }
     }
+
     if partition.state == PartitionState::Deleted {
         draft.delete(key);
         return;
@@ -517,10 +537,12 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
         draft.forget(&id);
         draft.delete(&Key::load(&LoadId::Partition(id)));
     }
+
     if partition.owner.is_none() {
         draft.delete(key);
         return;
     }
+
     let state = PartitionState::Deleted;
     if partition.state != state {
         // Its processes may start elsewhere immediately, so a new epoch fences the owner's writes

@@ -32,11 +32,14 @@ pub(super) fn open(
     let settings = draft.settings();
     let bounds = settings.session_ttl_ms_min..=settings.session_ttl_ms_max;
     if !bounds.contains(&ttl_ms) {
-        let (min, max) = (bounds.start(), bounds.end());
+        let min = bounds.start();
+        let max = bounds.end();
         return Err(Rejection::invalid("ttl_ms", format!("from {min} to {max}, not {ttl_ms}")));
     }
     validate::label("label", label)?;
-    Ok(Reply::OpenSession { id: insert(draft, owned(ttl_ms, label, origin))?, ttl_ms })
+
+    let id = insert(draft, owned(ttl_ms, label, origin))?;
+    Ok(Reply::OpenSession { id, ttl_ms })
 }
 
 /// Builds a session record that is attributed to the caller's account, if any.
@@ -46,10 +49,12 @@ pub(super) fn owned(ttl_ms: u64, label: &str, origin: &Origin) -> Session {
 }
 
 pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionId, Rejection> {
-    let (count, max) = (draft.sessions() as u64 + 1, draft.settings().sessions_max);
+    let count = draft.sessions() as u64 + 1;
+    let max = draft.settings().sessions_max;
     if count > max {
         return Err(Rejection::limit("sessions", "sessions_max", count, max));
     }
+
     let id = draft.session_id();
     draft.state().within_session_share(id, &session)?;
     draft.put(&Key::session(id), Record::Session(session));
@@ -79,6 +84,7 @@ pub(super) fn expire(
         let message = format!("the expiry was proposed in term {term} and logged in {}", at.term);
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
+
     require(draft, id)?;
     end(draft, id, Ending::Expired);
     Ok(Reply::Done)
@@ -127,6 +133,7 @@ pub(super) fn within_limits(state: &State, changes: &[Change]) -> Result<(), Rej
             true => ("keys of a lease", LEASE_KEYS_MAX),
             false => ("session_records_max", settings.session_records_max),
         };
+
         let limits = [
             (records, held, name, max),
             (
@@ -156,6 +163,7 @@ fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
         *all_records += records;
         *all_bytes += bytes;
     };
+
     for Change { key, previous, current, .. } in changes {
         let more = key.as_partition().and_then(|id| connections.remove(&id)).unwrap_or(0);
         for (record, sign, more) in [(previous, -1, 0), (current, 1, more)] {
@@ -168,6 +176,7 @@ fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
             }
         }
     }
+
     for (id, more) in connections {
         let owner = state.partition(&id).and_then(|partition| partition.owner.as_ref());
         owner.into_iter().for_each(|owner| note(owner.session, 0, more));

@@ -55,6 +55,7 @@ pub(super) fn report(
         return Err(Rejection::invalid(format!("reports[{at}].error"), rule));
     }
     session::require(draft, session)?;
+
     let changes = reports.iter().map(|(id, report)| apply(draft, session, id, report));
     Ok(Reply::Changed { changed: changes.map(|it| u32::from(it == Some(true))).sum() })
 }
@@ -69,30 +70,34 @@ fn apply(
     if let Some(is_news) = replicas::report(draft, session, id, report) {
         return Some(is_news);
     }
+
     let found = partition(draft, &Key::partition(id))?;
     let owner = found.owner.as_ref().filter(|_| found.state != PartitionState::Deleted)?;
     let owns = |epoch| (owner.session == session && found.epoch == Some(epoch)).then_some(());
+
     Some(match report {
         Report::Standby(..) => false,
         Report::Lagging(epoch, who) => owns(*epoch).map(|()| replicas::lagging(draft, id, who))?,
         Report::Serving(epoch) => owns(*epoch).map(|()| serving(draft, id, owner))?,
         Report::Failed(epoch, error) => owns(*epoch).map(|()| failed(draft, id, owner, error))?,
         Report::SaveFailed(epoch, error) => {
-            owns(*epoch).map(|()| save_failed(draft, (id, &found), owner, error))?
+            owns(*epoch).map(|()| save_failed(draft, id, &found, owner, error))?
         }
         Report::PreloadFailed(error) => {
             let target = draft.state().worker(found.target.as_ref()?)?;
             (target.session == Some(session) && found.state == PartitionState::Assigned)
-                .then(|| preload_failed(draft, (id, &found), (owner, session), error))?
+                .then(|| preload_failed(draft, id, &found, owner, session, error))?
         }
     })
 }
 
 fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
-    let (known, now_ms) = (status(draft, id), draft.state().time_ms());
+    let known = status(draft, id);
+    let now_ms = draft.state().time_ms();
     if known.as_ref().is_some_and(|it| it.state == OwnerState::Serving) {
         return false;
     }
+
     draft.remember(&owner.session, |it| it.loads.succeeded(now_ms));
     if draft
         .state()
@@ -101,7 +106,9 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     {
         draft.remember(id, |it| it.moved_ms = None);
     }
-    let (state, worker) = (OwnerState::Serving, Some(owner.worker.clone()));
+
+    let state = OwnerState::Serving;
+    let worker = Some(owner.worker.clone());
     put(draft, id, PartitionStatus { state, worker, ..known.unwrap_or_default() });
     forget_error(draft, id);
     handoff::end_if_served(draft, id);
@@ -113,15 +120,19 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
     if was_loading {
         blame(draft, id, owner.session, error);
     }
-    let (now_ms, key) = (draft.state().time_ms(), Key::partition(id));
+
+    let now_ms = draft.state().time_ms();
+    let key = Key::partition(id);
     draft.remember(id, |it| {
         it.failures.add(owner.session, now_ms);
         it.failures.count = it.failures.count.saturating_add(1);
     });
     let failures = draft.policy(id).failures.count;
+
     ownership::relinquish(draft, &key, Ending::Released);
     handoff::fail(draft, id);
-    let (state, worker) = (OwnerState::Failed, Some(owner.worker.clone()));
+    let state = OwnerState::Failed;
+    let worker = Some(owner.worker.clone());
     put(draft, id, PartitionStatus { state, worker, error: error.to_owned(), failures });
     true
 }
@@ -129,7 +140,8 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
 /// Cancels an optional move, and postpones any other. A move that is planned again all the same is mandatory.
 fn save_failed(
     draft: &mut Draft<'_>,
-    (id, partition): (&PartitionId, &Partition),
+    id: &PartitionId,
+    partition: &Partition,
     owner: &Owner,
     error: &str,
 ) -> bool {
@@ -137,6 +149,7 @@ fn save_failed(
     if !is_releasing && draft.state().level() < WITH_POSTPONED_MOVES {
         return false;
     }
+
     let is_optional = is_active(draft, &owner.worker) && !draft.policy(id).failures.is_unsaved;
     let now_ms = draft.state().time_ms();
     draft.remember(id, |it| {
@@ -144,8 +157,11 @@ fn save_failed(
             it.failures.last_ms = now_ms;
         }
     });
-    let (known, worker) = (status(draft, id).unwrap_or_default(), Some(owner.worker.clone()));
+
+    let known = status(draft, id).unwrap_or_default();
+    let worker = Some(owner.worker.clone());
     let is_new = put(draft, id, PartitionStatus { worker, error: error.to_owned(), ..known });
+
     let stays = is_releasing
         && match is_optional {
             true => cancel_move(draft, &Key::partition(id), partition),
@@ -165,6 +181,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     if state.level() < WITH_POSTPONED_MOVES || is_insisted || !continues {
         return false;
     }
+
     let waiting = Partition { state: PartitionState::Assigned, ..partition.clone() };
     ownership::put(draft, &Key::partition(id), waiting);
     handoff::fail(draft, id);
@@ -175,14 +192,18 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
 /// Cancels the move, unless the owner must leave or the target has failed before. Then it goes on without a warm-up.
 fn preload_failed(
     draft: &mut Draft<'_>,
-    (id, partition): (&PartitionId, &Partition),
-    (owner, session): (&Owner, SessionId),
+    id: &PartitionId,
+    partition: &Partition,
+    owner: &Owner,
+    target_session: SessionId,
     error: &str,
 ) -> bool {
-    let (key, now_ms) = (Key::partition(id), draft.state().time_ms());
-    let has_failed = draft.policy(id).failures.sessions.contains(&session);
-    blame(draft, id, session, error);
-    draft.remember(id, |it| it.failures.add(session, now_ms));
+    let key = Key::partition(id);
+    let now_ms = draft.state().time_ms();
+    let has_failed = draft.policy(id).failures.sessions.contains(&target_session);
+
+    blame(draft, id, target_session, error);
+    draft.remember(id, |it| it.failures.add(target_session, now_ms));
     match is_active(draft, &owner.worker) && !has_failed {
         true => cancel_move(draft, &key, partition),
         false => policy::warmed_up(draft, id, partition),
@@ -200,7 +221,8 @@ pub(super) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId,
 /// Writes the status of a partition that has just been granted.
 pub(super) fn granted(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
     let record = draft.state().policy(&owner.session);
-    let (known, is_reported) = (status(draft, id), record.is_some_and(|it| it.loads.is_reported));
+    let known = status(draft, id);
+    let is_reported = record.is_some_and(|it| it.loads.is_reported);
     if is_reported || known.is_some() {
         let state = if is_reported { OwnerState::Loading } else { OwnerState::Serving };
         let worker = Some(owner.worker.clone());

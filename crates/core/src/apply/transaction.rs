@@ -25,6 +25,7 @@ pub(super) fn run(
     transaction: &Transaction,
 ) -> Result<TransactionReply, Rejection> {
     validate::transaction(draft.settings(), transaction)?;
+    // A failed guard rejects the transaction. A failed precondition only selects its other list.
     for guard in &transaction.guards {
         match guard {
             Guard::Session(id) => session::require(draft, *id)?,
@@ -32,6 +33,7 @@ pub(super) fn run(
             Guard::Partition { id, epoch } => ownership::guard(draft, id, *epoch)?,
         }
     }
+
     let mut meter = Meter { settings: draft.settings(), reads: 0, reply_bytes: 0 };
     let succeeded = all_hold(draft, &mut meter, &transaction.preconditions)?;
     let (list, operations) = if succeeded {
@@ -39,6 +41,7 @@ pub(super) fn run(
     } else {
         ("failure", &transaction.failure)
     };
+
     let mut results = Vec::with_capacity(operations.len());
     for (index, operation) in operations.iter().enumerate() {
         let path = Path { list, index, step: validate::step(operation) };
@@ -108,6 +111,7 @@ fn holds(
         (Test::Value(bytes), Record::Setting(text)) => text.as_bytes() == bytes,
         _ => false,
     };
+
     match condition.test {
         Test::Exists => Ok(records.peek().is_some()),
         Test::Absent => Ok(records.peek().is_none()),
@@ -136,6 +140,7 @@ fn execute(
             if let Some(id) = record.session() {
                 session::require(draft, id)?;
             }
+
             let previous = return_previous.then(|| draft.get(key).cloned()).flatten();
             if let Some(previous) = &previous {
                 meter.reply(path, key, previous)?;
@@ -150,6 +155,7 @@ fn execute(
                     meter.reply(path, key, record)?;
                 }
             }
+
             let previous = draft.delete_range(range);
             let deleted = previous.len() as u64;
             let previous = if *return_previous { previous } else { Vec::new() };
@@ -179,6 +185,7 @@ fn get(
 ) -> Result<OperationReply, Rejection> {
     let limit_max = meter.settings.range_records_max;
     let limit = if limit == 0 { limit_max } else { limit_max.min(u64::from(limit)) };
+
     let mut records: Vec<KeyedRecord> = Vec::new();
     let found = draft.range(range);
     let mut more = false;

@@ -92,7 +92,6 @@ pub(super) fn serve(
     share: Share,
     requests: impl Stream<Item = Result<v1::PipelineRequest, Status>> + Send + Unpin,
 ) -> impl Stream<Item = Result<v1::PipelineResponse, Status>> + Send {
-    let (waiting, in_flight) = (VecDeque::new(), FuturesUnordered::new());
     let pipeline = Pipeline {
         store,
         identity,
@@ -100,9 +99,10 @@ pub(super) fn serve(
         requests,
         is_open: true,
         end_at: None,
-        waiting,
-        in_flight,
+        waiting: VecDeque::new(),
+        in_flight: FuturesUnordered::new(),
     };
+
     futures::stream::unfold(pipeline, |mut pipeline| async {
         let response = pipeline.next().await?;
         Some((Ok(response), pipeline))
@@ -120,6 +120,7 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
                         .boxed(),
                 );
             }
+
             tokio::select! {
                 biased;
                 Some(first) = self.in_flight.next() => {
@@ -130,6 +131,7 @@ impl<R: Stream<Item = Result<v1::PipelineRequest, Status>> + Unpin> Pipeline<R> 
                     self.end_at = Some(Instant::now() + ENDING_MAX);
                     return Some(v1::PipelineResponse { answers: Vec::new(), ending: true });
                 }
+                // Read no more while calls wait, so that flow control slows the client down.
                 request = self.requests.next(), if self.is_open && self.waiting.is_empty() => {
                     match request {
                         Some(Ok(request)) => self.waiting.extend(request.calls),
@@ -170,24 +172,28 @@ async fn answer(
     stream: Share,
     call: v1::PipelinedCall,
 ) -> v1::PipelinedAnswer {
-    let (common, path) = (&store.pipelines, path(call.request.as_ref()));
+    let common = &store.pipelines;
+    let path = path(call.request.as_ref());
     let mut timed = common.slow.begin(path, Stage::Work, identity.clone());
     let timeout = (call.timeout_ms > 0).then(|| Duration::from_millis(call.timeout_ms.into()));
     let deadline = timed.began + deadline::allowed(timeout, &common.limits);
     let share = stream.of_call();
     let caller = Caller { identity, deadline, share: share.clone(), trace: timed.trace.clone() };
+
     let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
     let answer = answered.unwrap_or_else(|panic| {
         common.panics.caught(PanicPlace::Call, panic_message(&*panic));
         Err(Status::internal("a bug in this coordinator ended the call"))
     });
     stream.adopt(&share);
+
     if let Err(status) = &answer {
         common.audit.answered(&timed.identity, path, status);
     }
     let code = answer.as_ref().err().map_or(Code::Ok, Status::code);
     timed.code = code;
     common.metrics.answered(path, code, timed.began.elapsed());
+
     let answer = answer.unwrap_or_else(|status| {
         Answer::Failure(v1::PipelinedFailure {
             code: code.into(),
@@ -215,6 +221,7 @@ async fn ask(store: &Store, asked: Option<Asked>, caller: Caller) -> Result<Answ
     let bytes = asked.as_ref().map_or(0, Asked::encoded_len);
     caller.trace.with(|record| record.request_bytes = bytes);
     let _reservation = store.pipelines.memory.reserve(&caller.identity, bytes)?;
+
     match asked {
         Some(Asked::Range(it)) => store.serve_range(it, caller).boxed().await.map(Answer::Range),
         Some(Asked::Put(it)) => store.serve_put(it, caller).boxed().await.map(Answer::Put),

@@ -109,6 +109,7 @@ impl Reader {
     ) -> Result<Arc<View>, Status> {
         caller.trace.touch(|| needs.iter().find_map(needed_range).cloned());
         let view = self.read(freshness, caller).await?;
+
         if let Err(refused) = caller.identity.check(&view.state, needs) {
             if freshness == Freshness::Linearizable {
                 return Err(refused);

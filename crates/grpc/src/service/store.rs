@@ -67,8 +67,11 @@ impl Store {
         let needs = [range_need(query.range.clone())];
         let (view, header) = self.reader.view(options, &caller, &needs).await?;
         let visible = caller.identity.visible(&view.state, &needs)?;
+
+        // A caller who sees only part of the range may scan all of it to fill one page.
         let extent = if visible.covers(&needs) { query.extent } else { Extent::ALL };
         let cost = extent.cost(&view.state, &query.range);
+        // The usual case: a light read whose response fits in memory needs no permit.
         if cost.is_none() {
             let response = query.respond(&view.state, header, &visible);
             let bytes = response.encoded_len();
@@ -78,9 +81,11 @@ impl Store {
             }
         }
         drop(view);
+
         // Spawn a task: a pipeline that is not read stops polling its calls, which would then keep
         // their scan permits.
-        let (reader, query) = (self.reader.clone(), Arc::new(query));
+        let reader = self.reader.clone();
+        let query = Arc::new(query);
         let reading =
             async move { caller.fit(|| read_in_turn(&reader, &query, cost, &caller)).await };
         AbortOnDropHandle::new(task::spawn(reading)).await.map_err(|_| panicked())?
@@ -95,6 +100,7 @@ impl Store {
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
         let keys = PutKeys::of(&transaction);
+
         self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, PUT, &sender).await?;
         Ok(put_response(header, &keys, &reply))
@@ -108,6 +114,7 @@ impl Store {
         let context = request.context.take();
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
+
         self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, DELETE, &sender).await?;
         Ok(delete_response(header, &reply))
@@ -122,6 +129,7 @@ impl Store {
         let transaction = Transaction::try_from(request)?;
         let sender = Sender::new(context, &transaction, caller)?;
         let keys = PutKeys::of(&transaction);
+
         self.reserve_reply(&transaction, &sender.caller).await?;
         let (header, reply) = self.writer.transaction(transaction, "", &sender).await?;
         Ok(transaction_response(header, &keys, &reply))
@@ -141,6 +149,7 @@ impl Store {
             Operation::Delete { range, return_previous: true } => Some((range.clone(), 0)),
             Operation::Put { .. } | Operation::Delete { .. } => None,
         };
+
         let operations = transaction.success.iter().chain(&transaction.failure);
         let ranges: Vec<_> = operations.filter_map(returned).collect();
         self.reader.reserve_reply(&ranges, caller).await
@@ -172,6 +181,7 @@ impl Query {
             bytes_max: room(self.bytes_max, &rest),
             counts_all: self.counts_all,
         };
+
         let Page { records, more, count } = page(state, &self.range, self.detail, bounds, visible);
         v1::RangeResponse { header, records, more, count }
     }
@@ -187,8 +197,10 @@ async fn read_in_turn(
 ) -> Result<v1::RangeResponse, Status> {
     let needs = [range_need(query.range.clone())];
     let (view, turn) = reader.acquire_permit(cost.unwrap_or(0), caller, &needs).await?;
-    let (query, header) = (query.clone(), header::of_view(reader.coordinator().member_id(), &view));
+    let query = query.clone();
+    let header = header::of_view(reader.coordinator().member_id(), &view);
     let visible = caller.identity.visible(&view.state, &needs)?;
+
     // A count may visit millions of records, which must not block the threads of consensus.
     let read =
         task::spawn_blocking(move || (query.respond(&view.state, header, &visible), turn)).await;

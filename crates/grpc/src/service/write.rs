@@ -80,9 +80,11 @@ impl Writer {
         if sender.kept(&view.state).is_some() {
             needs.iter_mut().for_each(|need| need.right = Right::Read);
         }
+
         let Sender { caller: Caller { identity, .. }, call, .. } = sender;
         owns_sessions(identity, &view.state, call.map(|call| call.session).as_slice())?;
         identity.check(&view.state, &needs)?;
+
         let header = header::of_view(self.coordinator.member_id(), &view);
         Ok((view, header))
     }
@@ -128,6 +130,7 @@ impl Writer {
     ) -> Result<(Header, TransactionReply), Status> {
         let to_status =
             |rejection: Rejection| Status::from(ErrorDetails::from(rejection.seen_from(path)));
+
         if transaction.validate(self.coordinator.view().state.settings()).is_err() {
             // The local settings may be stale, so recheck against the latest.
             let view = self.newest(sender).await?;
@@ -136,6 +139,7 @@ impl Writer {
                 transaction.validate(view.state.settings()).map_err(to_status)?;
             }
         }
+
         let committed = self.propose(ttls.command(transaction), sender).await?;
         let header = header::of_write(self.coordinator.store(), &committed);
         match committed.outcome.result.map_err(to_status)? {
@@ -151,6 +155,7 @@ impl Writer {
         if needed == Level::RELEASED || is_reached() || self.coordinator.level_known() < needed {
             return;
         }
+
         // The rejection must arrive before the deadline, so that the client can fall back.
         let now = Instant::now();
         let until = now + LEVEL_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
@@ -164,6 +169,7 @@ impl Writer {
         if let Ok(origin) = sender.permitted(&self.coordinator.view().state, command) {
             return Ok(origin);
         }
+
         // The local state may be stale, so recheck against the latest.
         let view = self.newest(sender).await?;
         if sender.kept(&view.state).is_some() {
@@ -196,17 +202,20 @@ impl Writer {
         let _pending = Pending::new(&self.metrics);
         self.wait_for_level(command.since(), sender.caller.deadline).await;
         let origin = self.admit(&command, sender).await?;
+
         let request = match self.disk_refusal(&command, &origin, sender).await? {
             // Without the caller's account, which may not send this command. `admit` has checked its session.
             Some(refusal) => Request { call: sender.call, ..refusal.into() },
             None => Request { command, call: sender.call, origin },
         };
+
         let Caller { identity, deadline, trace, .. } = &sender.caller;
         trace.touch(|| first_range(&request.command));
         trace.enter(Stage::Commit);
         let committed =
             self.coordinator.store().propose_as(identity.flow(), request, *deadline).await;
         trace.enter(Stage::Work);
+
         committed.map_err(|unanswered| {
             if matches!(unanswered, Unanswered::Overloaded { .. }) {
                 self.shedding.count(Resource::WriteQueue, identity);
@@ -226,6 +235,7 @@ fn first_range(command: &Command) -> Option<KeyRange> {
             Op::Txn(_) => None,
         });
     }
+
     Some(match transaction_of(command)?.success.first()? {
         Operation::Get { range, .. } | Operation::Delete { range, .. } => range.clone(),
         Operation::Put { key, .. } => KeyRange::Single(key.clone()),

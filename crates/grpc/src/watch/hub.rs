@@ -92,12 +92,14 @@ impl Watches {
             starved: coordinator.store().starved(),
             shutdown,
         };
+
         let index = Index::new(coordinator.view().state.revision());
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
         let subscribed = Notify::new();
         let slots = Slots::new("watches", "limits.watchers_max", limits.watchers_max);
         let hub =
             Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, subscribed, slots });
+
         let pacing = pacer.run(Arc::clone(&hub));
         tasks.spawn(inherit(hub.coordinator.store().critical("watches", &stop, pacing)));
         Self(hub)
@@ -145,6 +147,7 @@ impl Hub {
         // Credentials that this state does not know yet are judged by the stream itself.
         let account = identity.limited_account(&self.coordinator.view().state);
         let account = account.unwrap_or_else(|_| Some(AccountName::anonymous()));
+
         let slot = self.slots.take(account).inspect_err(|_| self.metrics.refused.inc())?;
         self.metrics.watchers.inc();
         Ok(Permit(Arc::clone(self), slot))
@@ -208,10 +211,12 @@ impl Pacer {
         let in_contact = *self.contact.borrow_and_update();
         let starved = self.starved.borrow_and_update().then_some(Ended::Starved);
         let woken = hub.notify(if in_contact { starved } else { Some(Ended::NoContact) });
+
         let is_followed = hub.ticks.receiver_count() > 0;
         if is_followed {
             hub.coordinator.store().expect_commits();
         }
+
         let pace = PACE_PER_STREAM.saturating_mul(u32::try_from(woken).unwrap_or(u32::MAX));
         if pace >= PACE_MIN {
             tokio::select! {
@@ -220,6 +225,7 @@ impl Pacer {
                 () = tokio::time::sleep(pace.min(PACE_MAX)) => {}
             }
         }
+
         tokio::select! {
             biased;
             () = self.shutdown.cancelled() => false,

@@ -67,6 +67,7 @@ impl Subscription {
                     continue;
                 }
             };
+
             match step {
                 Step::Send(frame) => return Ok(self.send(frame)),
                 Step::Resync(frame) => {
@@ -94,6 +95,7 @@ impl Subscription {
     /// Steps the cursor against the newest view, if its subscriber may still read that. The inner
     /// error holds the size of a message that must wait for memory.
     fn step(&mut self) -> Result<Result<Step, usize>, Status> {
+        // In this order, so that the view is not older than the candidates.
         let candidates = self.interest.candidates();
         let view = self.permit.0.coordinator.view();
         self.watcher.reauthorize(&view.state)?;
@@ -105,6 +107,7 @@ impl Subscription {
         if self.progress.sent.is_none() {
             return self.cursor.progress(&self.permit.0.coordinator.view());
         }
+
         tokio::select! {
             biased;
             // A step comes before the notice, to skip the revisions that did not wake the stream.

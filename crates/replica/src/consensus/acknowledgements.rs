@@ -140,10 +140,12 @@ impl Acknowledgements {
         me: u64,
         term: Term,
     ) -> Result<Option<Stamp>, NotLeading> {
-        let (now, latest) = (self.stamp(), self.latest.borrow());
+        let now = self.stamp();
+        let latest = self.latest.borrow();
         if latest.resigned >= term.get() {
             return Err(NotLeading);
         }
+
         let of_other = |id| latest.by_member.get(&id).filter(|_| latest.term == term.get());
         Ok(reached_by_quorum(membership, |id| if id == me { Some(&now) } else { of_other(id) })
             .copied())
@@ -159,7 +161,8 @@ impl Acknowledgements {
         term: Term,
         since: Stamp,
     ) -> Result<(), NotLeading> {
-        let (mut recorded, mut metrics) = (self.subscribe(), raft.metrics());
+        let mut recorded = self.subscribe();
+        let mut metrics = raft.metrics();
         loop {
             // openraft publishes its metrics after it responds, so they may not show the term yet.
             let is_published = {
@@ -169,6 +172,7 @@ impl Acknowledgements {
             if is_published && self.quorum(raft, term)? > Some(since) {
                 return Ok(());
             }
+
             tokio::select! {
                 biased;
                 changed = recorded.changed() => changed.map_err(|_| NotLeading)?,
@@ -224,9 +228,11 @@ mod tests {
 
     #[test]
     fn only_the_send_time_in_the_same_term_counts() {
-        let (record, voters) = (Acknowledgements::default(), membership(&[&[1, 2, 3]]));
+        let record = Acknowledgements::default();
+        let voters = membership(&[&[1, 2, 3]]);
         let quorum = |term| record.quorum_of(&voters, 1, Term(term));
-        let (early, late) = (record.stamp(), record.stamp());
+        let early = record.stamp();
+        let late = record.stamp();
         record.record(Term(2), MemberId(6), late);
         assert_eq!(quorum(2), Ok(None), "a learner");
         record.record(Term(2), MemberId(2), early);

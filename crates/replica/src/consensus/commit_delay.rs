@@ -110,10 +110,14 @@ impl<F: Fn() -> Option<Instant>> Delay<F> {
             self.is_busy = self.committed_at.take().map_or(self.is_busy, |at| now - at < DELAY);
             return Some(request);
         }
+
+        // Let entries accumulate for a follower that the quorum does not need.
         if self.is_busy && self.is_spare(&request) {
             _ = timeout(PAUSE, self.interested.until_shown_by(self.member)).await;
             now = Instant::now();
         }
+
+        // Wait briefly for an append that carries this commit position too.
         while self.is_busy && request.entries.is_empty() {
             tokio::select! {
                 biased;
@@ -122,6 +126,7 @@ impl<F: Fn() -> Option<Instant>> Delay<F> {
                 () = sleep_until(now + DELAY) => self.is_busy = false,
             }
         }
+
         self.committed_at = request.entries.is_empty().then_some(now);
         Some(request)
     }
@@ -154,7 +159,8 @@ mod tests {
         };
         let entry =
             Entry { log_id: LogId::new_term_index(1, 0), payload: openraft::EntryPayload::Blank };
-        let ((offer, source), began) = (futures::channel::mpsc::unbounded(), Instant::now());
+        let (offer, source) = futures::channel::mpsc::unbounded();
+        let began = Instant::now();
         let offering = async move {
             for pause_ms in pauses_ms {
                 if *pause_ms > 0 {
@@ -183,7 +189,8 @@ mod tests {
     async fn only_a_spare_follower_of_a_busy_and_quick_quorum_pauses() {
         let interested = Arc::<Interested>::default();
         let to = |pauses_ms, behind_ms| sent_while(pauses_ms, interested.clone(), behind_ms);
-        let (busy, prompt) = (&[0, 0, 0][..], "e0 c0 e0 e0 c1");
+        let busy = &[0, 0, 0][..];
+        let prompt = "e0 c0 e0 e0 c1";
         drop(delay(stream::empty(), MemberId(1), interested.clone(), || None));
         assert_eq!(to(busy, Some(0)).await, prompt, "it campaigns first");
         let _first = delay(stream::empty(), MemberId(1), interested.clone(), || None);

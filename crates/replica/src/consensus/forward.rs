@@ -51,12 +51,18 @@ pub(crate) struct Links {
     raft: Raft,
     contact: Contact,
     transport: Arc<dyn Transport>,
-    cluster: ClusterId,
-    me: MemberId,
+    from: Forwarder,
     open_max: Duration,
     tasks: Tasks,
     stop: CancellationToken,
     current: Arc<Mutex<Option<Link>>>,
+}
+
+/// The member that forwards, as the header of each stream names it.
+#[derive(Clone, Copy)]
+pub(crate) struct Forwarder {
+    pub(crate) cluster: ClusterId,
+    pub(crate) member: MemberId,
 }
 
 struct Link {
@@ -71,13 +77,13 @@ impl Links {
         raft: Raft,
         contact: Contact,
         transport: Arc<dyn Transport>,
-        (cluster, me): (ClusterId, MemberId),
+        from: Forwarder,
         open_max: Duration,
         tasks: Tasks,
         stop: CancellationToken,
     ) -> Self {
         let current = Arc::default();
-        Self { raft, contact, transport, cluster, me, open_max, tasks, stop, current }
+        Self { raft, contact, transport, from, open_max, tasks, stop, current }
     }
 
     /// Sends commands to the leader.
@@ -85,6 +91,7 @@ impl Links {
         if batch.commands.is_empty() {
             return;
         }
+
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let usable = current.as_ref().is_some_and(|link| {
             link.leader == leader && link.address == address && !link.batches.is_closed()
@@ -92,6 +99,7 @@ impl Links {
         if !usable {
             *current = Some(self.open(leader, address));
         }
+
         let Some(link) = current.as_ref() else { return };
         if let Err(refused) = link.batches.try_send(batch) {
             not_sent(refused.into_inner(), leader);
@@ -102,12 +110,14 @@ impl Links {
         let (batches, waiting) = mpsc::channel(BATCHES_MAX);
         let peer = self.transport.peer(leader, address, Lane::Forward);
         let header = v1::PeerHeader {
-            cluster_id: self.cluster.get(),
-            from: self.me.get(),
+            cluster_id: self.from.cluster.get(),
+            from: self.from.member.get(),
             to: leader.get(),
         };
+
         let open_max = self.open_max;
-        let (raft, stop) = (self.raft.clone(), self.stop.clone());
+        let raft = self.raft.clone();
+        let stop = self.stop.clone();
         let contact = self.contact.clone();
         self.tasks.spawn(async move {
             let link = LinkTask { raft, contact, leader, sent: BTreeMap::new(), sequence: 0 };
@@ -150,6 +160,7 @@ impl LinkTask {
         // The header goes first and alone: until the stream is open no command has been sent.
         let greeting = v1::ProposeRequest { header: Some(header), commands: Vec::new() };
         let greeted = requests.try_send(greeting).is_ok();
+
         let open = peer.propose(ReceiverStream::new(outgoing).boxed());
         match tokio::time::timeout(open_max, while_leader(&self.raft, self.leader, open)).await {
             Ok(Some(Ok(replies))) if greeted => {
@@ -160,6 +171,8 @@ impl LinkTask {
             Ok(None) => log::debug!(leader = %self.leader, "replaced while connecting"),
             _ => log::debug!(leader = %self.leader, "timed out connecting"),
         }
+
+        // Queued commands were certainly not applied. Those in flight may have been.
         waiting.close();
         while let Ok(batch) = waiting.try_recv() {
             not_sent(batch, self.leader);
@@ -192,6 +205,7 @@ impl LinkTask {
         let mut replaced = std::pin::pin!(Self::replaced(self.raft.clone(), self.leader));
         let mut next: Option<Batch> = None;
         let mut more = true;
+
         while more || next.is_some() || !self.sent.is_empty() {
             tokio::select! {
                 biased;
@@ -223,6 +237,7 @@ impl LinkTask {
                 },
             }
         }
+
         if let Some(batch) = next {
             not_sent(batch, self.leader);
         }
@@ -236,6 +251,7 @@ impl LinkTask {
             .map(|pending| {
                 self.sequence = self.sequence.wrapping_add(1);
                 let id = u64::from(pending.flow.0) << 32 | u64::from(self.sequence);
+                debug_assert!(!self.sent.contains_key(&id), "ids in flight are unique");
                 self.sent.insert(id, (pending.answer, permit.clone()));
                 v1::ForwardedCommand { id, command: pending.command.bytes().clone() }
             })

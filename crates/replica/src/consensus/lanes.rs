@@ -131,6 +131,8 @@ impl<T> Lanes<T> {
             if lane.queue.is_empty() || capacity == 0 {
                 continue;
             }
+
+            // Group commit: wait for the previous entry, and gather more commands meanwhile.
             if route == Route::Log && lane.should_linger && in_flight.batches > 0 {
                 let end = *lane.lingers_until.get_or_insert(now + LINGER_MAX);
                 if now < end {
@@ -138,6 +140,7 @@ impl<T> Lanes<T> {
                     continue;
                 }
             }
+
             let (commands, cost) = lane.take(self.limits.batch, capacity);
             lane.in_flight[route as usize] =
                 InFlight { batches: in_flight.batches + 1, cost: in_flight.cost + cost };
@@ -151,6 +154,7 @@ impl<T> Lanes<T> {
         let in_flight = &mut self.lanes[slot.class as usize].in_flight[slot.route as usize];
         in_flight.batches -= 1;
         in_flight.cost -= slot.cost;
+        debug_assert!(in_flight.batches > 0 || in_flight.cost == 0, "an empty window has no cost");
     }
 
     /// Removes all commands that wait.
@@ -163,7 +167,8 @@ impl<T> Lanes<T> {
 impl<T> Lane<T> {
     /// Takes commands until their number or their cost reaches its limit.
     fn take(&mut self, len_max: usize, cost_max: u64) -> (Vec<T>, u64) {
-        let (mut commands, mut cost) = (Vec::with_capacity(self.queue.len().min(len_max)), 0);
+        let mut commands = Vec::with_capacity(self.queue.len().min(len_max));
+        let mut cost = 0;
         let has_room = |commands: &[T], cost| commands.len() < len_max && cost < cost_max;
         while has_room(&commands, cost)
             && let Some((command, its_cost)) = self.queue.pop()
@@ -171,6 +176,7 @@ impl<T> Lane<T> {
             commands.push(command);
             cost += its_cost;
         }
+
         self.should_linger = has_room(&commands, cost) && commands.len() >= LINGER_COMMANDS_MIN;
         self.lingers_until = None;
         (commands, cost)
@@ -187,6 +193,7 @@ impl Limits {
         if in_flight.batches >= batches_max {
             return 0;
         }
+
         let batch = self.batch_bytes as u64;
         let window = batch.max(WORK_MAX) * if class == Class::Heavy { 1 } else { 2 };
         window.saturating_sub(in_flight.cost).min(batch)
@@ -211,7 +218,8 @@ mod tests {
     #[test]
     fn a_full_lane_holds_up_no_other() {
         for route in [Route::Log, Route::Link] {
-            let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+            let mut lanes = Lanes::new(LIMITS);
+            let now = Instant::now();
             let shed = (0..1_000).flat_map(|flow| lanes.push(Flow(flow), SCAN, 'h'));
             assert_eq!(shed.count(), 1_000 - 64);
             let (first, slot) = batch(&mut lanes, route, now).unwrap();
@@ -229,7 +237,8 @@ mod tests {
 
     #[test]
     fn entries_of_a_lost_term_do_not_block_forwarding() {
-        let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+        let mut lanes = Lanes::new(LIMITS);
+        let now = Instant::now();
         "ab".chars().for_each(|name| drop(lanes.push(Flow(1), SCAN, name)));
         assert_eq!(batch(&mut lanes, Route::Log, now).unwrap().0, "a");
         assert_eq!(batch(&mut lanes, Route::Link, now).unwrap().0, "b");
@@ -237,7 +246,8 @@ mod tests {
 
     #[test]
     fn after_a_crowd_the_next_entry_lingers_until_that_is_applied_or_time_is_up() {
-        let (mut lanes, now) = (Lanes::new(LIMITS), Instant::now());
+        let mut lanes = Lanes::new(LIMITS);
+        let now = Instant::now();
         let crowd = |lanes: &mut Lanes<char>| {
             "abc".chars().for_each(|name| drop(lanes.push(Flow(1), PUT, name)));
         };

@@ -56,11 +56,12 @@ impl NetworkFactory {
     }
 
     fn client(&self, target: u64, address: &MemberAddress, lane: Lane) -> Network {
-        let (parts, to) = (self.0.clone(), MemberId(target));
+        let parts = self.0.clone();
+        let to = MemberId(target);
         let header =
             v1::PeerHeader { cluster_id: parts.cluster.get(), from: parts.me.get(), to: target };
-        let [peer, voting] =
-            [lane, Lane::Control].map(|lane| parts.transport.peer(to, &address.peer, lane));
+        let peer = parts.transport.peer(to, &address.peer, lane);
+        let voting = parts.transport.peer(to, &address.peer, Lane::Control);
         let follower = Arc::new(Follower::new(
             to,
             parts.acknowledgements.clone(),
@@ -124,12 +125,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> RpcResult<AppendResult<TypeConfig>> {
         let mut message = wire::to_append_request(&request, self.header);
         message.confirmed = self.parts.confirmed.all();
+
         let sent = self.parts.acknowledgements.stamp();
         let answer = within(option.hard_ttl(), self.peer.heartbeat(message)).await;
         let result = answer.and_then(wire::append_response).map_err(rpc_error)?;
         self.follower.latencies.heartbeat.observe(sent.at.elapsed());
+
+        // A log conflict counts too: the member has still accepted this leader.
         if !matches!(result, Err(AppendError::HigherVote(_))) {
-            let (term, member) = (Term(request.vote.leader_id.term), MemberId(self.header.to));
+            let term = Term(request.vote.leader_id.term);
+            let member = MemberId(self.header.to);
             self.parts.acknowledgements.record(term, member, sent);
         }
         Ok(result)
@@ -146,7 +151,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
         if self.lane == Lane::Control {
             return openraft::network::stream_append_sequential(self, input, option);
         }
-        let (header, confirmed) = (self.header, self.parts.confirmed.clone());
+
+        let header = self.header;
+        let confirmed = self.parts.confirmed.clone();
         let guard = AppendGuard::new(self.follower.clone());
         let requests = guard.requests(input).map(move |request| {
             let last = confirmed.of(MemberId(header.to));
@@ -157,6 +164,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 ..wire::to_append_request(&request, header)
             }
         });
+
         Box::pin(async move {
             let opened = within(self.parts.idle_max, self.peer.append(requests.boxed())).await;
             let responses = guard.responses(opened.map_err(|error| self.stream_error(error))?);
@@ -185,6 +193,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let message = wire::to_vote_request(&request, self.header);
         let answer = within(option.hard_ttl(), self.voting.pre_vote(message)).await;
         let mut response = answer.and_then(wire::vote_response).map_err(rpc_error)?;
+
         // Every campaign passes here, also one of openraft's timer. The request still goes out, for `takeover`.
         response.vote_granted &= self.parts.heard.may_campaign();
         Ok(response)

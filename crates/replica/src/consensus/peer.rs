@@ -136,8 +136,16 @@ impl PeerService {
         tasks: Tasks,
         stop: CancellationToken,
     ) -> Self {
-        let (serving, rivals, introspection) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Self { me, local_identity, learned, serving, rivals, introspection, tasks, stop }
+        Self {
+            me,
+            local_identity,
+            learned,
+            serving: OnceLock::new(),
+            rivals: OnceLock::new(),
+            introspection: OnceLock::new(),
+            tasks,
+            stop,
+        }
     }
 
     /// Starts reporting this coordinator's health data to peers that request it.
@@ -201,13 +209,15 @@ impl Peer for PeerService {
     ) -> Result<PeerStream<v1::AppendResponse>, PeerError> {
         // Return the response stream immediately: the first request may not arrive for a long time.
         let serving = self.serving()?;
-        let (cluster, me) = (serving.cluster, self.me);
+        let cluster = serving.cluster;
+        let me = self.me;
         let refusal = Arc::new(OnceLock::new());
         let refused = refusal.clone();
+
         // A misaddressed or invalid request ends the stream, with the error as the last response.
         // The leader opens a new stream.
-        let (confirmed, published) =
-            (self.learned.confirmed.clone(), serving.members.published.clone());
+        let confirmed = self.learned.confirmed.clone();
+        let published = serving.members.published.clone();
         let stream = LeaderStream(serving.heard.clone());
         let requests = super::compaction::paced(requests, serving.checkpoints.space().clone());
         let read = requests.scan(stream, move |stream, request| {
@@ -217,6 +227,7 @@ impl Peer for PeerService {
             let request = checked.and_then(|()| wire::append_request(request));
             std::future::ready(request.map_err(|error| refused.get_or_init(|| error).clone()).ok())
         });
+
         let heard = serving.heard.clone();
         let disk = serving.disk.clone();
         let answer = move |result: Result<AppendResult<TypeConfig>, _>| match result {
@@ -230,6 +241,7 @@ impl Peer for PeerService {
             Err(error) => Err(stopped(error)),
         };
         let answers = serving.raft.stream_append(read.boxed()).map(answer);
+
         let last = futures::stream::once(async move { refusal.get().cloned() });
         let last = last.filter_map(|refusal| std::future::ready(refusal.map(Err)));
         Ok(answers.chain(last).take_until(self.stop.clone().cancelled_owned()).boxed())
@@ -239,6 +251,7 @@ impl Peer for PeerService {
         let serving = self.admitted(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
         let request = wire::append_request(request)?;
+
         let result = serving.raft.append_entries(request).await.map_err(stopped)?;
         serving.disk.check()?;
         note(&serving.heard, &result);
@@ -251,6 +264,7 @@ impl Peer for PeerService {
         if request.leadership_transfer_from.is_some() {
             serving.heard.note_transfer(request.vote.leader_id.term);
         }
+
         let answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => refusal,
             None => serving.raft.vote(request).await.map_err(stopped)?,
@@ -263,6 +277,7 @@ impl Peer for PeerService {
         let candidate = sender(request.header);
         let request = wire::vote_request(request, serving.vote())?;
         let term = request.vote.leader_id.term;
+
         let mut answer = match succession::refusal(&serving.raft, &serving.heard, &request) {
             Some(refusal) => {
                 serving.leaderless.note(candidate);
@@ -273,10 +288,12 @@ impl Peer for PeerService {
             }
             None => serving.raft.pre_vote(request).await.map_err(stopped)?,
         };
+
         if answer.vote_granted && candidate < self.me {
             let election = Duration::from_millis(serving.raft.config().election_timeout_min);
             serving.heard.yield_once(term, election);
         }
+
         // A candidate that is shown a longer log backs off for three election timeouts. A voter that is cut off from
         // its leader has to ask more often than that for a takeover.
         if super::leading_term(&serving.raft).is_some() {
@@ -293,6 +310,7 @@ impl Peer for PeerService {
         let request = wire::transfer_request(request)?;
         serving.heard.drop_lease();
         serving.heard.note_transfer(request.from_leader().leader_id.term.saturating_add(1));
+
         let answer = serving.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(match answer {
             Ok(()) => v1::PeerTransferResponse { accepted: true, message: String::new() },
@@ -307,10 +325,12 @@ impl Peer for PeerService {
         let idle_max = self.serving()?.install_idle_max;
         let header = install::receive_header(&mut chunks, idle_max).await?;
         let serving = self.checked(header.header)?;
+
         let received =
             install::receive_blocks(header, chunks, &serving.checkpoints, idle_max).await?;
         let installed = serving.raft.install_full_snapshot(received.vote, received.snapshot);
         let answer = installed.await.map_err(stopped)?;
+
         log::info!("the checkpoint that was received is installed");
         serving.heard.now();
         Ok(v1::InstallResponse { vote: Some(wire::to_vote(&answer.vote)) })
@@ -326,6 +346,7 @@ impl Peer for PeerService {
             }
             _ => false,
         };
+
         let mut answer = self.local_identity.identify(&request, is_replaced)?;
         if request.cluster_id != 0 && request.cluster_id == answer.cluster_id {
             if let Ok(serving) = self.serving() {
@@ -354,7 +375,9 @@ impl Peer for PeerService {
     ) -> Result<PeerStream<v1::ProposeResponse>, PeerError> {
         self.serving()?;
         let header = requests.next().await.and_then(|greeting| greeting.header);
-        let (serving, interested) = (self.checked(header)?, self.learned.interested.clone());
+        let serving = self.checked(header)?;
+        let interested = self.learned.interested.clone();
+
         let contact = serving.members.contact.clone();
         let requests = requests.take_while(move |_| std::future::ready(!contact.is_suspended()));
         let requests = requests.inspect(move |_| interested.note(sender(header))).boxed();
@@ -396,6 +419,7 @@ impl Peer for PeerService {
         let remaining = self.checked(request.header)?.keeper.remaining(session);
         let remaining =
             remaining.map_err(|it| PeerError::new(PeerErrorKind::NotReady, it.to_string()))?;
+
         let mut response = v1::RemainingResponse::default();
         response.remaining_ms =
             remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));

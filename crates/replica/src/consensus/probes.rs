@@ -72,8 +72,10 @@ impl Probes {
                 return result;
             }
         }
+
         self.send(raft, term, |_| true);
         confirmed().await?;
+
         let is_quick = began.at.elapsed() < HEDGE_AFTER;
         *self.quickest.lock() =
             is_quick.then(|| (self.acknowledgements.members_since(began), began.at));
@@ -85,9 +87,13 @@ impl Probes {
         if self.acknowledgements.has_resigned(term) {
             return;
         }
+
         let members = raft.server_metrics().borrow_watched().membership_config.clone();
-        let (me, members, mut voters) = (*raft.node_id(), members.membership(), self.voters.lock());
+        let me = *raft.node_id();
+        let members = members.membership();
+        let mut voters = self.voters.lock();
         voters.retain(|id, known| members.get_node(id).is_some_and(|it| it.peer == known.address));
+
         let probe = AppendEntriesRequest {
             vote: Vote::new_committed(term.get(), me),
             prev_log_id: None,
@@ -100,10 +106,12 @@ impl Probes {
                 let peer = self.transport.peer(MemberId(to), address, Lane::Control);
                 Arc::new(Voter { address: address.clone(), peer })
             });
+            // The map holds one reference, and each probe in flight another.
             if Arc::strong_count(voter) <= IN_FLIGHT_MAX {
                 let header = v1::PeerHeader { cluster_id: self.cluster.get(), from: me, to };
                 self.start(
-                    (MemberId(to), voter.clone()),
+                    MemberId(to),
+                    voter.clone(),
                     term,
                     wire::to_append_request(&probe, header),
                 );
@@ -112,11 +120,13 @@ impl Probes {
     }
 
     /// A probe outlives its round, since cancelling it would close its stream.
-    fn start(&self, (id, voter): (MemberId, Arc<Voter>), term: Term, probe: v1::AppendRequest) {
-        let (acknowledgements, limit) = (self.acknowledgements.clone(), self.timeout);
+    fn start(&self, id: MemberId, voter: Arc<Voter>, term: Term, probe: v1::AppendRequest) {
+        let acknowledgements = self.acknowledgements.clone();
+        let limit = self.timeout;
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
             let sent = acknowledgements.stamp();
             let response = timeout(limit, voter.peer.heartbeat(probe)).await.ok()?.ok()?;
+
             let is_late = InternalMutation::ProbeStampedLate.is_planted();
             let sent = if is_late { acknowledgements.stamp() } else { sent };
             let is_refused =

@@ -148,6 +148,7 @@ impl Proposer {
         if bytes > COMMAND_BYTES_MAX {
             return Err(Unanswered::TooLarge { bytes, max: COMMAND_BYTES_MAX });
         }
+
         let (answer, waiting) = oneshot::channel();
         let (before, shed) = {
             let mut lanes = self.queue.lanes.lock();
@@ -155,9 +156,11 @@ impl Proposer {
             let before = lanes.waiting_in(weight.class);
             (before, lanes.push(flow, weight, Pending { command, origin, flow, answer }))
         };
+        // The dispatcher already knows of a lane that was not empty.
         if before == 0 {
             self.queue.changed.notify_one();
         }
+
         let limit = if before >= self.limit { self.limit } else { 0 };
         let retry_after = retry_after(weight.class);
         for pending in shed {
@@ -174,7 +177,8 @@ impl Dispatcher {
         links: Links,
         clock: Arc<LeaderClock>,
         contact: Contact,
-        (limits, space): (Limits, Arc<Space>),
+        limits: Limits,
+        space: Arc<Space>,
         tasks: &Tasks,
     ) -> Self {
         let lanes = Mutex::new(Some(Lanes::new(limits)));
@@ -199,6 +203,7 @@ impl Dispatcher {
             while self.queue.waiting() == 0 {
                 self.queue.changed.notified().await;
             }
+
             let leads = self.raft.is_leader();
             let dispatched = if leads { self.propose_next().await } else { self.forward_next() };
             // Commands that arrive while a window is full go into the next batch.
@@ -220,6 +225,7 @@ impl Dispatcher {
             () = clock_started(&self.raft, &self.clock) => {}
             () = self.contact.lost() => return Err(None),
         }
+
         let Batch { commands, permit } = self.queue.next(Route::Log)?;
         let (commands, answers): (Vec<_>, Vec<_>) = commands
             .into_iter()
@@ -229,17 +235,20 @@ impl Dispatcher {
         if commands.is_empty() {
             return Ok(());
         }
+
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
         let bytes = proposal.bytes().len();
         let large = (bytes >= LARGE_BYTES_MIN).then(|| self.raft.clone());
         let is_paced = permit.class() != Class::Control && self.space.is_short();
         let space = is_paced.then(|| self.space.clone());
+
         let (responder, outcome) = ProgressResponder::complete_only();
         if self.raft.write(proposal).responder(responder).await.is_err() {
             let stopped = || Err(Unanswered::Stopped { fate: Fate::NotApplied });
             answers.into_iter().for_each(|answer| drop(answer.send(stopped())));
             return Ok(());
         }
+
         let contact = self.contact.clone();
         self.tasks.spawn(async move {
             let mut outcome = outcome;
@@ -254,9 +263,12 @@ impl Dispatcher {
                     drop(outcome.await);
                 }
             }
+
+            // Followers can commit without the leader's disk, whose backlog must stay bounded.
             if let Some(raft) = large {
                 super::own_log_durable(&raft).await;
             }
+
             // While the disk is short of space, the entry holds its slot longer (backpressure), so
             // that checkpoints keep up with the log.
             if let Some(space) = space {
@@ -279,7 +291,9 @@ impl Dispatcher {
             self.queue.refuse(&not_leader(None));
             return Ok(());
         };
+
         let mut batch = self.queue.next(Route::Link)?;
+        // Never forward twice: two members may each believe that the other leads.
         for refused in batch.commands.extract_if(.., |it| it.origin == Origin::Forwarded) {
             fail(refused, not_leader(Some(leader)));
         }
@@ -299,7 +313,8 @@ impl Drop for Dispatcher {
 
 /// Waits until a new leader's clock has started, or this coordinator no longer leads.
 async fn clock_started(raft: &Raft, clock: &LeaderClock) {
-    let (mut start, mut roles) = (clock.subscribe(), raft.roles());
+    let mut start = clock.subscribe();
+    let mut roles = raft.roles();
     while start.borrow_and_update().is_none() && raft.is_leader() {
         let changed = tokio::select! {
             biased;

@@ -85,7 +85,6 @@ pub(crate) fn start(
     tasks: &Tasks,
     stop: CancellationToken,
 ) -> Reads {
-    let (voters, quickest, leader, asked_at) = Default::default();
     let probes = Probes {
         acknowledgements,
         transport,
@@ -93,12 +92,19 @@ pub(crate) fn start(
         timeout,
         tasks: tasks.clone(),
         stop,
-        voters,
-        quickest,
+        voters: Mutex::default(),
+        quickest: Mutex::default(),
     };
-    let (confirming, asking) = (Rounds::new(), Rounds::new());
-    let shared = Arc::new(Shared { raft, probes, confirming, asking, leader, asked_at });
+    let shared = Arc::new(Shared {
+        raft,
+        probes,
+        confirming: Rounds::new(),
+        asking: Rounds::new(),
+        leader: Mutex::default(),
+        asked_at: Mutex::default(),
+    });
     let reads = Reads(shared.clone());
+
     tasks.spawn_critical("read indexes", async move {
         let confirming = shared.confirming.run(|| within(timeout, shared.confirm()));
         let asking = shared.asking.run(|| within(timeout, shared.ask()));
@@ -118,12 +124,14 @@ impl Shared {
         if leader == MemberId(me) {
             return Err(no_quorum(None, "leadership is changing".into()));
         }
+
         let peer = {
             let mut known = self.leader.lock();
             known.take_if(|(id, at, _)| *id != leader || *at != address);
             let connect = || self.probes.transport.peer(leader, &address, Lane::Control);
             known.get_or_insert_with(|| (leader, address.clone(), connect())).2.clone()
         };
+
         let cluster_id = self.probes.cluster.get();
         let header = v1::PeerHeader { cluster_id, from: me, to: leader.get() };
         let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
@@ -139,17 +147,20 @@ impl Shared {
 
     /// Runs one round on the leader: waits until a quorum has acknowledged requests sent after this call.
     async fn confirm(&self) -> Index {
-        let (raft, acknowledgements) = (&self.raft, &self.probes.acknowledgements);
+        let raft = &self.raft;
+        let acknowledgements = &self.probes.acknowledgements;
         if planted(Mutation::ReadWithoutQuorum) && raft.is_leader() {
             let applied = raft.metrics().borrow_watched().last_applied;
             return Ok(LogIndex(applied.map_or(0, |id| id.index)));
         }
+
         let deposed = |leader| no_quorum(leader, "this coordinator is no longer the leader".into());
         // After a step-down, openraft may be waiting for the disk.
         let has_resigned = |term| acknowledgements.has_resigned(term);
         if leading_term(raft).is_some_and(has_resigned) {
             return Err(deposed(None));
         }
+
         let began = acknowledgements.stamp();
         // openraft's lease only saves its own heartbeats here. The position is in the leader's own term.
         match raft.get_read_linearizer(LinearizerOption::new(None, true)).await {

@@ -16,7 +16,7 @@ use crate::{
         clock_keeper::ClockKeeper,
         compaction::Compaction,
         contact::{self, Contact},
-        forward::Links,
+        forward::{Forwarder, Links},
         heartbeat,
         key_expiry::KeyExpiry,
         membership::{
@@ -239,14 +239,16 @@ impl Replica {
             raft.clone(),
             contact.clone(),
             self.environment.transport.clone(),
-            (cluster, self.config.node.id),
+            Forwarder { cluster, member: self.config.node.id },
             self.config.raft.call_max(),
             self.tasks.clone(),
             self.stop.clone(),
         );
-        let (clock, limits) = (self.clock.clone(), (self.limits(), self.storage.space()));
+        let clock = self.clock.clone();
+        let limits = self.limits();
+        let space = self.storage.space();
         let dispatcher =
-            proposer::Dispatcher::new(raft, links, clock, contact, limits, &self.tasks);
+            proposer::Dispatcher::new(raft, links, clock, contact, limits, space, &self.tasks);
         dispatcher.start(published.clone(), self.stop.clone())
     }
 

@@ -113,6 +113,7 @@ impl Keeper {
         let received = Instant::now();
         let give_up = received + self.shared.parts.wait_max;
         let (refused, sessions) = self.split_refused(sessions);
+
         // Renew immediately, so that no expiry is decided despite a keep-alive that has already
         // arrived.
         for chunk in sessions.chunks(CHUNK) {
@@ -121,11 +122,14 @@ impl Keeper {
                 deadlines.heard(*id, received);
             }
         }
+
+        // A deposed leader must not extend a lease that its successor may expire.
         let mut committed = LogIndex(0);
         if !planted(Mutation::KeepAliveWithoutQuorum) {
             committed = self.shared.parts.reads.index_as_leader().await?;
             self.term_applied(committed, give_up).await?;
         }
+
         let mut kept = KeepAliveOutcome { ended: refused, ..KeepAliveOutcome::default() };
         for chunk in sessions.chunks(CHUNK) {
             self.acknowledge(chunk, received, committed, &mut kept)?;
@@ -156,7 +160,9 @@ impl Keeper {
             let leader = leader_of(&self.shared.parts.raft).map(|(id, _)| id);
             return Err(not_leader(leader));
         }
+
         let state = &view.state;
+        // An unknown session has not ended if the entry that opens it may still be unapplied here.
         let may_open = |id: &SessionId| {
             view.index < committed
                 && id.restore == state.identity().restore_epoch
@@ -181,6 +187,7 @@ impl Keeper {
             }
             Ok::<(), RecvError>(())
         };
+
         match tokio::time::timeout_at(give_up, reached).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Unanswered::Stopped { fate: Fate::NotApplied }),
@@ -214,8 +221,11 @@ impl Keeper {
     /// Checks the deadlines when one is near or the state has changed, at most once per [`EVERY`].
     async fn run(self) {
         let parts = &self.shared.parts;
-        let (mut applied, mut roles) = (parts.published.subscribe(), parts.raft.roles());
-        let (mut pause, mut planned) = (PauseGuard::default(), Instant::now());
+        let mut applied = parts.published.subscribe();
+        let mut roles = parts.raft.roles();
+        let mut pause = PauseGuard::default();
+        let mut planned = Instant::now();
+
         let checking = async {
             loop {
                 applied.mark_unchanged();
@@ -224,6 +234,7 @@ impl Keeper {
                 if self.arm().await && may_decide {
                     self.expire_due(now);
                 }
+
                 let soonest = now + EVERY;
                 let due = self.lock().next_due(now, CHUNK).unwrap_or(now + IDLE_MAX);
                 planned = due.checked_sub(LEAD_TIME).map_or(soonest, |at| at.max(soonest));
@@ -248,6 +259,7 @@ impl Keeper {
                 if deadlines.term().is_none() {
                     return false;
                 }
+
                 let mut new = view.state.sessions_after(deadlines.armed()).take(CHUNK).peekable();
                 if new.peek().is_none() {
                     if deadlines.has_stale_timers(view.state.sessions().len()) {
@@ -255,6 +267,7 @@ impl Keeper {
                     }
                     return true;
                 }
+
                 let new = new.map(|(id, session)| (id, session.ttl_ms));
                 deadlines.arm(new, Instant::now());
             }
@@ -270,6 +283,7 @@ impl Keeper {
             let exists = |id| view.state.session(id).is_some();
             (term, deadlines.take_due(now, EXPIRIES_MAX, exists))
         };
+
         for id in due {
             self.shared.parts.tasks.spawn(self.clone().expire(id, term));
         }
@@ -281,6 +295,7 @@ impl Keeper {
         let origin = Origin::new("", reason);
         let command = Command::ExpireSession { id, term };
         let request = EncodedRequest::new(&Request { command, call: None, origin });
+
         let mut expiry = Expiry::default();
         loop {
             let answer = self.propose(request.clone()).await;
@@ -292,6 +307,7 @@ impl Keeper {
                 self.lock().settle(id, term, settled);
                 return;
             }
+
             // The proposal may be in the log. The result of a later one will show its outcome.
             tokio::select! {
                 biased;

@@ -120,6 +120,8 @@ impl Cursor {
         let before = self.phase.clone();
         let roles_since = self.roles_since;
         let step = self.advance(view, candidates);
+
+        // Roll back, so that a subscriber holds no message while it waits for memory.
         if let Step::Send(frame) | Step::Resync(frame) = &step
             && !fits(frame.bytes.len())
         {
@@ -187,6 +189,7 @@ impl Cursor {
         if self.accounts.is_empty() || state.access_changed() <= self.roles_since {
             return false;
         }
+
         let position = Revision(next.get().saturating_sub(1));
         let projection = Projection::new(&self.group_handle.stream_filter().selection, state);
         projection.has_changed_with_roles(&self.accounts, self.roles_since, position)

@@ -3,7 +3,7 @@
 //! Caught-up subscribers are all at the same revision, so one slice serves them all: the first
 //! encodes it, and the others reuse its bytes. Invariants: slices are cached only while a group has
 //! several subscribers, at most `SLICES_MAX` per group and `KEPT_BYTES_MAX` over all groups. A
-//! slice depends only on the lens, the history and the roles of the lens's viewer, so it does not
+//! slice depends only on the filter, the history and the roles of the filter's viewer, so it does not
 //! matter which subscriber encoded it.
 
 use std::{
@@ -67,11 +67,16 @@ pub struct GroupHandle {
 impl Groups {
     /// Creates an empty set of groups. `encoded` counts the messages that are encoded.
     pub fn new(member: MemberId, encoded: IntCounter) -> Self {
-        let (kept_bytes, groups) = (AtomicUsize::new(0), Mutex::default());
-        Self(Arc::new(Inner { member, encoded, kept_bytes, pins: Pins::default(), groups }))
+        Self(Arc::new(Inner {
+            member,
+            encoded,
+            kept_bytes: AtomicUsize::new(0),
+            pins: Pins::default(),
+            groups: Mutex::default(),
+        }))
     }
 
-    /// Joins the group of subscribers with an equal lens, creating it if necessary.
+    /// Joins the group of subscribers with an equal filter, creating it if necessary.
     pub fn join(&self, stream_filter: StreamFilter) -> GroupHandle {
         let mut groups = self.0.groups.lock();
         let group = groups
@@ -106,6 +111,7 @@ impl Groups {
         if shared.group_handles < 2 || !newer || !room {
             return;
         }
+
         if shared.slices.len() == SLICES_MAX
             && let Some(oldest) = shared.slices.pop_front()
         {
@@ -113,6 +119,7 @@ impl Groups {
         }
         self.0.kept_bytes.fetch_add(bytes, Ordering::Relaxed);
         shared.slices.push_back(slice.clone());
+        debug_assert!(shared.slices.len() <= SLICES_MAX, "a group's cache is bounded");
     }
 
     #[cfg(test)]
@@ -140,6 +147,7 @@ impl GroupHandle {
     /// Returns the slice that starts at revision `from`, which must be in the view's history. It
     /// may be one that another subscriber encoded from a newer view.
     pub(super) fn slice(&self, from: Revision, candidates: &Candidates, view: &View) -> Slice {
+        // Encode under the lock, so that the other subscribers wait for this slice and reuse it.
         let mut shared = self.group.shared.lock();
         let is_unrestricted = self.group.stream_filter.selection.viewer().is_none();
         if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from)
@@ -147,6 +155,7 @@ impl GroupHandle {
         {
             return slice.clone();
         }
+
         let slice =
             slice(&self.group.stream_filter, (from, candidates), view, self.groups.0.member);
         self.groups.keep(&mut shared, &slice);
@@ -163,7 +172,7 @@ impl Drop for GroupHandle {
     }
 }
 
-/// Returns a group key that is equal only for equal lenses.
+/// Returns a group key that is equal only for equal filters.
 fn name(stream_filter: &StreamFilter) -> Vec<u8> {
     let selection = &stream_filter.selection;
     let mut name = v1::WatchFilter::from(selection.filter().clone()).encode_to_vec();

@@ -84,7 +84,10 @@ impl Index {
         let mut topics = self.0.lock();
         let Topics { through, last_id, entries, by_slot } = &mut *topics;
         *last_id += 1;
-        let (id, slots) = (*last_id, slots(&topic));
+        let id = *last_id;
+        let slots = slots(&topic);
+
+        // Watches of equal topics share one entry.
         let equal = slots.first().and_then(|(kind, bytes)| {
             by_slot.get(*kind, bytes).find(|known| entries[known].topic == topic)
         });
@@ -99,8 +102,10 @@ impl Index {
     /// Dispatches the revisions that are new in `state`. Returns the number of watches woken.
     pub fn dispatch(&self, state: &State) -> usize {
         let mut topics = self.0.lock();
-        let (touched, mut woken) = (topics.note(state), 0);
+        let touched = topics.note(state);
+        let mut woken = 0;
         topics.through = topics.through.max(state.revision());
+
         for (listener, watch) in touched.iter().flat_map(|id| topics.entries[id].listeners.values())
         {
             // A stream that has not taken its last wakeup is stalled, and costs nothing.
@@ -154,13 +159,15 @@ impl Drop for Interest {
 impl Topics {
     /// Notes the new revisions in the topics that they touch, and returns those.
     fn note(&mut self, state: &State) -> BTreeSet<Id> {
-        let (from, mut touched) = (self.through.next(), BTreeSet::new());
+        let from = self.through.next();
+        let mut touched = BTreeSet::new();
         let Self { entries, by_slot, .. } = self;
         if entries.is_empty() || from < state.history().oldest() {
             // What was compacted, or came in a checkpoint, may concern everybody.
             entries.values_mut().for_each(|entry| entry.note(from, state.revision()));
             return entries.keys().copied().collect();
         }
+
         let has_subjects = by_slot.0.keys().next().is_some_and(|(kind, _)| kind.is_none());
         for event in state.history().from(from) {
             let mut touch = |id, key: Option<&Key>| {
@@ -171,6 +178,7 @@ impl Topics {
                     touched.insert(id);
                 }
             };
+
             for change in &event.changes {
                 by_slot.of_key(&change.key).for_each(|id| touch(id, Some(&change.key)));
             }
@@ -197,10 +205,13 @@ impl Entry {
             *end = last;
             return;
         }
+
+        // Merge the two oldest spans.
         if self.spans.len() == SPANS_MAX {
             self.spans[0].1 = self.spans.remove(1).1;
         }
         self.spans.push((first, last));
+        debug_assert!(self.spans.len() <= SPANS_MAX, "a slow subscriber needs no more memory");
     }
 }
 

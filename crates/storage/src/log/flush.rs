@@ -128,6 +128,7 @@ impl Flusher {
         while !self.has_no_deferred_work() {
             self.run_deferred_work();
         }
+
         if !self.failed
             && let Err(error) = self.save_committed(true).and_then(|()| self.rotate_journal())
         {
@@ -164,6 +165,7 @@ impl Flusher {
         let result =
             result.map_err(|error| Fatal(format!("storage failed: writing the log: {error}")));
         self.shared.metrics.barrier.observe(began.elapsed());
+
         match &result {
             Ok(()) => self.evict(),
             Err(fatal) => {
@@ -178,6 +180,7 @@ impl Flusher {
         self.migrate()?;
         let affordable = self.shared.databases.space.journal_bytes_max();
         self.durability.affordable_bytes = usize::try_from(affordable).unwrap_or(usize::MAX);
+
         for op in ops {
             match op {
                 Op::Append(entries, _) => self.append(entries)?,
@@ -190,9 +193,11 @@ impl Flusher {
                 Op::Checkpoint(pointer, _) => self.checkpoint = self.checkpoint.max(Some(*pointer)),
             }
         }
+
         self.write_open()?;
         self.save_committed(false)?;
         self.update_record();
+        // The usual case: one frame in the journal makes the whole batch durable.
         if self.in_place.as_ref().is_none_or(|log| !log.is_truncated()) {
             if self.durability.write_frame(&self.unjournaled_blocks)? {
                 self.unjournaled_blocks.clear();
@@ -200,6 +205,7 @@ impl Flusher {
             }
             self.shared.metrics.journal_full.fetch_add(1, Ordering::Relaxed);
         }
+
         self.rotate_journal()?;
         // Add a frame, so that this acknowledgement does not depend on a single slot.
         self.durability.write_frame(&[]).map(drop)
@@ -212,7 +218,8 @@ impl Flusher {
             && self.shared.level() >= APPEND_ONLY_LEVEL
             && self.shared.databases.directory().is_ok()
         {
-            (self.in_place, self.durability.layout) = (None, Layout::AppendOnly);
+            self.in_place = None;
+            self.durability.layout = Layout::AppendOnly;
             self.rotate_journal()?;
             self.remove_purged()?;
             tracing::info!("the log has the append-only layout now");
@@ -234,9 +241,14 @@ impl Flusher {
 
     /// Updates the in-memory record to match what was passed to the database.
     fn update_record(&mut self) {
+        debug_assert!(self.open.is_none(), "`last` and `chain` agree only between blocks");
+
         let record = &mut self.durability.record;
-        (record.last, record.chain, record.committed) = (self.last, self.chain, self.committed);
-        (record.vote, record.checkpoint) = (self.vote, self.checkpoint);
+        record.last = self.last;
+        record.chain = self.chain;
+        record.committed = self.committed;
+        record.vote = self.vote;
+        record.checkpoint = self.checkpoint;
     }
 
     fn save_vote(&mut self, vote: VoteRecord) -> io::Result<()> {
@@ -256,6 +268,7 @@ impl Flusher {
                 self.durability.record.base = position.index;
                 self.durability.record.base_chain = self.chain;
             }
+
             let full = self
                 .open
                 .as_ref()
@@ -263,6 +276,7 @@ impl Flusher {
             if full {
                 self.write_open()?;
             }
+
             let chain = self.chain;
             let open = self.open.get_or_insert_with(|| BlockBuilder::new(position.index, chain));
             open.push(entry);
@@ -282,6 +296,7 @@ impl Flusher {
                 0
             }
         };
+
         let info = BlockInfo { last: block.last, chain_before: self.chain, pieces };
         self.change_view(|view| view.blocks.insert(block.first, info));
         self.chain = block.chain;
@@ -302,6 +317,8 @@ impl Flusher {
         if self.last.is_none_or(|last| last.index < from) {
             return Ok(());
         }
+
+        // Find the new end of the log, which may be inside a block.
         let before = self.shared.view().blocks.range(..from).next_back().map(|(&at, &it)| (at, it));
         let mut shortened = None;
         if let Some((first, info)) = before {
@@ -311,8 +328,12 @@ impl Flusher {
             shortened = (info.last >= from).then_some((kept, info));
         } else {
             let record = &mut self.durability.record;
-            (self.last, self.chain, record.base) = (record.purged, record.base_chain, from);
+            self.last = record.purged;
+            self.chain = record.base_chain;
+            record.base = from;
         }
+
+        // Record the new end before removing anything, so that a crash leaves no gap.
         self.rotate_journal()?;
         let gone = self.change_view(|view| view.blocks.split_off(&from));
         if let Some(log) = &mut self.in_place {
@@ -322,6 +343,7 @@ impl Flusher {
             let databases = &self.shared.databases;
             databases.directory()?.remove(&databases.retain(self.durability.record.entries()))?;
         }
+
         if let Some((kept, info)) = shortened {
             self.shared.view().blocks.insert(kept.first, BlockInfo { last: kept.last, ..info });
         }
@@ -348,6 +370,7 @@ impl Flusher {
         if record.purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
+
         let kept = {
             let view = self.shared.view();
             let kept = view.blocks.iter().find(|(_, info)| info.last > upto.index);
@@ -356,9 +379,12 @@ impl Flusher {
         (record.base, record.base_chain) = kept.unwrap_or((upto.index + 1, initial_chain(upto)));
         record.purged = Some(upto);
         if kept.is_none() {
-            (self.last, self.chain) = (Some(upto), record.base_chain);
+            self.last = Some(upto);
+            self.chain = record.base_chain;
         }
         let base = record.base;
+
+        // Record the new start before removing anything, so that a crash leaves no gap.
         self.rotate_journal()?;
         let gone = self.change_view(|view| {
             let kept = view.blocks.split_off(&base);
@@ -378,6 +404,7 @@ impl Flusher {
         if self.executor == Executor::Tasks || gone.is_empty() {
             return directory.remove(&gone);
         }
+
         self.join_remover();
         let shared = self.shared.clone();
         self.remover =

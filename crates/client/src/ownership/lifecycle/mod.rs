@@ -257,6 +257,7 @@ impl Lifecycle {
     pub(super) fn resume(&mut self, now: Instant) {
         self.is_suspended = false;
         self.directives.push_back(Directive::Resume);
+
         for entry in self.entries.values_mut() {
             entry.since = entry.since.map(|_| now);
             entry.loading = entry.loading.map(|(_, is_reported)| (now, is_reported));
@@ -264,6 +265,7 @@ impl Lifecycle {
             let deferred = entry.deferred.take();
             self.directives.extend(deferred.map(|it| entry.directive(it)));
         }
+
         self.wake(now);
     }
 
@@ -310,8 +312,9 @@ impl Lifecycle {
             OwnershipEvent::SessionLost(_) => {
                 self.is_suspended = false;
                 let all: Vec<_> = self.entries.values().map(|it| it.partition.clone()).collect();
-                all.into_iter()
-                    .for_each(|it| self.lose(it, "its session ended without a handoff", now));
+                for partition in all {
+                    self.lose(partition, "its session ended without a handoff", now);
+                }
                 self.cancel_warm_ups();
             }
             OwnershipEvent::WarmUp(it) if self.stop.is_none() => self.prepare(it),
@@ -326,9 +329,12 @@ impl Lifecycle {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         let is_other = (entry.epoch, entry.partition.processes())
             != (partition.epoch(), partition.processes());
-        (entry.epoch, entry.partition) = (partition.epoch(), partition);
+        entry.epoch = partition.epoch();
+        entry.partition = partition;
         entry.is_requested = is_requested;
-        let (phase, since) = (entry.phase, entry.since);
+
+        let phase = entry.phase;
+        let since = entry.since;
         let stays = self.stop.is_none() && entry.may_stay();
         match phase {
             Phase::Quiescing if stays && is_other => self.load(&id, now),
@@ -343,6 +349,7 @@ impl Lifecycle {
             Phase::Saving => self.save(&id, since.unwrap_or(now)),
             Phase::Lost => self.direct(&id, phase, Step::Discard(ENDED.to_owned()), since),
         }
+
         if is_requested {
             self.hand_off(&id, now);
         }
@@ -352,11 +359,15 @@ impl Lifecycle {
         let id = partition.id().clone();
         let is_known = self.entries.contains_key(&id);
         let entry = self.entries.entry(id.clone()).or_insert_with(|| Entry::new(partition.clone()));
+
         // A deletion has a new epoch, but the host knows these processes by the one that it held.
         let known: BTreeSet<_> = entry.partition.processes().iter().map(|it| &it.id).collect();
         let is_covered = is_known && partition.processes().iter().all(|it| known.contains(&it.id));
         entry.epoch = if is_covered { entry.epoch } else { partition.epoch() };
-        (entry.partition, entry.is_requested, entry.departure) = (partition, true, None);
+        entry.partition = partition;
+        entry.is_requested = true;
+        entry.departure = None;
+
         if !is_covered || entry.phase != Phase::Lost {
             // A handoff's clock has stood still during a suspension.
             let since = entry.since.filter(|_| !self.keeps_state).or(Some(now));
@@ -397,7 +408,8 @@ impl Lifecycle {
     fn serve_again(&mut self, id: &PartitionId) {
         self.direct(id, Phase::Serving, Step::Resume, None);
         if let Some(entry) = self.entries.get_mut(id) {
-            (entry.attempts, entry.error) = (0, None);
+            entry.attempts = 0;
+            entry.error = None;
         }
     }
 
@@ -434,16 +446,21 @@ impl Lifecycle {
     /// Moves a partition to a phase, and tells the host. The handoff timeout counts from `since`.
     fn direct(&mut self, id: &PartitionId, phase: Phase, step: Step, since: Option<Instant>) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        (entry.phase, entry.since, entry.retry_at) = (phase, since, None);
+        entry.phase = phase;
+        entry.since = since;
+        entry.retry_at = None;
         entry.loading = None;
         entry.is_given_up = step == Step::GiveUp;
         entry.deferred = None;
+
+        // A discard cannot wait for the end of a suspension: another host may own the partition.
         if self.is_suspended && phase != Phase::Lost {
             entry.deferred = Some(step);
         } else {
             self.directives.extend(entry.prepared.take().map(Directive::Cancel));
             self.directives.push_back(entry.directive(step));
         }
+
         if let Some(since) = since {
             self.wake(since + self.handoff_timeout);
         }
@@ -453,6 +470,7 @@ impl Lifecycle {
     fn end(&mut self, id: &PartitionId) {
         let Some(entry) = self.entries.remove(id) else { return };
         self.readiness.released(id);
+
         match entry.departure {
             Some(Departure::GiveBack(error) | Departure::TaskFailed(error)) => {
                 self.notices.push(Notice::GiveBack(entry.partition, error))

@@ -82,6 +82,7 @@ impl Controller for Distributor {
         let now_ms = time_ms(state, now);
         let (ledger, requirements) =
             self.known.get_or_insert_with(|| (Ledger::of(state, now_ms), Requirements::of(state)));
+
         ledger.follow(state, now_ms);
         requirements.follow(state);
         ledger.has_work(state, now_ms) || !requirements.unmet(1).is_empty()
@@ -89,8 +90,11 @@ impl Controller for Distributor {
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
         let Some((ledger, requirements)) = &mut self.known else { return Ok(Vec::new()) };
-        let (settings, now_ms) = (state.settings(), time_ms(state, now));
+        let settings = state.settings();
+        let now_ms = time_ms(state, now);
         let batch = self.allocations.size(settings, CHANGES_OF_END);
+
+        // Grants end in a pass of their own, so that the next decision sees the freed resources.
         let ends = ledger.due(state, now_ms, batch);
         if !ends.is_empty() {
             let is_overdue =
@@ -99,9 +103,11 @@ impl Controller for Distributor {
             let evictions = overdue.into_iter().map(|it| enforce(it.id));
             return Ok(evictions.chain((!ends.is_empty()).then(|| end(ends))).collect());
         }
+
         let unmet = requirements.unmet(self.partitions.size(settings, CHANGES_OF_REQUIREMENT));
         let mut acts: Vec<Action> =
             (!unmet.is_empty()).then(|| require(unmet)).into_iter().collect();
+
         for pool in ledger.take_dirty(POOLS_MAX) {
             match ledger.decide(state, &pool, now_ms) {
                 Ok(PoolDecision { grants, justification, revocations, restored }) => {
@@ -123,6 +129,8 @@ impl Controller for Distributor {
             _ => &mut self.allocations,
         };
         batch.learn(command, outcome);
+
+        // After a failed command, its pool must be decided again.
         match (command, outcome) {
             (Command::RequireAllocations { partitions }, Outcome::Done(_)) => {
                 requirements.tried(state, partitions);

@@ -101,6 +101,7 @@ impl Controller for Scheduler {
             self.deadlines_ms.get_or_insert(now.elapsed_ms.next_multiple_of(TICK_MS));
             self.standbys.wake(now);
         }
+
         let ledger = self.ledger.get_or_insert_with(|| Ledger::of(state));
         ledger.follow(state);
         ledger.has_work() || self.next_ms().is_some_and(|at_ms| at_ms <= now.elapsed_ms)
@@ -127,6 +128,7 @@ impl Controller for Scheduler {
             self.deadlines_ms = Some(now.elapsed_ms + TICK_MS);
             self.operations_ms = Some(now.elapsed_ms);
         }
+
         if self.operations_ms.take_if(is_due).is_some()
             && may_have_operations(state)
             && let Some(view) = ledger.view.current(state)
@@ -142,6 +144,8 @@ impl Controller for Scheduler {
             }
             self.operations_ms = (!acts.is_empty()).then_some(now.elapsed_ms + PLAN_MS);
         }
+
+        // Partitions without an owner come before standbys.
         if grants.is_empty() || self.standbys.is_overdue(now) {
             acts.extend(self.standbys.plan(&mut ledger.view, state, now, size));
         }
@@ -153,6 +157,7 @@ impl Controller for Scheduler {
             Command::AssignPartitions { .. } => self.grants.learn(command, outcome),
             _ => self.others.learn(command, outcome),
         }
+
         match outcome {
             Outcome::Done(_) => self.is_in_doubt = false,
             Outcome::Unknown => self.is_in_doubt = true,
@@ -178,6 +183,7 @@ impl Scheduler {
             self.standbys.forget_options();
             return true;
         };
+
         let mut has_changed = before.is_some_and(|it| it.1 != digest);
         for key in changes.map(|it| it.key) {
             if changes::is_options(key) {
@@ -222,6 +228,7 @@ fn moves(
         let due = operations.iter().filter(|it| it.purpose != Purpose::Split && it.step == step);
         due.map(|it| it.partition.clone()).collect()
     };
+
     let reason = "a planned move begins";
     let mut acts = if has_gate(state) {
         let admitted = successors(view, state, at(Step::Release), now.unix_ms);
@@ -229,6 +236,7 @@ fn moves(
     } else {
         batches(PolicyCommand::Advance, &at(Step::Release), size, reason)
     };
+
     let reason = "a move is cancelled, since earlier ones have failed";
     acts.extend(batches(PolicyCommand::Cancel, &at(Step::Cancel), size, reason));
     acts
