@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use quorate_plan::Strategies;
+use quorate_platform::task::run_blocking;
 use quorate_storage::Executor;
 use tokio::{
     sync::Semaphore,
@@ -113,7 +114,7 @@ impl Planner {
     ) -> Result<T, NoPlan> {
         match self.executor {
             Executor::Tasks => Ok(work()),
-            Executor::Threads => tokio::task::spawn_blocking(work).await.map_err(|error| {
+            Executor::Threads => run_blocking(work).await.map_err(|error| {
                 self.panics.caught(PanicPlace::Plan, error);
                 NoPlan::Panicked
             }),

@@ -15,7 +15,7 @@ use quorate_grpc::{
     rpc::response_memory::Share,
     service::{caller::Caller, served_body::panicked},
 };
-use quorate_platform::task::spawn_blocking;
+use quorate_platform::task::run_blocking;
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use quorate_replica::{outcome::Freshness, overload::cost};
 use tokio::time::{Instant, sleep};
@@ -65,8 +65,7 @@ impl Shared {
             check_ranges(&view.state, &txn, &share)?;
             Ok(etcd::read(&view.state, &txn).map_err(ErrorDetails::from)?)
         };
-        let (reply, _turn) =
-            spawn_blocking(move || (read(), turn)).await.map_err(|_| panicked())?;
+        let (reply, _turn) = run_blocking(move || (read(), turn)).await.map_err(|_| panicked())?;
         Ok((header, reply?))
     }
 

@@ -465,7 +465,7 @@ async fn open(config: Config, environment: Environment) -> Result<Replica, Start
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StartError> + Send + 'static,
 ) -> Result<T, StartError> {
-    let done = task::spawn_blocking(work).await;
+    let done = task::run_blocking(work).await;
     done.map_err(|error| StartError::Consensus(error.to_string()))?
 }
 

@@ -6,6 +6,7 @@
 //! Invariant: no task of a paused process is polled, whatever wakes it.
 
 use std::{
+    any::Any,
     cell::{Cell, RefCell},
     future::poll_fn,
     pin::pin,
@@ -15,7 +16,10 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use rand::seq::SliceRandom as _;
-use tokio::{runtime::Handle, task::JoinHandle};
+use tokio::{
+    runtime::Handle,
+    task::{JoinError, JoinHandle},
+};
 
 thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
@@ -35,6 +39,25 @@ pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
     spawn_boxed(Box::new(work))
+}
+
+/// Runs work that may block its thread, and waits for the result.
+///
+/// The result is boxed, so that Tokio's code is compiled once and not for each type of result.
+///
+/// # Errors
+/// The work has panicked, or the runtime is shutting down.
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let result = spawn_untyped(Box::new(move || Box::new(work()))).await?;
+    Ok(*result.downcast().expect("the work returns a T"))
+}
+
+type Untyped = Box<dyn Any + Send>;
+
+fn spawn_untyped(work: Box<dyn FnOnce() -> Untyped + Send>) -> JoinHandle<Untyped> {
+    spawn_boxed(work)
 }
 
 /// Like [`spawn_blocking`], on another runtime and without a result.
@@ -156,6 +179,12 @@ mod tests {
         process.resume();
         assert_eq!(outside.await.unwrap(), SECOND);
         assert_eq!(inside.await.unwrap().unwrap(), 5 * SECOND / 2);
+    }
+
+    #[tokio::test]
+    async fn blocking_work_returns_its_result_or_its_panic() {
+        assert_eq!(run_blocking(|| "done").await.unwrap(), "done");
+        assert!(run_blocking::<()>(|| panic!("planted")).await.unwrap_err().is_panic());
     }
 
     #[tokio::test]

@@ -41,7 +41,7 @@ pub(crate) async fn report(store: Store, space: Arc<Space>) {
     while reporter.space.is_tracked() {
         let space = reporter.space.clone();
         // A hung disk must block a thread of the blocking pool, not the runtime.
-        let measured = task::spawn_blocking(move || space.maintain()).await;
+        let measured = task::run_blocking(move || space.maintain()).await;
         let is_relaxed = match measured.unwrap_or_else(|error| Err(error.into())) {
             Ok(it) => {
                 let bytes = if it.is_exhausted { DiskBudget::EXHAUSTED } else { it.budget_bytes };

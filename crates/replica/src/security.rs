@@ -225,7 +225,7 @@ impl Security {
     /// Reloads the files if they are valid. The outcome is logged, and kept for [`Self::refused`].
     pub async fn read_again(&self) {
         let Some(it) = self.secured.clone() else { return };
-        drop(task::spawn_blocking(move || it.members.certificates().read_again()).await);
+        drop(task::run_blocking(move || it.members.certificates().read_again()).await);
     }
 
     /// Reloads the files periodically.

@@ -67,7 +67,7 @@ impl Introspection for Vitals {
         let (status, view) = (store.status(), store.view());
         let data_dir = self.data_dir.clone();
         // A hung disk must block a thread of the blocking pool, not the runtime.
-        let space = task::spawn_blocking(move || quorate_platform::disk_space(&data_dir)).await;
+        let space = task::run_blocking(move || quorate_platform::disk_space(&data_dir)).await;
         let space = space.ok().and_then(Result::ok).unwrap_or_default();
         v1::MemberVitals {
             member_id: store.member_id().get(),

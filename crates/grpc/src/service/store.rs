@@ -203,7 +203,7 @@ async fn read_in_turn(
 
     // A count may visit millions of records, which must not block the threads of consensus.
     let read =
-        task::spawn_blocking(move || (query.respond(&view.state, header, &visible), turn)).await;
+        task::run_blocking(move || (query.respond(&view.state, header, &visible), turn)).await;
     read.map(|(response, _turn)| response).map_err(|_| panicked())
 }
 

@@ -27,7 +27,7 @@ use quorate_core::{
     KeyRange, Need, Revision, State,
     internal::{Visible, rewound},
 };
-use quorate_platform::task::{inherit, spawn_blocking};
+use quorate_platform::task::{inherit, run_blocking};
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     v1::{self, list_page_request, list_page_response, list_service_server::ListService},
@@ -147,7 +147,7 @@ async fn run<T: Send + 'static>(
     let (view, turn) = reader.acquire_permit(cost, caller, needs).await?;
     let visible = caller.identity.visible(&view.state, needs)?;
     let read = move || (read(&view.state, header::of_view(member, &view).into(), visible), turn);
-    spawn_blocking(read).await.map_err(|_| panicked())?.0
+    run_blocking(read).await.map_err(|_| panicked())?.0
 }
 
 /// Implements `ListService`.
