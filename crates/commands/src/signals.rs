@@ -76,12 +76,13 @@ pub(crate) fn exit_after(limit: Duration, code: i32) -> io::Result<()> {
     thread::Builder::new().name("end".to_owned()).spawn(end).map(drop)
 }
 
-/// A listener for Ctrl-C, SIGTERM and, optionally, EOF on standard input.
+/// A listener for Ctrl-C, SIGTERM and, optionally, the end of the process that this one serves.
 #[derive(Debug)]
 pub(crate) struct StopSignal {
     interrupt: Signal,
     terminate: Signal,
-    stdin_ended: Option<oneshot::Receiver<()>>,
+    /// A further stop request, with the name of its cause.
+    parent_ended: Option<(&'static str, oneshot::Receiver<()>)>,
 }
 
 impl StopSignal {
@@ -93,7 +94,7 @@ impl StopSignal {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            stdin_ended: None,
+            parent_ended: None,
         })
     }
 
@@ -102,7 +103,7 @@ impl StopSignal {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub(crate) fn with_stdin(mut self) -> io::Result<Self> {
+    pub(crate) fn with_stdin(self) -> io::Result<Self> {
         let (ended, receiver) = oneshot::channel();
         // A blocking read cannot be cancelled, so it has a thread of its own, which ends with the
         // process.
@@ -112,17 +113,21 @@ impl StopSignal {
             // The receiver is gone if the process is already stopping.
             let _ = ended.send(());
         })?;
-        self.stdin_ended = Some(receiver);
-        Ok(self)
+        Ok(self.with_channel("end of standard input", receiver))
+    }
+
+    /// Also treats a message on a channel, or its closing, as a stop request.
+    pub(crate) fn with_channel(self, cause: &'static str, ended: oneshot::Receiver<()>) -> Self {
+        Self { parent_ended: Some((cause, ended)), ..self }
     }
 
     /// Waits for a stop request, and returns the name of its cause.
     pub(crate) async fn requested(&mut self) -> &'static str {
-        let stdin_ended = async {
-            match &mut self.stdin_ended {
-                Some(receiver) => {
-                    // An error means that the thread is gone, and standard input with it.
+        let parent_ended = async {
+            match &mut self.parent_ended {
+                Some((cause, receiver)) => {
                     let _ = receiver.await;
+                    *cause
                 }
                 None => std::future::pending().await,
             }
@@ -130,7 +135,7 @@ impl StopSignal {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
             _ = self.terminate.recv() => "SIGTERM",
-            () = stdin_ended => "end of standard input",
+            cause = parent_ended => cause,
         }
     }
 }

@@ -84,21 +84,22 @@ fn the_leader_is_killed_and_it_goes_on() {
     assert_eq!(cluster.run(&["kv", "get", "a"]).text(0), "before\n");
     cluster.run(&["kv", "put", "a", "after"]).text(0);
 
-    back(&cluster, Path::new(killed["config"].as_str().unwrap()));
+    let mut again = back(&cluster, Path::new(killed["config"].as_str().unwrap()));
     assert!(cluster.running.stop().success());
     assert!(!pids.iter().any(|pid| runs(*pid)), "children end with it");
+    assert!(again.ended().success(), "so does the restarted member");
     assert!(!cluster.dir().exists());
 }
 
 /// The killed member is started again by hand, as `dev` says, and catches up.
-fn back(cluster: &Cluster, config: &Path) {
-    let mut again = Running::start(command().arg("serve").arg("--config").arg(config));
+fn back(cluster: &Cluster, config: &Path) -> Running {
+    let again = Running::start(command().arg("serve").arg("--config").arg(config));
     cluster.running.json_where(|line| line["event"] == "back");
     until_blocking("all have the same state", || {
         let rows = cluster.json(&["status"]);
         rows.iter().all(|row| row["revision"] == 3)
     });
-    assert!(again.stop().success());
+    again
 }
 
 #[test]
@@ -123,7 +124,15 @@ fn children_do_not_outlive_a_killed_parent() {
     let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
     let pids: Vec<u32> = cluster.members().iter().map(pid).collect();
     let dir = cluster.dir().to_owned();
+    signal(pid(cluster.member(1)), Signal::KILL);
+    cluster.running.json_where(|line| line["event"] == "lost" && line["member_id"] == 1);
+    until_blocking("the member is gone", || !runs(pid(cluster.member(1))));
+    let mut again =
+        Running::start(command().args(["serve", "--config"]).arg(dir.join("node1.toml")));
+    cluster.running.json_where(|line| line["event"] == "back" && line["member_id"] == 1);
+
     signal(cluster.running.child.id(), Signal::KILL);
+    assert!(again.ended().success(), "a member that was restarted by hand ends too");
     assert!(!cluster.running.ended().success());
     until_blocking("the children end", || !pids.iter().any(|pid| runs(*pid)));
     std::fs::remove_dir_all(dir).unwrap();

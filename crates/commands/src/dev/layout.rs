@@ -205,7 +205,7 @@ impl Member {
     }
 }
 
-fn file(dir: &Path, id: u16) -> PathBuf {
+pub(super) fn file(dir: &Path, id: u16) -> PathBuf {
     dir.join(format!("node{id}.toml"))
 }
 

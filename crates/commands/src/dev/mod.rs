@@ -10,6 +10,7 @@
 mod coordinators;
 mod events;
 mod layout;
+pub(crate) mod lifeline;
 mod owners;
 mod processes;
 pub(crate) mod sample;
@@ -29,6 +30,7 @@ use self::{
     coordinators::Coordinators,
     events::leader,
     layout::{Features, Layout},
+    lifeline::Lifeline,
     owners::Owners,
     welcome::Welcome,
     workers::{Counts, Workers, apply_sample},
@@ -71,6 +73,7 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     logging::install(filter, args.logging.log_format.unwrap_or(LogFormat::Text))?;
     let features = Features { tls: args.tls, etcd: args.etcd };
     let layout = Layout::open(args.dir.as_deref(), args.base_port, features)?;
+    let lifeline = Lifeline::hold(&layout)?;
     let mut coordinators = Coordinators::start(&layout, &args)?;
     let mut workers = Workers::default();
     let result = tokio::select! {
@@ -81,7 +84,7 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
         }
     };
     workers.stop().await;
-    coordinators.stop().await;
+    tokio::join!(coordinators.stop(), lifeline.release(&layout));
     let dir = layout.dir.clone();
     if let Err(error) = layout.close() {
         log::warn!(dir = %dir.display(), %error, "the temporary directory was not removed");

@@ -22,6 +22,7 @@ use crate::{
     RUNTIME_SHUTDOWN_TIMEOUT,
     args::{LogFormat, Serve},
     build_profile, descriptors,
+    dev::lifeline,
     failure::{Exit, Failure},
     logging,
     signals::{StopSignal, exit_after},
@@ -78,6 +79,8 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     let mut stop = StopSignal::install()?;
     if args.stop_with_stdin {
         stop = stop.with_stdin()?;
+    } else if let Some(ended) = lifeline::attach(&args.config)? {
+        stop = stop.with_channel("its `quorate dev` has ended", ended);
     }
     systemd::notify("STATUS=waiting for its cluster");
     let dir = config.node.data_dir.display().to_string();
