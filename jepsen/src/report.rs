@@ -4,23 +4,28 @@
 //! line for programs. Must not know how the verdict came about.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Write},
     path::Path,
 };
 
 use anyhow::Context;
+use quorate_core::MemberId;
 use serde::Serialize;
 
 use crate::{
     check::{
         Finding, Judgement, Verdict,
+        coverage::Coverage,
         progress::Counts,
+        starvation,
         witness::{Witness, grouped},
     },
-    history::{Line, Start, What, edn},
+    history::{EndedEvent, Line, Start, What, edn},
+    nemesis::fault::FaultClass,
     page::{
-        self, Content,
+        self, Content, coverage,
         series::{self, Numbers},
     },
 };
@@ -31,12 +36,16 @@ const FINDINGS_SHOWN: usize = 10;
 /// results.json has the rest of a longer finding.
 const FINDING_LINES_MAX: usize = 40;
 
+/// What a sidecar says when it has killed its program, for its lease or for a missing reply.
+const PROGRAM_KILLED: &str = "error: the program was killed";
+
 /// The content of results.json.
 #[derive(Serialize)]
 struct Results<'a> {
     verdict: Verdict,
     run: Option<&'a Start>,
     counts: &'a Counts,
+    coverage: &'a Coverage,
     registers: usize,
     findings: &'a [Finding],
     evidence: Vec<String>,
@@ -56,11 +65,13 @@ pub(crate) fn save(
         _ => None,
     });
     let (series, witness) = (series::read(lines), Witness::of(lines, judgement));
+    let notes = &[notes, starvation::note(lines).as_slice()].concat();
     let content = Content {
         verdict: judgement.verdict.to_string(),
         title: run.map_or_else(|| "a run".to_owned(), title),
         command: run.map(|run| run.command.clone()).unwrap_or_default(),
         counts: &judgement.counts,
+        coverage: &judgement.coverage,
         findings: findings(judgement, witness.as_ref()),
         witness: witness.as_ref(),
         notes,
@@ -70,6 +81,7 @@ pub(crate) fn save(
         verdict: judgement.verdict,
         run,
         counts: &judgement.counts,
+        coverage: &judgement.coverage,
         registers: judgement.registers,
         findings: &judgement.findings,
         evidence: evidence(judgement, witness.as_ref()),
@@ -82,17 +94,36 @@ pub(crate) fn save(
 }
 
 /// Notes on the first workers that exited. That is safe, but may be a bug.
-pub(crate) fn exits(lines: &[Line], coordinators: u64) -> impl Iterator<Item = String> {
-    let exits = lines.iter().filter_map(move |line| match &line.what {
-        What::Ended(end) if end.node.get() > coordinators => Some(format!(
-            "a copy exited at {:.1}s (see nodes/node{}/log), {}",
-            line.time.seconds(),
-            end.node,
-            end.detail
-        )),
-        _ => None,
-    });
-    exits.take(FINDINGS_SHOWN / 2)
+pub(crate) fn exits(lines: &[Line], coordinators: u64) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut expected = Vec::new();
+    // The hosts whose last fault was a pause.
+    let mut paused: BTreeSet<MemberId> = BTreeSet::new();
+    for line in lines {
+        match &line.what {
+            What::Fault(fault) if fault.fault.class() == FaultClass::Pause => {
+                paused.extend(&fault.nodes)
+            }
+            What::Fault(fault) => paused.retain(|it| !fault.nodes.contains(it)),
+            What::Ended(EndedEvent { node, detail }) if node.get() > coordinators => {
+                let seconds = line.time.seconds();
+                let was_killed =
+                    detail.lines().last().is_some_and(|it| it.contains(PROGRAM_KILLED));
+                if paused.remove(node) && was_killed {
+                    expected.push(format!("host{node} at {seconds:.1}s"));
+                } else {
+                    notes.push(format!("the copy on host{node} exited at {seconds:.1}s (see hosts/host{node}/log), {detail}"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    notes.truncate(FINDINGS_SHOWN / 2);
+    if !expected.is_empty() {
+        notes.push(format!("as expected, a sidecar that was paused beyond its session stopped its program, and was restarted: {}", expected.join(", ")));
+    }
+    notes
 }
 
 fn title(run: &Start) -> String {
@@ -143,6 +174,9 @@ pub(crate) fn tell(lines: &[Line], judgement: &Judgement, notes: &[String]) -> i
         counts.faults_by_kind.iter().map(|(kind, count)| format!("{kind} x{count}")).collect();
     writeln!(out, "faults: {}", if kinds.is_empty() { "none".into() } else { kinds.join(", ") })?;
     writeln!(out, "checkpoints: {} made, {} installed", counts.checkpoints, counts.installs)?;
+    for table in coverage::tables(&judgement.coverage, counts.is_of_program) {
+        write!(out, "{table}")?;
+    }
     let witness = Witness::of(lines, judgement);
     if let Some(witness) = &witness {
         writeln!(out, "shortest evidence, {}:", printable(&witness.title))?;
@@ -157,7 +191,10 @@ pub(crate) fn tell(lines: &[Line], judgement: &Judgement, notes: &[String]) -> i
     if findings.len() > FINDINGS_SHOWN {
         writeln!(out, "and {} more findings", findings.len() - FINDINGS_SHOWN)?;
     }
-    for note in notes {
+    for limit in &judgement.coverage.limits {
+        writeln!(out, "note: {limit}")?;
+    }
+    for note in starvation::note(lines).iter().chain(notes) {
         writeln!(out, "note: {}", printable(note))?;
     }
     writeln!(out, "{}", last_line(judgement.verdict, counts))?;
@@ -204,8 +241,8 @@ fn nemesis_log(lines: &[Line]) -> String {
                 What::Heal => "no fault is left".to_owned(),
                 What::Healed => "healed for good".to_owned(),
                 What::Interrupted => "interrupted".to_owned(),
-                What::Ended(end) => format!("host {}: {}", end.node, end.detail),
-                What::Crash(crash) => format!("coordinator {}: {}", crash.node, crash.detail),
+                What::Ended(end) => format!("host{}: {}", end.node, end.detail),
+                What::Crash(crash) => format!("host{}: {}", crash.node, crash.detail),
                 _ => return None,
             };
             Some(format!("{:>10.3}s {what}\n", line.time.seconds()))

@@ -22,9 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     args::RunArgs,
-    check::{self, Verdict, convergence},
-    cluster::{Cluster, Plan, config::Tuning, monitor::Monitor, volume::Data},
-    history::{KeyId, Start, Step, What, program::Copies, record::Recorder},
+    check::{self, Verdict, convergence, starvation},
+    cluster::{Cluster, Plan, config::Tuning, machine, monitor::Monitor, volume::Data},
+    history::{KeyId, Observation, Start, Step, What, program::Copies, record::Recorder},
     nemesis::{
         self, Ended, Nemesis, ability,
         bootstrap::{self, Round},
@@ -85,6 +85,7 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
             },
         ),
     }));
+    let _machine = machine::watch(&store, recorder.clone())?;
     let mut run = Run::prepare(args, seed, &binary, &store, recorder).await?;
     tokio::spawn(program::stop_when_broken(run.recorder.clone(), stop.clone()));
     let mut faults = run.work(&stop).await;
@@ -108,6 +109,9 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
     run.recorder.flush()?;
     if faults.is_err() {
         run.nemesis.world.cluster.close(Data::Stays).await?;
+    }
+    if let Some(note) = run.recorder.with_lines(starvation::note) {
+        faults = faults.context(note);
     }
     faults?;
     run.judge(args, &store, &notes).await
@@ -158,6 +162,7 @@ impl Run {
                 launch,
                 bench.clone(),
                 nemesis.world.clone(),
+                args.length(),
             )?),
             None => args.workload.load(&registers, &bench),
         };
@@ -207,6 +212,11 @@ impl Run {
             self.nemesis.world.probes.start(&mut clients, &clients_stop);
         }
         let ended = self.nemesis.run(Instant::now() + self.length, stop).await;
+        // The client of the user's program outlasts this phase, and is observed after the recovery.
+        if matches!(ended, Ok(Ended::InTime)) && !self.nemesis.is_of_program {
+            let observation = Observation { since: self.recorder.now(), is_last: true };
+            stop.run_until_cancelled(self.nemesis.world.observe(observation)).await;
+        }
         clients_stop.cancel();
         while let Some(joined) = clients.join_next().await {
             joined.context("a client")?;
@@ -232,7 +242,7 @@ impl Run {
                 if Instant::now() > until {
                     let words = self.nemesis.world.cluster.last_words();
                     let at = endpoint(node, Port::Client);
-                    bail!("coordinator {node} took no write at {at} within {UP_WITHIN:?}\n{words}");
+                    bail!("host{node} took no write at {at} within {UP_WITHIN:?}\n{words}");
                 }
                 sleep(LOOK_EVERY).await;
             }
@@ -300,7 +310,7 @@ impl Run {
         for panic in self.nemesis.world.cluster.panics() {
             self.recorder.add(What::Crash(panic));
         }
-        let note = |node: MemberId| format!("coordinator {node} did not stop when asked to");
+        let note = |node: MemberId| format!("host{node} did not stop when asked to");
         Ok(stubborn.into_iter().map(note).collect())
     }
 
@@ -367,11 +377,27 @@ async fn make_nemesis(
     }
     let cluster = Cluster::prepare(&plan).await?;
     let monitor = Monitor::start(&hosts, recorder)?;
+    let client = args.program().map(|_| bench.library()).transpose()?;
+    let mut schedule = Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
+        .outlasting_sessions(args.is_embedded());
+    if let Some(launch) = args.program().and(plan.launch.as_ref()) {
+        schedule = schedule.with_workers(&launch.hosts);
+        if !mixed && args.minimum().faults > 0 {
+            schedule.require_opening();
+        }
+    }
     Ok(Nemesis {
-        world: Arc::new(World::new(cluster, firewall, names, monitor, recorder.clone(), probes)),
-        schedule: Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
-            .outlasting_sessions(args.is_embedded())
-            .with_workers(&plan.workers()),
+        world: Arc::new(World::new(
+            cluster,
+            firewall,
+            names,
+            monitor,
+            recorder.clone(),
+            probes,
+            client,
+        )),
+        schedule,
+        is_of_program: args.program().is_some(),
         at_once: if mixed { MIXED_AT_ONCE } else { 1 },
     })
 }

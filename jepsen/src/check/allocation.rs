@@ -14,7 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Epoch, Revision};
 
-use super::{Check, Finding, Found, Work, healed_at, lock, order, order::Place, seconds};
+use super::{
+    Check, Finding, Found, Work, healed_at, lock, order, order::Place, seconds,
+    starvation::Deadline,
+};
 use crate::history::{
     Line, What,
     fact::{self, AllocationFact, Amounts, Fact, FactEvent, PoolFact},
@@ -217,7 +220,7 @@ fn waits(lines: &[Line]) -> Option<Finding> {
         }
     }
     let message = format!("after healing there was always room for {}, which waited", waiting?);
-    Some(Finding::invalid(Check::Allocation, message))
+    Some(Finding::invalid(Check::Allocation, message).due(Deadline::Recovery))
 }
 
 fn pool_of(id: &str) -> &str {

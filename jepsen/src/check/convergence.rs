@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_check::agreement::contradicted;
 use quorate_core::{LogIndex, MemberId};
 
-use super::{Check, Finding};
+use super::{Check, Finding, starvation::Deadline};
 use crate::history::{Answer, Line, LineIndex, StatusEvent, Step, What};
 
 /// All rules.
@@ -107,7 +107,7 @@ fn crashes(lines: &[Line]) -> Vec<Finding> {
         .iter()
         .filter_map(|line| match &line.what {
             What::Crash(crash) => {
-                let message = format!("coordinator {}: {}", crash.node, crash.detail);
+                let message = format!("host{}: {}", crash.node, crash.detail);
                 Some(Finding::invalid(Check::Convergence, message).shown_by([line.index]))
             }
             _ => None,
@@ -142,10 +142,13 @@ fn come_back(lines: &[Line]) -> Vec<Finding> {
         .map(|node| node.to_string())
         .collect();
     if !silent.is_empty() {
-        findings.push(Finding::invalid(
-            Check::Convergence,
-            format!("after healing no fresh write through coordinator {}", silent.join(", ")),
-        ));
+        findings.push(
+            Finding::invalid(
+                Check::Convergence,
+                format!("after healing no fresh write through coordinator {}", silent.join(", ")),
+            )
+            .due(Deadline::Recovery),
+        );
     }
     if same(lines, nodes).is_none() {
         let last: Vec<String> = last_statuses(after)
@@ -154,7 +157,7 @@ fn come_back(lines: &[Line]) -> Vec<Finding> {
             .collect();
         let message =
             format!("after healing the coordinators are not the same: {}", last.join("; "));
-        findings.push(Finding::invalid(Check::Convergence, message));
+        findings.push(Finding::invalid(Check::Convergence, message).due(Deadline::Recovery));
     }
     findings
 }
@@ -257,7 +260,7 @@ mod tests {
         let detail = "ended by itself".to_owned();
         history.add(What::Crash(CrashEvent { node: MemberId(2), detail }));
         history.converge();
-        expect(&history, Verdict::Invalid, "coordinator 2: ended by itself");
+        expect(&history, Verdict::Invalid, "host2: ended by itself");
     }
 
     #[test]

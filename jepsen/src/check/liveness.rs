@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::MemberId;
 
-use super::{Check, Finding, Found, Work, order::FINDINGS_MAX};
+use super::{Check, Finding, Found, Work, order::FINDINGS_MAX, starvation::Deadline};
 use crate::{
     history::{Call, FaultEvent, Line, LineIndex, Nanos, Step, What, impairment::Impairment},
     nemesis::{fault::FaultClass, topology::names},
@@ -32,11 +32,11 @@ const BOUND_NANOS: u64 = BOUND.as_secs() * 1_000_000_000;
 const STRIDE_NANOS: u64 = 250_000_000;
 
 /// A fault and the time for which it was active.
-struct Active<'a> {
+pub(super) struct Active<'a> {
     line: LineIndex,
-    fault: &'a FaultEvent,
-    from: u64,
-    until: u64,
+    pub(super) fault: &'a FaultEvent,
+    pub(super) from: u64,
+    pub(super) until: u64,
 }
 
 impl Active<'_> {
@@ -94,7 +94,7 @@ pub(crate) fn check(lines: &[Line]) -> Found {
     Found { findings, work: vec![Work { name: "liveness windows", done: windows, needed: 0 }] }
 }
 
-fn faults(lines: &[Line]) -> Vec<Active<'_>> {
+pub(super) fn faults(lines: &[Line]) -> Vec<Active<'_>> {
     let mut faults = Vec::new();
     for line in lines {
         match &line.what {
@@ -137,7 +137,9 @@ fn outage(
         names(failing),
         names(majority),
     );
-    Finding::invalid(Check::Liveness, message).shown_by(active.iter().map(|it| it.line))
+    Finding::invalid(Check::Liveness, message)
+        .shown_by(active.iter().map(|it| it.line))
+        .due(Deadline::Between(Nanos(from), Nanos(from + BOUND_NANOS)))
 }
 
 impl Probed {

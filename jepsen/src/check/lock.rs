@@ -18,6 +18,7 @@ use super::{
     Check, Finding, Found, Verdict, Work, healed_at, order,
     order::Place,
     seconds,
+    starvation::Deadline,
     streams::{
         self,
         story::{Attempt, Fate, Story},
@@ -186,6 +187,9 @@ fn taken_again(lines: &[Line], holdings: &[(LineIndex, &Holding)]) -> Vec<Findin
         let message = format!("lock {} was not taken again after healing", lock.0);
         (Check::Lock, Verdict::Invalid, message)
     })
+    .into_iter()
+    .map(|it| it.due(Deadline::Recovery))
+    .collect()
 }
 
 #[cfg(test)]

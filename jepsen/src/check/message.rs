@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Check, Finding, Found, Work, order, order::Place, seconds};
+use super::{Check, Finding, Found, Work, order, order::Place, seconds, starvation::Deadline};
 use crate::history::{
     Line, LineIndex, What,
     message::{Handling, KEYS, MessageEvent, Rest, is_refused, key_of},
@@ -32,10 +32,19 @@ pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Fou
         _ => None,
     });
     let (mut handled, mut rest, mut struck) = (Vec::new(), None, 0);
+    // The workers that have handled a message since they were last struck.
+    let mut working = BTreeSet::new();
+    let mut struck_working = 0;
     for (index, event) in events {
         match event {
-            MessageEvent::Handled(handling) => handled.push((index, handling)),
-            MessageEvent::Struck { .. } => struck += 1,
+            MessageEvent::Handled(handling) => {
+                working.insert(&handling.worker);
+                handled.push((index, handling));
+            }
+            MessageEvent::Struck { worker, .. } => {
+                struck += 1;
+                struck_working += u64::from(working.remove(worker));
+            }
             MessageEvent::Rest(found) => rest = Some((index, found)),
         }
     }
@@ -52,6 +61,7 @@ pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Fou
         Work { name: "messages handled", done: distinct.len() as u64, needed: seconds * 10 },
         Work { name: "messages handled again", done: repeated as u64, needed: 0 },
         Work { name: "workers struck", done: struck, needed: seconds / 15 },
+        Work { name: "owners struck", done: struck_working, needed: (seconds / 30).min(1) },
     ];
     Ok(Found { findings, work })
 }
@@ -60,12 +70,15 @@ pub(crate) fn check<'a>(lines: &'a [Line], others: Vec<Place<'a>>) -> Result<Fou
 fn at_rest(index: LineIndex, rest: &Rest, handled: &[Handled<'_>]) -> Vec<Finding> {
     let Rest { handed_in, position, counts, failed } = rest;
     let mut findings = Vec::new();
+    if position != handed_in {
+        let message = format!("only {position} of {handed_in} messages are finished");
+        findings.push(
+            Finding::invalid(Check::Message, message).shown_by([index]).due(Deadline::Recovery),
+        );
+    }
     let mut found = |message: String| {
         findings.push(Finding::invalid(Check::Message, message).shown_by([index]))
     };
-    if position != handed_in {
-        found(format!("only {position} of {handed_in} messages are finished"));
-    }
     let known: BTreeSet<(&str, u64)> =
         handled.iter().map(|(_, it)| (it.process.as_str(), it.number)).collect();
     let (mut expected, mut refused) = (BTreeMap::new(), 0);

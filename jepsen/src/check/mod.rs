@@ -12,6 +12,7 @@ pub(crate) mod backup;
 pub(crate) mod connection;
 pub(crate) mod convergence;
 mod counter;
+pub(crate) mod coverage;
 pub(crate) mod liveness;
 pub(crate) mod lock;
 pub(crate) mod message;
@@ -26,6 +27,7 @@ pub(crate) mod sample;
 pub(crate) mod set;
 pub(crate) mod shards;
 pub(crate) mod shrink;
+pub(crate) mod starvation;
 pub(crate) mod streams;
 pub(crate) mod trace;
 pub(crate) mod values;
@@ -41,7 +43,9 @@ use crate::history::{
     KeyId, Line, LineIndex, Nanos, What,
     pair::{self, Malformed, Operation, Paired},
 };
+use coverage::{Coverage, Tracker};
 use order::Place;
+use starvation::Deadline;
 
 /// What can be said about a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -95,6 +99,10 @@ pub(crate) enum Check {
     Program,
     /// A connected majority serves writes and reads.
     Liveness,
+    /// The faults met work, and work followed them.
+    Coverage,
+    /// The machine was fast enough for the deadlines.
+    Machine,
 }
 
 /// Something that keeps a run from being valid.
@@ -108,6 +116,9 @@ pub(crate) struct Finding {
     pub(crate) message: String,
     /// The lines of the history that show it.
     pub(crate) lines: Vec<LineIndex>,
+    /// Set if it is about lateness, which a starved machine can cause.
+    #[serde(skip)]
+    pub(crate) deadline: Option<Deadline>,
 }
 
 /// The shortest part of a history that shows a register misbehaving.
@@ -126,6 +137,8 @@ pub(crate) struct Judgement {
     pub(crate) verdict: Verdict,
     /// What was done.
     pub(crate) counts: progress::Counts,
+    /// What was exercised.
+    pub(crate) coverage: Coverage,
     /// How many registers were searched.
     pub(crate) registers: usize,
     /// What is wrong or undecided.
@@ -159,6 +172,9 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
     let mut counts = progress::count(lines);
     let mut findings = progress::check(lines, &counts);
     findings.extend(convergence::check(lines));
+    let tracker = Tracker::of(lines);
+    findings.extend(tracker.findings());
+    let mut coverage = tracker.coverage();
     let (mut registers, mut evidence) = (0, None);
     match pair::operations(lines) {
         Err(malformed) => findings.push(malformed.into()),
@@ -168,8 +184,11 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
             (registers, evidence) = (searched, shortest);
             let (found, pins) = values::check_all(&operations);
             findings.extend(found);
-            let found = of_workload(lines, values::places(&operations, &pins));
+            let found = of_workload(lines, &tracker, values::places(&operations, &pins));
             let live = liveness::check(lines);
+            if live.work.iter().any(|windows| windows.done == 0) {
+                coverage.limits.push("the liveness of coordinators was not checked: no majority stayed connected for 10 s of the faults");
+            }
             findings.extend(found.findings.into_iter().chain(live.findings));
             for Work { name, done, needed } in found.work.into_iter().chain(live.work) {
                 counts.work.insert(name, done);
@@ -180,14 +199,15 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
             }
         }
     }
+    starvation::excuse(lines, &mut findings);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
     let verdict = findings.first().map_or(Verdict::Valid, |finding| finding.verdict);
-    Judgement { verdict, counts, registers, findings, evidence }
+    Judgement { verdict, counts, coverage, registers, findings, evidence }
 }
 
 /// The rules of the run's workload, and those over all its operations together with those on
 /// registers: every run has some, because what comes up and what has healed is shown by them.
-fn of_workload(lines: &[Line], registers: Vec<Place<'_>>) -> Found {
+fn of_workload(lines: &[Line], tracker: &Tracker, registers: Vec<Place<'_>>) -> Found {
     let workload = lines.iter().find_map(|line| match &line.what {
         What::Start(start) => Some(start.workload.as_str()),
         _ => None,
@@ -209,7 +229,7 @@ fn of_workload(lines: &[Line], registers: Vec<Place<'_>>) -> Found {
         Some("messages") => message::check(lines, registers),
         Some("backup") => backup::check(lines, registers),
         Some("shards") => shards::check(lines, registers),
-        Some("program") => program::check(lines, &registers),
+        Some("program") => program::check(lines, tracker, &registers),
         other => {
             let message = format!("no checker for the workload {}", other.unwrap_or("(none)"));
             Ok(Found {
@@ -243,12 +263,24 @@ impl From<Malformed> for Finding {
 impl Finding {
     /// Something is wrong.
     pub(crate) fn invalid(check: Check, message: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Invalid, message: message.into(), lines: Vec::new() }
+        Self {
+            check,
+            verdict: Verdict::Invalid,
+            message: message.into(),
+            lines: Vec::new(),
+            deadline: None,
+        }
     }
 
     /// Something could not be decided.
     pub(crate) fn unknown(check: Check, message: impl Into<String>) -> Self {
-        Self { check, verdict: Verdict::Unknown, message: message.into(), lines: Vec::new() }
+        Self {
+            check,
+            verdict: Verdict::Unknown,
+            message: message.into(),
+            lines: Vec::new(),
+            deadline: None,
+        }
     }
 
     /// Something is wrong with operations, which are shown.
@@ -262,6 +294,11 @@ impl Finding {
             told.push_str(&operation.to_string());
         }
         Self::invalid(check, told).shown_by(shown.iter().map(|operation| operation.id))
+    }
+
+    /// Marks it as a missed deadline.
+    pub(crate) fn due(self, deadline: Deadline) -> Self {
+        Self { deadline: Some(deadline), ..self }
     }
 
     /// Names the lines that show it.
@@ -302,6 +339,8 @@ impl fmt::Display for Check {
             Self::Shards => "shards",
             Self::Program => "program",
             Self::Liveness => "liveness",
+            Self::Coverage => "coverage",
+            Self::Machine => "machine",
         })
     }
 }

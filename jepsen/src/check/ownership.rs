@@ -10,7 +10,10 @@ use std::collections::BTreeMap;
 use quorate_core::{Epoch, PartitionId, Revision};
 use quorate_tests::ownership::{Change, Claim, Write, violations};
 
-use super::{Check, Finding, Found, Work, healed_at, order, order::Place, seconds, trace::Pins};
+use super::{
+    Check, Finding, Found, Work, healed_at, order, order::Place, seconds, starvation::Deadline,
+    trace::Pins,
+};
 use crate::history::{
     Line, What,
     ownership::{Grant, GuardedAnswer, GuardedCall, OwnershipEvent, WorkerClaim},
@@ -126,7 +129,7 @@ fn orphans(lines: &[Line]) -> Option<Finding> {
         }
     }
     let message = format!("after healing nobody owned {}", missing?.join(", "));
-    Some(Finding::invalid(Check::Ownership, message))
+    Some(Finding::invalid(Check::Ownership, message).due(Deadline::Recovery))
 }
 
 /// How often a partition was granted to another owner than its previous one.
@@ -138,6 +141,25 @@ fn moves(events: &[&OwnershipEvent]) -> u64 {
         }
     }
     moves
+}
+
+/// How often a worker was struck while it owned a partition. Moves by the operator prove no failover.
+fn struck_owners(events: &[&OwnershipEvent]) -> u64 {
+    let mut owners = BTreeMap::new();
+    let mut struck = 0;
+    for event in events {
+        match event {
+            OwnershipEvent::Grant(Grant { partition, owner, .. }) => {
+                // An owner is a worker's name and its session.
+                owners.insert(partition, owner.as_ref().and_then(|(it, _)| it.split(' ').next()));
+            }
+            OwnershipEvent::Struck { worker, .. } => {
+                struck += u64::from(owners.values().any(|it| *it == Some(worker)))
+            }
+            _ => {}
+        }
+    }
+    struck
 }
 
 fn work(lines: &[Line], told: &[&OwnershipEvent], guarded: &[Guarded], claims: u64) -> Vec<Work> {
@@ -161,6 +183,7 @@ fn work(lines: &[Line], told: &[&OwnershipEvent], guarded: &[Guarded], claims: u
         Work { name: "guarded writes accepted", done: accepted, needed: seconds },
         Work { name: "guarded writes refused", done: refused, needed: seconds / 10 },
         Work { name: "workers struck", done: struck, needed: seconds / 10 },
+        Work { name: "owners struck", done: struck_owners(told), needed: (seconds / 30).min(1) },
         Work { name: "registrations under a taken name", done: taken, needed: 0 },
     ]
 }

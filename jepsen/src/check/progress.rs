@@ -144,10 +144,19 @@ pub(crate) fn check(lines: &[Line], counts: &Counts) -> Vec<Finding> {
     findings
 }
 
+/// Whether the run has had too few faults or elections so far.
+pub(crate) fn lacks_faults(lines: &[Line]) -> bool {
+    let Some(What::Start(start)) = lines.first().map(|line| &line.what) else { return false };
+    let counts = count(lines);
+    counts.faults < start.minimum.faults
+        || counts.leader_changes < start.minimum.leader_changes
+        || !without_elections(start, lines).is_empty()
+}
+
 fn too_little(start: &Start, counts: &Counts) -> Vec<Finding> {
     let minimum = &start.minimum;
     let rows = [
-        ("operations answered", counts.ok, minimum.ops),
+        ("successful operations", counts.ok, minimum.ops),
         ("faults", counts.faults, minimum.faults),
         ("leader changes", counts.leader_changes, minimum.leader_changes),
     ];
@@ -181,7 +190,14 @@ fn kinds_left_out(start: &Start, counts: &Counts, seconds: u64) -> Vec<Finding> 
     }
     let nodes = usize::try_from(start.nodes).unwrap_or(usize::MAX);
     let first = |class: &FaultClass| class.kinds(nodes).into_iter().take(class.first_kinds());
-    let kinds = start.nemeses.iter().flat_map(first).map(|kind| kind.to_string());
+    // The faults of a program go to its copies first, and the coverage judges them.
+    let is_aimed = |class: &FaultClass| start.copies.is_some() && class.on_worker().is_some();
+    let kinds = start
+        .nemeses
+        .iter()
+        .filter(|it| !is_aimed(it))
+        .flat_map(first)
+        .map(|kind| kind.to_string());
     kinds
         .filter(|kind| !counts.faults_by_kind.contains_key(kind))
         .map(|kind| Finding::unknown(Check::Progress, format!("{kind} was never made")))
@@ -259,7 +275,7 @@ mod tests {
         assert_eq!(
             messages,
             [
-                "0 operations answered, at least 1 needed",
+                "0 successful operations, at least 1 needed",
                 "0 faults, at least 2 needed",
                 "0 leader changes, at least 3 needed"
             ]

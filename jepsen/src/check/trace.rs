@@ -94,7 +94,7 @@ pub(crate) fn unheard(
 ) -> Vec<Finding> {
     let finding = |key: &KeyId| {
         let (check, verdict, message) = told(*key);
-        Finding { check, verdict, message, lines: Vec::new() }
+        Finding { check, verdict, message, lines: Vec::new(), deadline: None }
     };
     used.difference(heard).map(finding).collect()
 }

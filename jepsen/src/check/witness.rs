@@ -100,7 +100,7 @@ fn show(lines: &[Line]) -> Option<Shown> {
         first
     };
     let ended = last.what.operation()?;
-    let host = ended.node.map(|host| format!("host {host}: ")).unwrap_or_default();
+    let host = ended.node.map(|host| format!("host{host}: ")).unwrap_or_default();
     let until = matches!(ended.stage, Stage::Ok | Stage::Fail(_)).then_some(last.time);
     Some(Shown { from: first.time, until, text: format!("{host}{}", describe(&last.what)?) })
 }
@@ -130,14 +130,14 @@ fn describe(what: &What) -> Option<String> {
         What::Program(ProgramEvent::Registry { partition, now: Some(Shard { holder, .. }) }) => {
             match holder {
                 Some(holder) => {
-                    format!("{partition} belongs to {} in epoch {}", holder.worker, holder.epoch)
+                    format!("{partition} belongs to {} in epoch {}", holder.name(), holder.epoch)
                 }
                 None => format!("{partition} has no owner"),
             }
         }
         What::Fault(it) => format!("{} {}", it.fault, it.detail),
         What::Over(_) => "the fault ends".to_owned(),
-        What::Ended(it) => format!("the process on host {} exits", it.node),
+        What::Ended(it) => format!("the process on host{} exits", it.node),
         _ => return None,
     })
 }

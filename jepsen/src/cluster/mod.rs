@@ -7,6 +7,7 @@ pub(crate) mod admin;
 pub(crate) mod barriers;
 pub(crate) mod config;
 pub(crate) mod launch;
+pub(crate) mod machine;
 mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod node;
@@ -16,6 +17,7 @@ pub(crate) mod wall;
 
 use std::{
     fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
@@ -107,7 +109,7 @@ impl Cluster {
     /// The one on this host.
     pub(crate) fn node(&self, host: MemberId) -> anyhow::Result<&Node> {
         let found = self.nodes.iter().find(|node| node.host == host);
-        found.with_context(|| format!("there is no host {host}"))
+        found.with_context(|| format!("there is no host{host}"))
     }
 
     /// Those on these hosts, in that order.
@@ -158,7 +160,7 @@ impl Cluster {
         let words: Vec<String> = self
             .nodes
             .iter()
-            .map(|node| format!("--- host {}\n{}", node.host, node.last_words()))
+            .map(|node| format!("--- host{}\n{}", node.host, node.last_words()))
             .collect();
         words.join("\n")
     }
@@ -175,6 +177,11 @@ impl Cluster {
 async fn make(plan: &Plan, host: MemberId) -> anyhow::Result<Node> {
     let dir = plan.dir.join(format!("node{host}"));
     fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;
+    // Messages name a machine `hostN`. Scripts rely on `nodes/nodeN`.
+    let hosts = plan.dir.with_file_name("hosts");
+    fs::create_dir_all(&hosts)
+        .and_then(|()| symlink(format!("../nodes/node{host}"), hosts.join(launch::name(host))))
+        .with_context(|| format!("create a link in {}", hosts.display()))?;
     let program = match plan.launch.clone().filter(|it| it.hosts.contains(&host)) {
         Some(launch) if plan.founders.contains(&host) => Program::Embedded(launch),
         Some(launch) => Program::Worker(launch),

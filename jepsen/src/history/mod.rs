@@ -25,7 +25,7 @@ pub(crate) mod set;
 pub(crate) mod shards;
 pub(crate) mod stream;
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use quorate_core::{ClusterId, LogIndex, MemberId, Revision, Term};
 use serde::{Deserialize, Serialize};
@@ -148,8 +148,24 @@ pub(crate) enum What {
     Crash(CrashEvent),
     /// Everything is healed for good; what follows must converge.
     Healed,
+    /// A wait for work, after the faults, has ended.
+    Observed(Observation),
+    /// The machine has been short of CPU or disk time.
+    Starved {
+        /// Since when.
+        since: Nanos,
+    },
     /// The run was ended early from outside.
     Interrupted,
+}
+
+/// A wait for work, without any fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Observation {
+    /// Work counts from this time on.
+    pub(crate) since: Nanos,
+    /// Whether it is the run's last, which also waits for rare work.
+    pub(crate) is_last: bool,
 }
 
 /// What a run was asked to do.
@@ -453,6 +469,8 @@ impl What {
             | Self::Ended(_)
             | Self::Crash(_)
             | Self::Healed
+            | Self::Observed(_)
+            | Self::Starved { .. }
             | Self::Interrupted => return None,
         })
     }
@@ -498,7 +516,21 @@ impl Stamp {
 impl Nanos {
     /// In seconds.
     pub(crate) fn seconds(self) -> f64 {
-        std::time::Duration::from_nanos(self.0).as_secs_f64()
+        Duration::from_nanos(self.0).as_secs_f64()
+    }
+
+    /// The time since an earlier one, or zero.
+    pub(crate) const fn since(self, earlier: Self) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
+
+    pub(crate) fn plus(self, time: Duration) -> Self {
+        Self(self.0.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)))
+    }
+
+    /// An earlier time, but not before the run began.
+    pub(crate) fn minus(self, time: Duration) -> Self {
+        Self(self.0.saturating_sub(Self(0).plus(time).0))
     }
 }
 

@@ -211,14 +211,14 @@ impl<C: fmt::Display, A: fmt::Display> fmt::Display for Paired<C, A> {
         }
         write!(f, " process {}", process.0)?;
         if let Some(node) = node {
-            write!(f, " at node {node}")?;
+            write!(f, " at host{node}")?;
         }
         write!(f, ": {call} => ")?;
         match end {
             End::Ok { answer, stamp, .. } if stamp.member.get() == 0 => write!(f, "{answer}"),
             // A response over HTTP has no place in the order of changes.
             End::Ok { answer, stamp, .. } if stamp.cluster.get() == 0 => {
-                write!(f, "{answer} (host {})", stamp.member)
+                write!(f, "{answer} (host{})", stamp.member)
             }
             End::Ok { answer, stamp, .. } => write!(
                 f,
@@ -237,7 +237,7 @@ impl fmt::Display for Operation {
         match &self.end {
             End::Ok { at, answer, stamp } => write!(
                 f,
-                " ..{:>10.6}s process {} at node {}: {} => {answer} (member {}, term {}, revision {}, index {})",
+                " ..{:>10.6}s process {} at host{}: {} => {answer} (member {}, term {}, revision {}, index {})",
                 at.seconds(),
                 self.process.0,
                 self.node,
@@ -249,12 +249,12 @@ impl fmt::Display for Operation {
             ),
             End::Fail => write!(
                 f,
-                " ..            process {} at node {}: {} => not applied",
+                " ..            process {} at host{}: {} => not applied",
                 self.process.0, self.node, self.call
             ),
             End::Unknown => write!(
                 f,
-                " ..         ?  process {} at node {}: {} => unknown",
+                " ..         ?  process {} at host{}: {} => unknown",
                 self.process.0, self.node, self.call
             ),
         }

@@ -76,7 +76,13 @@ pub(crate) struct Shard {
 pub(crate) enum ProgramEvent {
     /// The change stream reported a partition. `None`: it was deleted.
     Registry { partition: String, now: Option<Shard> },
-    /// The copies have started, and the faults begin.
+    /// The change stream reported a worker. An active one takes shards.
+    Worker { name: String, host: Option<MemberId>, is_active: bool },
+    /// The harness asks for these partitions to be moved.
+    Move { partitions: Vec<String> },
+    /// The `--client` has exited successfully before it was asked to.
+    ClientEnded,
+    /// The copies work, and the faults begin.
     Started,
     /// A copy acted as the owner. `shard` is a partition or its number.
     Act { shard: String, epoch: Epoch, at: Nanos },
@@ -88,6 +94,13 @@ pub(crate) enum ProgramEvent {
     Checked { error: Option<String> },
     /// The test itself is broken, so it cannot pass.
     Broken { error: String },
+}
+
+impl Holder {
+    /// The name of its host if that is known, and otherwise its own.
+    pub(crate) fn name(&self) -> String {
+        self.host.map_or_else(|| self.worker.clone(), |host| format!("host{host}"))
+    }
 }
 
 /// Shortens a value for a message.

@@ -63,6 +63,11 @@ impl Recorder {
         self.lock().began.elapsed()
     }
 
+    /// The time that a line would get now.
+    pub(crate) fn now(&self) -> Nanos {
+        Nanos(0).plus(self.elapsed())
+    }
+
     /// Hands what is buffered to the operating system.
     pub(crate) fn flush(&self) -> anyhow::Result<()> {
         let mut shared = self.lock();

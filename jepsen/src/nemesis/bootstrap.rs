@@ -88,12 +88,26 @@ fn injection(
             let (cuts, detail) = topology::cut(shape, seeds, None, rng);
             let (kind, nodes) = (FaultKind::Partition(shape), cuts.nodes());
             let stays = Duration::from_millis(rng.random_range(2_000..3_000));
-            return Some(Injection { kind, detail, nodes, effect: Effect::Cut(cuts), stays });
+            return Some(Injection {
+                kind,
+                detail,
+                nodes,
+                effect: Effect::Cut(cuts),
+                stays,
+                aim: None,
+            });
         }
         _ => return None,
     };
     let stays = Duration::from_millis(rng.random_range(0..1_500));
-    Some(Injection { kind, detail: topology::names(&[node]), nodes: vec![node], effect, stays })
+    Some(Injection {
+        kind,
+        detail: topology::names(&[node]),
+        nodes: vec![node],
+        effect,
+        stays,
+        aim: None,
+    })
 }
 
 impl Nemesis {

@@ -12,8 +12,11 @@ use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    cpu, hold, replication,
-    schedule::{Effect, Injection},
+    aim::EXPIRE_WITHIN,
+    cpu,
+    fault::FaultKind,
+    hold, replication,
+    schedule::{Effect, Injection, LONG_FAULT_MS, workers::Aim},
     world::{LOOK_EVERY, Span, World},
 };
 use crate::{
@@ -69,7 +72,64 @@ pub(super) struct Fault {
 
 impl Fault {
     /// Makes it, lets it stay, and heals it.
-    pub(super) async fn run(self) -> anyhow::Result<()> {
+    pub(super) async fn run(mut self) -> anyhow::Result<()> {
+        match self.injection.aim.take() {
+            Some(aim) => self.run_aimed(&aim).await,
+            None if matches!(self.injection.kind, FaultKind::Outage(_)) => self.run_outage().await,
+            None => self.inject().await,
+        }
+    }
+
+    async fn run_aimed(mut self, aim: &Aim) -> anyhow::Result<()> {
+        let Some(victim) = self.span.halt.run_until_cancelled(self.world.take_aim(aim)).await
+        else {
+            return Ok(());
+        };
+        self.injection.hit(&[victim], &[self.world.cluster.founders(), &aim.hosts].concat());
+        // `None`: some owners run on unknown hosts, and only a long fault shows whether it hit one.
+        let shards: Option<Vec<String>> = self.world.tracked(|it| {
+            it.service
+                .grants_on(victim)
+                .map(|it| it.holder.host.map(|_| it.partition.clone()))
+                .collect()
+        });
+        let stays = if shards.is_some() {
+            self.injection.stays
+        } else {
+            Duration::from_millis(LONG_FAULT_MS.start)
+        };
+        let Some(shards) = shards.filter(|it| aim.outlasts_session && !it.is_empty()) else {
+            self.span.until = Instant::now() + stays;
+            return self.inject().await;
+        };
+
+        self.span.until = Instant::now() + EXPIRE_WITHIN;
+        self.span.halt = self.span.halt.child_token();
+        let heal = async {
+            self.world.await_failover(victim, &shards).await;
+            self.span.halt.cancel();
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            done = self.inject() => done,
+            never = heal => never,
+        }
+    }
+
+    async fn run_outage(mut self) -> anyhow::Result<()> {
+        if self.span.halt.run_until_cancelled(self.world.await_served()).await.is_none() {
+            return Ok(());
+        }
+        // An outage that the end of the run cuts short would not outlast the TTL.
+        self.span.halt = self.span.abandon.clone();
+        self.span.until = Instant::now() + self.injection.stays;
+        self.inject().await?;
+        self.span.halt.run_until_cancelled(self.world.await_owners()).await;
+        Ok(())
+    }
+
+    async fn inject(&self) -> anyhow::Result<()> {
         let is_deploy = self.injection.effect == Effect::Wipe && !self.bootstrap;
         if is_deploy && !self.world.all_ready(&self.span.halt).await {
             return Ok(());
@@ -77,7 +137,7 @@ impl Fault {
         let Injection { kind, detail, .. } = self.injection.clone();
         let nodes = self.injection.hosts();
         let impairs = self.injection.effect.impairs(self.world.cluster.founders().len() as u64);
-        let Self { id, bootstrap, .. } = self;
+        let Self { id, bootstrap, .. } = *self;
         let begins = FaultEvent { id, fault: kind, detail, nodes, bootstrap, impairs };
         self.world.recorder.add(What::Fault(begins));
         let done = self.work().await;

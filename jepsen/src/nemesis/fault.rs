@@ -82,6 +82,8 @@ pub(crate) enum FaultKind {
     Pause(Target),
     /// A fault of this class hits one copy of the user's program.
     Worker(FaultClass),
+    /// A fault of this class hits all coordinators for longer than the session TTL.
+    Outage(FaultClass),
     /// Packets get lost.
     Loss(Rate),
     /// Packets are late.
@@ -333,7 +335,7 @@ impl FaultKind {
     /// Its class.
     pub(crate) const fn class(self) -> FaultClass {
         match self {
-            Self::Worker(class) => class,
+            Self::Worker(class) | Self::Outage(class) => class,
             Self::Partition(_) => FaultClass::Partition,
             Self::Kill(_) => FaultClass::Kill,
             Self::Pause(_) => FaultClass::Pause,
@@ -362,6 +364,7 @@ impl FaultKind {
     const fn name(self) -> &'static str {
         match self {
             Self::Worker(_) => "worker",
+            Self::Outage(_) => "outage",
             Self::Partition(shape) => shape.name(),
             Self::Kill(target)
             | Self::Pause(target)

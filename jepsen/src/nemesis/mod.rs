@@ -4,6 +4,7 @@
 //! or by a coordinator's own death, no fault is left. Must not know the workload.
 
 pub(crate) mod ability;
+pub(crate) mod aim;
 pub(crate) mod bootstrap;
 mod cpu;
 mod drive;
@@ -12,6 +13,7 @@ mod hold;
 mod kinds;
 mod links;
 mod members;
+pub(crate) mod moves;
 mod replication;
 pub(crate) mod schedule;
 pub(crate) mod topology;
@@ -27,7 +29,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::history::What;
+use crate::{
+    check::{coverage::Tracker, progress},
+    history::What,
+};
 use drive::Fault;
 use fault::FaultClass;
 use schedule::Schedule;
@@ -35,6 +40,13 @@ use world::{LOOK_EVERY, Span, World};
 
 /// So often a mixed run has a moment without faults.
 const REST_EVERY: Duration = Duration::from_secs(30);
+
+/// How long after `--time` a fault may still begin, to gather missing evidence.
+const EXTENSION_MAX: Duration = Duration::from_secs(60);
+
+/// How long the first fault waits for each kind of work to succeed. After such a time without any
+/// success, more faults add no evidence.
+pub(crate) const WORK_WITHIN: Duration = Duration::from_secs(20);
 
 /// Everything a nemesis works with.
 pub(crate) struct Nemesis {
@@ -44,6 +56,8 @@ pub(crate) struct Nemesis {
     pub(crate) schedule: Schedule,
     /// How many faults may be at work at once.
     pub(crate) at_once: usize,
+    /// Whether the user's program is tested.
+    pub(crate) is_of_program: bool,
 }
 
 /// How the time of faults ended.
@@ -66,7 +80,7 @@ struct AtWork {
 }
 
 impl Nemesis {
-    /// Makes faults until the time is up; heals everything.
+    /// Makes faults until the time is up, and longer while evidence is missing; heals everything.
     pub(crate) async fn run(
         &mut self,
         until: Instant,
@@ -79,8 +93,11 @@ impl Nemesis {
         }
         at_work.halt.cancel();
         let healed = self.drain(&mut at_work, stop).await;
-        let ended = ended?;
+        let mut ended = ended?;
         healed?;
+        if ended == Ended::InTime {
+            ended = self.extend(until + EXTENSION_MAX, stop).await?;
+        }
         self.world.cluster.start_missing()?;
         Ok(if self.world.look() { Ended::Crashed } else { ended })
     }
@@ -97,6 +114,8 @@ impl Nemesis {
         stop: &CancellationToken,
     ) -> anyhow::Result<Ended> {
         let mut rest = Instant::now() + REST_EVERY;
+        // The user's program has been waited for already.
+        let mut is_first = !self.is_of_program;
         loop {
             let calm = Instant::now() + self.schedule.calm();
             if let Some(ended) = self.wait(calm, until, stop).await {
@@ -113,6 +132,13 @@ impl Nemesis {
                 rest = Instant::now() + REST_EVERY;
                 continue;
             }
+            if std::mem::take(&mut is_first) {
+                // By now the clients have tried each kind of their work.
+                stop.run_until_cancelled(
+                    self.world.until(WORK_WITHIN, |it| it.activity.is_working()),
+                )
+                .await;
+            }
             if at_work.classes.is_empty() {
                 // A fault that is meant for the leader would otherwise hit a random member.
                 self.world.await_leader(stop).await;
@@ -127,14 +153,54 @@ impl Nemesis {
         }
     }
 
+    /// Makes one whole fault after the other, while one is needed.
+    async fn extend(&mut self, until: Instant, stop: &CancellationToken) -> anyhow::Result<Ended> {
+        while Instant::now() < until && self.needs_fault() {
+            let calm = Instant::now() + self.schedule.calm();
+            if let Some(ended) = self.wait(calm, until, stop).await {
+                return Ok(ended);
+            }
+            // The effects of the last fault may have shown meanwhile.
+            if !self.needs_fault() {
+                break;
+            }
+            if !self.schedule.has_required() {
+                for class in self.world.tracked(Tracker::uncovered_classes) {
+                    self.schedule.require(class);
+                }
+            }
+            eprintln!("--time is over, but the coverage needs another fault");
+            self.world.await_leader(stop).await;
+            let mut at_work = AtWork::new();
+            at_work.halt = at_work.abandon.clone();
+            self.begin_next(&mut at_work);
+            self.drain(&mut at_work, stop).await?;
+        }
+        Ok(if stop.is_cancelled() { Ended::Interrupted } else { Ended::InTime })
+    }
+
+    fn needs_fault(&self) -> bool {
+        let recently = self.world.recorder.now().minus(WORK_WITHIN);
+        let is_futile = self.world.tracked(|it| {
+            !it.activity.kinds.is_empty() && it.activity.last_success() < Some(recently)
+        });
+        // Aimed faults take an unknown time, so --time alone may not reach the minimums.
+        let is_short = self.is_of_program && self.world.recorder.with_lines(progress::lacks_faults);
+        !is_futile
+            && (is_short
+                || self.schedule.has_required()
+                || !self.world.tracked(Tracker::uncovered_classes).is_empty())
+    }
+
     fn begin_next(&mut self, at_work: &mut AtWork) {
+        let is_required = self.schedule.has_required();
         let leader = self.world.monitor.leader();
         let Some(injection) = self.schedule.next(leader, &at_work.classes) else { return };
         let class = injection.kind.class();
         at_work.classes.push(class);
         let span = Span {
             until: Instant::now() + injection.stays,
-            halt: at_work.halt.clone(),
+            halt: if is_required { at_work.abandon.clone() } else { at_work.halt.clone() },
             abandon: at_work.abandon.clone(),
         };
         let kind = injection.kind;

@@ -4,21 +4,23 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU32, Ordering},
     },
     time::Duration,
 };
 
 use anyhow::Context;
+use quorate_client::Client;
 use quorate_core::MemberId;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::members::Roll;
 use crate::{
+    check::coverage::Tracker,
     cluster::{Cluster, monitor::Monitor, node::Node, roster},
-    history::{CrashEvent, FaultId, What, record::Recorder},
+    history::{CrashEvent, FaultId, Observation, What, record::Recorder},
     net::{dns::NameServer, nft::Firewall},
     workload::probe::Probes,
 };
@@ -45,6 +47,9 @@ pub(crate) struct World {
     pub(crate) probes: Arc<Probes>,
     /// Who is a member, and on which host.
     pub(super) roll: Roll,
+    /// Moves the shards of the user's program, if one is tested.
+    pub(super) client: Option<Client>,
+    tracker: Mutex<Tracker>,
     faults: AtomicU32,
 }
 
@@ -68,6 +73,7 @@ impl World {
         monitor: Monitor,
         recorder: Recorder,
         probes: Arc<Probes>,
+        client: Option<Client>,
     ) -> Self {
         let roll = Roll::founded(cluster.founders());
         Self {
@@ -78,8 +84,39 @@ impl World {
             recorder,
             probes,
             roll,
+            client,
+            tracker: Mutex::default(),
             faults: AtomicU32::new(0),
         }
+    }
+
+    /// Looks at the owners and the work as of now.
+    pub(crate) fn tracked<T>(&self, look: impl FnOnce(&Tracker) -> T) -> T {
+        let mut tracker = self.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+        self.recorder.with_lines(|lines| tracker.update(lines));
+        look(&tracker)
+    }
+
+    /// Waits at most this long for a condition, and returns whether it holds.
+    pub(crate) async fn until(&self, within: Duration, holds: impl Fn(&Tracker) -> bool) -> bool {
+        let until = Instant::now() + within;
+        while !self.tracked(&holds) {
+            if Instant::now() >= until {
+                return false;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        true
+    }
+
+    /// Waits until work succeeds, or has been missing for so long that it counts as stopped.
+    pub(crate) async fn observe(&self, observation: Observation) {
+        let waited = || self.recorder.now().since(observation.since);
+        while self.tracked(|it| it.awaits_work(observation) && waited() < it.patience()) {
+            sleep(2 * LOOK_EVERY).await;
+            self.look();
+        }
+        self.recorder.add(What::Observed(observation));
     }
 
     /// The id of a new fault.

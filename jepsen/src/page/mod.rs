@@ -9,7 +9,9 @@
 //!            '-- here: drawings and findings -> page
 //! ```
 
+pub(crate) mod coverage;
 mod frame;
+mod owners;
 mod plots;
 pub(crate) mod series;
 mod svg;
@@ -18,7 +20,7 @@ mod witness;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use crate::check::{progress::Counts, witness::Witness};
+use crate::check::{coverage::Coverage, progress::Counts, witness::Witness};
 use series::{MarkKind, Series};
 use svg::escape;
 
@@ -40,6 +42,8 @@ pub(crate) struct Content<'a> {
     pub(crate) command: String,
     /// How much was done.
     pub(crate) counts: &'a Counts,
+    /// What was exercised.
+    pub(crate) coverage: &'a Coverage,
     /// What keeps the run from being valid: how bad, who found it, what.
     pub(crate) findings: Vec<[String; 3]>,
     /// The shortest proof of a violation.
@@ -53,38 +57,49 @@ pub(crate) fn render(content: &Content<'_>, series: &Series) -> String {
     let title = escape(&content.title);
     let (summary, verdict) = (summary(content, series), verdict(content));
     let witness = content.witness.map(|it| witness::section(it, series)).unwrap_or_default();
+    let coverage = coverage::section(content.coverage, content.counts.is_of_program);
+    let owners = owners::section(series);
+    let charts = charts(series);
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n\
          <title>{title}: {}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n\
-         <h1>{title}</h1>\n{witness}{summary}{verdict}\
+         <h1>{title}</h1>\n{witness}{summary}{verdict}{coverage}{owners}\
          <h2>Timeline</h2>\n{}{}\
-         <h2>Operations a second</h2>\n{}{}\
-         <h2>Latency of answers</h2>\n{}{}{}\
+         {charts}{}\
          </body>\n</html>\n",
         escape(&content.verdict),
         legend(&timeline_legend(series)),
         timeline::draw(series),
-        legend(&RATES),
-        plots::rates(series),
-        legend(&LATENCIES),
-        plots::latencies(series),
         tables(content, series),
     )
+}
+
+/// The charts that have something to show. Acts have no latency.
+fn charts(series: &Series) -> String {
+    let mut text = String::new();
+    if !series.all.is_empty() {
+        text +=
+            &format!("<h2>Throughput, per second</h2>\n{}{}", legend(&RATES), plots::rates(series));
+    }
+    if series.numbers().latency_ms_max.is_some() {
+        text += &format!(
+            "<h2>Latency of responses</h2>\n{}{}",
+            legend(&LATENCIES),
+            plots::latencies(series)
+        );
+    }
+    text
 }
 
 /// A colour and what it stands for.
 type Key = (&'static str, &'static str);
 
 const RATES: [Key; 4] =
-    [("ok", "answered"), ("fail", "failed"), ("info", "unknown"), ("shade", "a fault is at work")];
+    [("ok", "succeeded"), ("fail", "failed"), ("info", "unknown"), ("shade", "a fault is active")];
 
-const LATENCIES: [Key; 4] = [
-    ("k-p50", "half took no longer"),
-    ("k-p99", "99 % took no longer"),
-    ("k-max", "the longest"),
-    ("shade", "a fault is at work"),
-];
+const LATENCIES: [Key; 4] =
+    [("k-p50", "p50"), ("k-p99", "p99"), ("k-max", "max"), ("shade", "a fault is active")];
 
 fn timeline_legend(series: &Series) -> Vec<Key> {
     let mut keys: Vec<Key> = Vec::new();
@@ -95,21 +110,21 @@ fn timeline_legend(series: &Series) -> Vec<Key> {
         }
     }
     keys.sort_by_key(|(_, name)| *name);
-    keys.push(("leads", "leads"));
+    keys.push(("leads", "leader"));
     if !series.outages.is_empty() {
         keys.push(("unserved", "shards that are unserved"));
     }
     keys.extend(&RATES[..3]);
     let marks = [
         (MarkKind::Ended, ("ended", "▲ exited, and was restarted")),
-        (MarkKind::Crash, ("crash", "▲ must not happen")),
+        (MarkKind::Crash, ("crash", "▲ crashed")),
     ];
     let seen = |kind| series.marks.iter().any(|mark| mark.what == kind);
     keys.extend(marks.into_iter().filter(|(kind, _)| seen(*kind)).map(|(_, key)| key));
     keys
 }
 
-fn legend(keys: &[Key]) -> String {
+fn legend(keys: &[(&str, &str)]) -> String {
     let entries: String = keys
         .iter()
         .map(|(class, name)| {
@@ -122,24 +137,31 @@ fn legend(keys: &[Key]) -> String {
 
 fn summary(content: &Content<'_>, series: &Series) -> String {
     let (counts, numbers) = (content.counts, series.numbers());
-    let ms = |value: Option<f64>| {
-        value.map_or_else(|| "none".to_owned(), |ms| format!("{} ms", svg::short(ms)))
+    let latency = match numbers.latency_ms_p50.zip(numbers.latency_ms_p99) {
+        Some((p50, p99)) => format!("{} / {} ms", svg::short(p50), svg::short(p99)),
+        None => "not measured".to_owned(),
     };
     let facts = [
         ("verdict", content.verdict.clone()),
-        ("operations", counts.ops().to_string()),
         (
-            "answered / failed / unknown",
+            if series.owners.has_acts() { "operations and acts" } else { "operations" },
+            counts.ops().to_string(),
+        ),
+        (
+            "succeeded / failed / unknown",
             format!("{} / {} / {}", counts.ok, counts.fail, counts.info),
         ),
-        ("answers a second", svg::short(numbers.ok_per_second)),
+        ("throughput", format!("{} per second", svg::short(numbers.ok_per_second))),
         ("faults", counts.faults.to_string()),
         ("leader changes", counts.leader_changes.to_string()),
-        ("checkpoints made / installed", format!("{} / {}", counts.checkpoints, counts.installs)),
-        (
-            "latency, half / 99 %",
-            format!("{} / {}", ms(numbers.latency_ms_p50), ms(numbers.latency_ms_p99)),
-        ),
+        match counts.work.get("unserved, longest (ms)") {
+            Some(ms) => ("longest time unserved", format!("{} s", svg::short(*ms as f64 / 1e3))),
+            None => (
+                "checkpoints made / installed",
+                format!("{} / {}", counts.checkpoints, counts.installs),
+            ),
+        },
+        ("latency, p50 / p99", latency),
     ];
     let mut text = String::from("<dl class=\"facts\">\n");
     for (number, (name, value)) in facts.iter().enumerate() {
@@ -154,7 +176,9 @@ fn summary(content: &Content<'_>, series: &Series) -> String {
 fn verdict(content: &Content<'_>) -> String {
     let mut text = String::new();
     if content.findings.is_empty() {
-        text.push_str("<p>Everything that was checked held, and enough was done for that to mean something.</p>\n");
+        text.push_str(
+            "<p>No check found a violation. The coverage shows what this run has exercised.</p>\n",
+        );
     } else {
         let shown = content.findings.iter().take(FINDINGS_LISTED);
         let items: String = shown
@@ -170,6 +194,9 @@ fn verdict(content: &Content<'_>) -> String {
         let more = if more > 0 { format!("<p>and {more} more</p>\n") } else { String::new() };
         write!(text, "<h2>Findings</h2>\n<ul class=\"findings\">\n{items}</ul>\n{more}")
             .expect("writing to a String never fails");
+    }
+    for limit in &content.coverage.limits {
+        text += &format!("<p class=\"limit\">Note: {}.</p>\n", escape(limit));
     }
     text
 }
@@ -189,21 +216,21 @@ fn tables(content: &Content<'_>, series: &Series) -> String {
         content.counts.work.iter().map(|(name, done)| vec![(*name).to_owned(), done.to_string()]);
     let listed = series.faults.iter().take(FAULTS_LISTED).map(|fault| {
         let [from, until] = [fault.from, fault.until].map(|at| format!("{at:.1}"));
-        vec![fault.kind.clone(), from, until, fault.detail.clone(), fault.links()]
+        vec![fault.kind.clone(), from, until, fault.victims(), fault.links()]
     });
     let notes: String =
         content.notes.iter().map(|note| format!("<li>{}</li>\n", escape(note))).collect();
     let mut text = format!(
         "<div class=\"tables\">\n{}{}{}</div>\n<details><summary>The first {} faults</summary>\n{}</details>\n",
         table("What was checked", &["what", "count"], work),
-        table("Faults by kind", &["kind", "times", "seconds"], kinds),
-        table("Operations without an answer", &["why", "times"], errors),
+        table("Faults by kind", &["kind", "count", "seconds"], kinds),
+        table("Errors", &["error", "count"], errors),
         series.faults.len().min(FAULTS_LISTED),
         table("Faults", &["kind", "from, s", "until, s", "hosts", "disturbed links"], listed),
     );
     write!(
         text,
-        "<h2>To repeat this run</h2>\n<pre>{}</pre>\n<ul>\n{notes}</ul>\n",
+        "<ul>\n{notes}</ul>\n<h2>To repeat this run</h2>\n<pre>{}</pre>\n",
         escape(&content.command)
     )
     .expect("writing to a String never fails");
@@ -243,6 +270,7 @@ mod tests {
             title: "register under kill".to_owned(),
             command: "quorate-jepsen run".to_owned(),
             counts: &progress::count(&history.lines),
+            coverage: &Coverage::default(),
             findings,
             witness,
             notes: &["a <note>".to_owned()],
@@ -276,7 +304,7 @@ mod tests {
             page.find("read &lt;5&gt;</text>").unwrap() < page.find("no &lt;order&gt;").unwrap(),
             "{page}"
         );
-        assert!(!page.contains("Everything that was checked held"), "{page}");
+        assert!(!page.contains("No check found"), "{page}");
     }
 
     #[test]

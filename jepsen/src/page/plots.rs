@@ -37,7 +37,7 @@ pub(crate) fn rates(series: &Series) -> String {
     plot("line-ok", |all| all.ok);
     plot("line-info", |all| all.info);
     plot("line-fail", |all| all.fail);
-    end(drawing, &frame, "operations a second")
+    end(drawing, &frame, "throughput")
 }
 
 /// How long answers took.
@@ -56,7 +56,7 @@ pub(crate) fn latencies(series: &Series) -> String {
         let value = |interval: &Interval| interval.latency_ms(share).map(|ms| scale.at(ms));
         drawing.path(&points(series, &frame, value), class);
     }
-    end(drawing, &frame, "latency of answers")
+    end(drawing, &frame, "latency of responses")
 }
 
 /// The grounds: a shade while any fault is at work, and where everything was healed for good.

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use quorate_core::{MemberId, Term};
 use serde::Serialize;
 
+use super::owners::Owners;
 use crate::{
-    check::program::service::Service,
+    check::{coverage::Tracker, program::service::Service},
     history::{FaultEvent, FaultId, Line, Part, Process, Stage, StatusEvent, What},
     nemesis::topology::names,
 };
@@ -34,10 +35,12 @@ pub(crate) struct Series {
     pub(crate) interval: f64,
     /// The hosts with coordinators, in order.
     pub(crate) nodes: Vec<MemberId>,
-    /// Those that run the user's program instead.
+    /// Those that run the user's program.
     pub(crate) workers: Vec<MemberId>,
     /// From when until when a shard was unserved, in seconds.
     pub(crate) outages: Vec<(f64, f64)>,
+    /// Who owned each shard when.
+    pub(super) owners: Owners,
     /// The faults, in order.
     pub(crate) faults: Vec<FaultBar>,
     /// Who led when.
@@ -72,7 +75,21 @@ pub(crate) struct FaultBar {
     pub(crate) nodes: Vec<MemberId>,
 }
 
+/// Lists hosts by name.
+pub(super) fn host_names(hosts: &[MemberId]) -> String {
+    hosts.iter().map(|host| format!("host{host}")).collect::<Vec<_>>().join(", ")
+}
+
 impl FaultBar {
+    /// Whom it hit, and how if there is more to say.
+    pub(super) fn victims(&self) -> String {
+        if self.detail == names(&self.nodes) {
+            host_names(&self.nodes)
+        } else {
+            self.detail.clone()
+        }
+    }
+
     /// The hosts that this host's packets do not reach reliably.
     pub(crate) fn unreachable_from(&self, host: MemberId) -> Vec<MemberId> {
         self.cut.iter().filter(|(from, _)| *from == host).map(|(_, to)| *to).collect()
@@ -91,7 +108,7 @@ impl FaultBar {
                 true => "cut off from",
                 false => "cannot send to",
             };
-            Some(format!("{} {verb} {}", names(from), names(to)))
+            Some(format!("{} {verb} {}", host_names(from), host_names(to)))
         });
         sentences.collect::<Vec<_>>().join("; ")
     }
@@ -152,7 +169,7 @@ pub(crate) struct Interval {
 pub(crate) struct Numbers {
     /// The length of the run in seconds.
     pub(crate) seconds: f64,
-    /// Answered operations a second.
+    /// Successful operations and acts per second.
     pub(crate) ok_per_second: f64,
     /// Half of all answers took no longer, in milliseconds.
     pub(crate) latency_ms_p50: Option<f64>,
@@ -179,11 +196,7 @@ pub(crate) fn read(lines: &[Line]) -> Series {
     for fault in &mut series.faults {
         fault.until = fault.until.min(seconds);
     }
-    series.outages = Service::of(lines)
-        .outages
-        .iter()
-        .map(|(_, from, until)| (from.time.seconds(), until.time.seconds()))
-        .collect();
+    series.add_service(&Tracker::of(lines).service);
     series.latencies.sort_by(f64::total_cmp);
     let by_node = series.by_node.values_mut().flatten();
     for interval in series.all.iter_mut().chain(by_node) {
@@ -198,7 +211,8 @@ impl Series {
         let ended = self.marks.iter().filter(|mark| mark.what == MarkKind::Ended);
         Numbers {
             seconds: self.seconds,
-            ok_per_second: self.latencies.len() as f64 / self.seconds.max(0.001),
+            ok_per_second: self.all.iter().map(|it| it.ok).sum::<u64>() as f64
+                / self.seconds.max(0.001),
             latency_ms_p50: quantile(&self.latencies, 0.5),
             latency_ms_p95: quantile(&self.latencies, 0.95),
             latency_ms_p99: quantile(&self.latencies, 0.99),
@@ -216,13 +230,10 @@ impl Series {
         }
         match &line.what {
             What::Start(start) => {
-                self.workers = start
-                    .copies
-                    .iter()
-                    .filter(|it| !it.embedded)
-                    .flat_map(|it| it.hosts.clone())
-                    .collect();
+                self.workers = start.copies.iter().flat_map(|it| it.hosts.clone()).collect();
                 self.nodes = (1..=start.nodes).map(MemberId).chain(self.workers.clone()).collect();
+                self.nodes.sort_unstable();
+                self.nodes.dedup();
             }
             What::Fault(fault) => self.add_fault(at, fault),
             What::Over(over) => self.end_faults(at, |fault| fault.id == over.id),
@@ -245,6 +256,35 @@ impl Series {
         if let (Stage::Ok, Some(ms)) = (stage, latency_ms) {
             self.latencies.push(ms);
         }
+        self.count(at, node, stage, latency_ms);
+    }
+
+    fn add_service(&mut self, service: &Service) {
+        self.outages = service
+            .outages
+            .iter()
+            .map(|it| (it.from.time.seconds(), it.until.time.seconds()))
+            .collect();
+        self.owners = Owners::of(service, self.seconds);
+        for grant in service.grants() {
+            for act in service.acts_of(grant) {
+                self.count(act.at.seconds(), grant.holder.host, Stage::Ok, None);
+            }
+        }
+        // Work that has stopped is drawn as zero.
+        if !self.workers.is_empty() && !self.all.is_empty() {
+            let length = index(self.seconds, self.interval).max(self.all.len());
+            self.all.resize_with(length, Interval::default);
+        }
+    }
+
+    fn count(
+        &mut self,
+        at: f64,
+        node: Option<MemberId>,
+        stage: Stage<'_>,
+        latency_ms: Option<f64>,
+    ) {
         let number = index(at, self.interval);
         let of_node = node.map(|node| self.by_node.entry(node).or_default());
         for intervals in std::iter::once(&mut self.all).chain(of_node) {

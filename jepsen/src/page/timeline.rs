@@ -6,7 +6,7 @@ use quorate_core::MemberId;
 
 use super::{
     frame::{Frame, LEFT, RIGHT_EDGE, WIDTH},
-    series::{FaultBar, Interval, MarkKind, Series},
+    series::{FaultBar, Interval, MarkKind, Series, host_names},
     svg::{Anchor, Class, Drawing, Rect},
 };
 
@@ -29,7 +29,7 @@ const GAP: f64 = 14.0;
 const TOP: f64 = 10.0;
 
 /// So wide must a bar be to have room for a text of so many letters.
-const LETTER: f64 = 6.4;
+pub(super) const LETTER: f64 = 6.4;
 
 /// The drawing.
 pub(crate) fn draw(series: &Series) -> String {
@@ -45,13 +45,10 @@ pub(crate) fn draw(series: &Series) -> String {
     for (number, node) in series.nodes.iter().enumerate() {
         let top = TOP + lane * number as f64;
         let faults_high = FAULT_ROW * deepest as f64;
-        let role = if series.workers.contains(node) { "worker" } else { "node" };
-        drawing.text(
-            (LEFT - 8.0, top + lane / 2.0),
-            Anchor::End,
-            "node",
-            &format!("{role} {node}"),
-        );
+        let role = if series.workers.contains(node) { "program" } else { "coordinator" };
+        let middle = top + lane / 2.0;
+        drawing.text((LEFT - 6.0, middle - 4.0), Anchor::End, "node", &format!("host{node}"));
+        drawing.text((LEFT - 6.0, middle + 10.0), Anchor::End, "role", role);
         faults(&mut drawing, &frame, series, &rows, *node, top);
         leaders(&mut drawing, &frame, series, *node, top + faults_high);
         let bottom = top + faults_high + LEADER_ROW + OPS_ROW;
@@ -61,7 +58,7 @@ pub(crate) fn draw(series: &Series) -> String {
     }
     outages(&mut drawing, &frame, series, height);
     frame.time_axis(&mut drawing, height);
-    drawing.finish(height + 30.0, "timeline of faults, leaders and operations per coordinator")
+    drawing.finish(height + 30.0, "timeline of faults, leaders and operations per host")
 }
 
 /// The row of each fault: the first that is free while it is at work.
@@ -118,7 +115,11 @@ fn faults(
             let list = crate::nemesis::topology::names(&others);
             let is_cut = !others.is_empty() && fault.class != "loss";
             let texts = if is_cut {
-                vec![format!("cut off from {list}"), format!("× {list}")]
+                vec![
+                    format!("cut off from {}", host_names(&others)),
+                    format!("cut off from {list}"),
+                    format!("× {list}"),
+                ]
             } else {
                 vec![fault.class.to_owned()]
             };
@@ -129,7 +130,7 @@ fn faults(
     }
 }
 
-fn title(fault: &FaultBar) -> String {
+pub(super) fn title(fault: &FaultBar) -> String {
     format!("{} {} ({:.1} s to {:.1} s)", fault.kind, fault.detail, fault.from, fault.until)
 }
 
@@ -245,7 +246,7 @@ mod tests {
         history.run(1, 1, Call::Read, ok_read(absent()), 0);
         history.status(2, 2, 7, 1, 1);
         let text = draw(&series::read(&history.lines));
-        for part in ["node 1", "node 2", "node 3", "term 7", "pause:one {3}", "1 ok, 0 failed"] {
+        for part in ["host1", "host2", "host3", "term 7", "pause:one {3}", "1 ok, 0 failed"] {
             assert!(text.contains(part), "{part} in {text}");
         }
         assert_eq!(text.matches("f-pause").count(), 1, "only on the host that it hit");

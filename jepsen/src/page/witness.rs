@@ -45,7 +45,7 @@ pub(super) fn section(witness: &Witness, series: &Series) -> String {
         top += ROW;
     };
     for fault in faults {
-        let whom = if fault.cut.is_empty() { fault.detail.clone() } else { fault.links() };
+        let whom = if fault.cut.is_empty() { fault.victims() } else { fault.links() };
         let text = format!("{}, {:.1} s to {:.1} s: {whom}", fault.kind, fault.from, fault.until);
         row("fault", (fault.from, fault.until), fault_class(fault.class), &text);
     }

@@ -63,8 +63,11 @@ pub(crate) struct Parser {
     invoked: u64,
 }
 
-/// The host with this address, which may have a port.
+/// The host with this name or address, which may have a port.
 pub(super) fn host_at(address: &str) -> Option<MemberId> {
+    if let Some(number) = address.strip_prefix("host") {
+        return number.parse().ok().map(MemberId);
+    }
     let address: Ipv4Addr = address.split(':').next()?.parse().ok()?;
     Some(MemberId(address.octets()[3].into())).filter(|host| Host::Node(*host).address() == address)
 }

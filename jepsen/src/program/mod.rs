@@ -1,5 +1,5 @@
 //! Tests the user's own program: starts its copies and its client, and after the faults awaits recovery,
-//! moves a shard and runs the final check. It only records; `check::program` judges.
+//! moves shards and runs the final check. It only records; `check::program` judges.
 
 pub(crate) mod args;
 pub(crate) mod log;
@@ -19,14 +19,21 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
     args::RunArgs,
-    check::program::service::Service,
+    check::{
+        coverage::{Tracker, activity::ACT},
+        program::service::Service,
+    },
     cluster::launch::Launch,
     history::{
-        What,
+        Nanos, Observation, What,
         program::{ProgramEvent, STABLE_FOR},
         record::Recorder,
     },
-    nemesis::world::World,
+    nemesis::{
+        WORK_WITHIN,
+        moves::{movable, rotated},
+        world::World,
+    },
     workload::{Load, Patience, Settling, bench::Bench},
 };
 use args::ProgramArgs;
@@ -34,9 +41,16 @@ use shell::Shell;
 
 /// Longer than the sidecar's timeout for `started`, whose message says more.
 const START_WITHIN: Duration = Duration::from_secs(70);
-/// How long to wait for the first shards of a program that may have none, and for every copy to get some.
+/// How long to wait for the first shards of a program that may have none, and for the next move to a copy without any.
 const SPREAD_WITHIN: Duration = Duration::from_secs(15);
+/// How long to wait for copies that have not registered, if others serve all shards.
+const REGISTER_WITHIN: Duration = Duration::from_secs(40);
+/// The shards have spread if none has moved for this long.
+const QUIET_FOR: Duration = Duration::from_secs(1);
 const HANDOFF_WITHIN: Duration = Duration::from_secs(40);
+/// Each such part of `--time` adds a round trip after the recovery.
+const SECONDS_PER_ROUND_TRIP: u64 = 20;
+const ROUND_TRIPS_MAX: u64 = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How a run starts its program. The service of the workload `shards` is an embedded one.
@@ -68,6 +82,8 @@ pub(crate) struct UserProgram {
     launch: Launch,
     bench: Arc<Bench>,
     world: Arc<World>,
+    /// How often shards move away and back after the recovery, besides the tour.
+    round_trips: u64,
     client: Task,
     log: Task,
     registry: Task,
@@ -131,6 +147,7 @@ impl UserProgram {
         launch: Launch,
         bench: Arc<Bench>,
         world: Arc<World>,
+        length: Duration,
     ) -> anyhow::Result<Self> {
         let path = launch.log.clone();
         fs::create_dir_all(&launch.shared)
@@ -141,15 +158,16 @@ impl UserProgram {
             read.await?.context("the log, program.jsonl")
         });
         let (client, registry, progress) = Default::default();
-        Ok(Self { args, launch, bench, world, client, log, registry, progress })
+        let round_trips = (length.as_secs() / SECONDS_PER_ROUND_TRIP).min(ROUND_TRIPS_MAX);
+        Ok(Self { args, launch, bench, world, round_trips, client, log, registry, progress })
     }
 
     fn record(&self, event: ProgramEvent) {
         self.bench.recorder.add(What::Program(event));
     }
 
-    fn service<T>(&self, look: impl FnOnce(Service<'_>) -> T) -> T {
-        self.bench.recorder.with_lines(|lines| look(Service::of(lines)))
+    fn service<T>(&self, look: impl FnOnce(&Service) -> T) -> T {
+        self.world.tracked(|it| look(&it.service))
     }
 
     /// Waits a moment, and restarts the copies that have exited.
@@ -168,7 +186,7 @@ impl UserProgram {
             })
         })?;
         Some(format!(
-            "the copy on host {host} ended, {how}\n--- its log\n{}",
+            "the copy on host{host} exited, {how}\n--- its log\n{}",
             self.world.cluster.node(host).ok()?.last_words()
         ))
     }
@@ -198,28 +216,71 @@ impl UserProgram {
                 };
                 bail!("before any fault, {exit}{hint}");
             }
-            let Some(problem) = self.service(|it| self.start_problem(&it, began.elapsed())) else {
+            let Some(problem) = self.service(|it| self.start_problem(it, began.elapsed())) else {
                 return Ok(());
             };
             if began.elapsed() > START_WITHIN {
                 bail!(
-                    "after {START_WITHIN:?} without any fault, {problem}; see the logs in nodes/"
+                    "after {START_WITHIN:?} without any fault, {problem}; see the logs in hosts/"
                 );
             }
         }
     }
 
-    fn start_problem(&self, service: &Service<'_>, waited: Duration) -> Option<String> {
-        let is_patient = waited < SPREAD_WITHIN;
+    fn start_problem(&self, service: &Service, waited: Duration) -> Option<String> {
         if !service.has_shards() {
-            return (is_patient || self.args.has_sidecar())
+            return (waited < SPREAD_WITHIN || self.args.has_sidecar())
                 .then(|| "no copy has registered".to_owned());
         }
+        // Not every program gives each copy a shard, so these waits end without an error.
+        let copies = self.launch.hosts.len();
         let owners: BTreeSet<_> = service.served().map(|(_, holder)| &holder.session).collect();
-        let is_spread = owners.len() >= self.launch.hosts.len().min(service.served().count());
-        service
-            .unserved()
-            .or_else(|| (is_patient && !is_spread).then(|| "a copy has no shards".to_owned()))
+        let is_spread = owners.len() >= copies.min(service.served().count());
+        let quiet = self.bench.recorder.now().since(service.changed);
+        let is_settled = service.workers().count() >= copies
+            && quiet >= if is_spread { QUIET_FOR } else { SPREAD_WITHIN };
+        service.unserved().or_else(|| {
+            (!is_settled && waited < REGISTER_WITHIN)
+                .then(|| "the shards have not spread".to_owned())
+        })
+    }
+
+    /// The client outlasts the faults, so that it sees what they have lost.
+    fn start_client(&mut self) {
+        let Some(line) = &self.args.client else { return };
+        let started = Shell::start(&self.launch, "client", line);
+        self.client = Task::spawn(&self.bench.recorder, async move |recorder, stop| {
+            let mut client = started?;
+            match stop.run_until_cancelled(client.wait()).await.transpose()? {
+                Some(Some(failure)) => bail!(failure),
+                Some(None) => drop(recorder.add(What::Program(ProgramEvent::ClientEnded))),
+                None => {}
+            }
+            stop.cancelled().await;
+            client.stop().await;
+            Ok(())
+        });
+    }
+
+    /// Waits until each kind of logged work has succeeded. Nothing but time shows that a program, or its
+    /// client, logs nothing.
+    async fn await_work(&self) {
+        let is_working = |it: &Tracker| {
+            let has_operations = it.activity.kinds.keys().any(|kind| *kind != ACT);
+            it.activity.is_working()
+                && (self.args.client.is_none() || has_operations)
+                && (!has_operations || it.activity.has_writes())
+        };
+        let began = Instant::now();
+        while !self.world.tracked(is_working) {
+            if began.elapsed() > WORK_WITHIN {
+                eprintln!(
+                    "after {WORK_WITHIN:?}, the log still lacks successful work; the faults begin anyway"
+                );
+                return;
+            }
+            self.poll().await;
+        }
     }
 
     /// Waits until the history has the registry as of now.
@@ -233,17 +294,20 @@ impl UserProgram {
     /// Waits until all shards have been served for a while. Returns whether they have.
     async fn recover(&self, patience: &Patience) -> bool {
         self.catch_up(patience).await;
-        let mut since = Instant::now();
+        let began = Instant::now();
+        let mut since = began;
         while since.elapsed() < STABLE_FOR && patience.is_left() {
             self.poll().await;
-            if self.service(|it| it.unserved()).is_some() {
+            let awaits_copy =
+                began.elapsed() < SPREAD_WITHIN && !self.service(Service::has_all_copies);
+            if awaits_copy || self.service(Service::unserved).is_some() {
                 since = Instant::now();
             }
         }
         patience.is_left()
     }
 
-    /// Moves one shard to another copy, if there is one. Under faults, a program that does not release
+    /// Moves one shard to another copy, if there is one, and then all. Under faults, a program that does not release
     /// its shards would look like a victim.
     async fn hand_off(&self) -> anyhow::Result<()> {
         let planned = self.service(|service| {
@@ -271,8 +335,6 @@ impl UserProgram {
             while !has_moved() {
                 sleep(Duration::from_millis(20)).await;
             }
-            // The client reads what the new owner has loaded.
-            sleep(STABLE_FOR).await;
         });
         let mut late =
             moved.await.err().map(|_| format!("no other copy served it within {HANDOFF_WITHIN:?}"));
@@ -282,16 +344,60 @@ impl UserProgram {
         {
             *late = format!("{late}: {}", status.error);
         }
+        if late.is_none() {
+            late = self.tour().await;
+        }
         self.world.look();
         self.record(ProgramEvent::Handoff { partition, error: self.exit_since(line).or(late) });
         Ok(())
     }
 
+    /// Moves shards around until every copy has had some, and then back, so that no copy can hide that
+    /// it has stopped working. Describes the shards that are not served afterwards.
+    async fn tour(&self) -> Option<String> {
+        // Acts expose a bad handoff immediately. Operations must happen to fall into it.
+        if self.world.tracked(|it| it.activity.has_writes()) {
+            for _ in 0..self.round_trips {
+                self.world.round_trip().await;
+            }
+        }
+
+        let home = self.world.tracked(|it| movable(it, self.bench.recorder.now()));
+        let owners = home.values().collect::<BTreeSet<_>>().len();
+        let stops = self.launch.hosts.len().saturating_sub(owners).max(1);
+        for steps in (1..=stops).chain([0]) {
+            let placement = if steps == 0 {
+                home.clone()
+            } else {
+                self.service(|it| rotated(it, &home, steps))
+            };
+            let arrived = self.world.visit(&placement).await;
+            if !self.world.until(2 * HANDOFF_WITHIN, |it| it.service.unserved().is_none()).await {
+                return self.service(Service::unserved);
+            }
+            if !self.keeps_working(arrived.max(self.service(|it| it.changed))).await {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Waits for the work that the program has done all the time. Returns whether it came.
+    async fn keeps_working(&self, since: Nanos) -> bool {
+        self.world.observe(Observation { since, is_last: false }).await;
+        !self.world.tracked(Tracker::has_stopped)
+    }
+
     async fn conclude(&mut self, patience: &Patience) -> anyhow::Result<()> {
         let has_recovered = self.recover(patience).await;
         self.record(ProgramEvent::Recovered);
-        if has_recovered {
+        let recovered = self.bench.recorder.now();
+        if has_recovered && self.keeps_working(recovered.minus(QUIET_FOR)).await {
             self.hand_off().await?;
+            if !self.world.tracked(Tracker::has_stopped) {
+                let since = self.bench.recorder.now().minus(QUIET_FOR);
+                self.world.observe(Observation { since, is_last: true }).await;
+            }
         }
         self.client.stop().await;
         if let Some(line) = &self.args.check {
@@ -308,25 +414,16 @@ impl UserProgram {
 
 impl Load for UserProgram {
     fn prepare(&mut self) -> futures::future::BoxFuture<'_, anyhow::Result<()>> {
-        Box::pin(self.deploy())
+        Box::pin(async {
+            self.deploy().await?;
+            self.start_client();
+            self.await_work().await;
+            Ok(())
+        })
     }
 
-    /// The client outlasts the faults, so that it sees what they have lost.
     fn start(&mut self, _clients: &mut JoinSet<()>, _stop: &CancellationToken) {
         self.record(ProgramEvent::Started);
-        let Some(line) = &self.args.client else { return };
-        let started = Shell::start(&self.launch, "client", line);
-        self.client = Task::spawn(&self.bench.recorder, async move |_, stop| {
-            let mut client = started?;
-            if let Some(failure) =
-                stop.run_until_cancelled(client.wait()).await.transpose()?.flatten()
-            {
-                bail!(failure);
-            }
-            stop.cancelled().await;
-            client.stop().await;
-            Ok(())
-        });
     }
 
     fn settle(&mut self, patience: Patience) -> Settling<'_> {

@@ -12,7 +12,7 @@ use anyhow::{anyhow, ensure};
 use quorate_client::{Client, Start, WatchEvent, WatchOptions};
 use quorate_core::{
     Filter, Kind, MemberId, OwnerState, Partition, PartitionState, PartitionStatus, Record,
-    RecordValue as _, Revision,
+    RecordValue as _, Revision, WorkerState,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ use super::log::{Parser, host_at};
 use crate::{
     cluster::launch,
     history::{
-        Nanos, What,
+        What,
         program::{Holder, ProgramEvent, Shard, abridged},
         record::Recorder,
     },
@@ -50,8 +50,7 @@ pub(super) fn log(
             number += 1;
             let text = line.trim_ascii();
             if !text.is_empty() {
-                let parsed =
-                    parser.parse(text, Nanos(u64::try_from(recorder.elapsed().as_nanos())?));
+                let parsed = parser.parse(text, recorder.now());
                 recorder.add(parsed.map_err(|error| {
                     anyhow!("line {number}: {error}: {}", abridged(&String::from_utf8_lossy(text)))
                 })?);
@@ -94,10 +93,12 @@ pub(super) async fn registry(
     loop {
         let event = watch.next().await?;
         let (revision, mut changed) = (event.revision(), BTreeSet::new());
+        let mut workers = BTreeSet::new();
         if let WatchEvent::Changes { changes, .. } = event {
             for change in changes {
                 let id = change.key.text().into_owned();
-                changed.extend((change.key.kind != Kind::Worker).then(|| id.clone()));
+                let ids = if change.key.kind == Kind::Worker { &mut workers } else { &mut changed };
+                ids.insert(id.clone());
                 records.insert((change.key.kind, id), change.current.map(|it| it.value.clone()));
             }
         }
@@ -106,6 +107,14 @@ pub(super) async fn registry(
             Some(Record::Worker(it)) if host_at(&it.address).is_some() => host_at(&it.address),
             _ => hosts.iter().copied().find(|host| worker.ends_with(&launch::name(*host))),
         };
+        for name in workers {
+            let is_active = matches!(get(Kind::Worker, &name), Some(Record::Worker(it)) if it.state == WorkerState::Active);
+            recorder.add(What::Program(ProgramEvent::Worker {
+                host: host_of(&name),
+                name,
+                is_active,
+            }));
+        }
         for partition in changed {
             let status = get(Kind::PartitionStatus, &partition).and_then(PartitionStatus::of);
             let now = get(Kind::Partition, &partition)

@@ -1,6 +1,7 @@
-//! The rules for the user's program: of its shards in `service`, and of the operations that it logged in `objects`.
+//! The rules for the user's program: of its shards in `ownership`, and of the operations that it logged in `objects`.
 
 mod objects;
+pub(crate) mod ownership;
 pub(crate) mod service;
 #[cfg(test)]
 mod tests;
@@ -8,25 +9,35 @@ mod tests;
 use std::ops::Range;
 
 use super::{
-    Check, Finding, Found, Work, healed_at,
+    Check, Finding, Found, Work,
+    coverage::Tracker,
+    healed_at,
     order::{self, Place},
+    starvation::Deadline,
 };
 use crate::history::{
     Line, What,
     pair::{self, Malformed, Paired},
     program::{LoggedAnswer, LoggedCall, ProgramEvent, STABLE_FOR},
 };
-use service::Service;
 
 /// All rules.
-pub(crate) fn check(lines: &[Line], registers: &[Place<'_>]) -> Result<Found, Malformed> {
+pub(crate) fn check(
+    lines: &[Line],
+    tracker: &Tracker,
+    registers: &[Place<'_>],
+) -> Result<Found, Malformed> {
     let operations = pair::events(lines, |what| match what {
         What::Logged(event) => Some(event),
         _ => None,
     })?;
-    let service = Service::of(lines);
+    let service = &tracker.service;
+    let start = lines.iter().find_map(|line| match &line.what {
+        What::Start(start) => Some(start),
+        _ => None,
+    });
     let mut is_observed = service.has_shards() || !operations.is_empty();
-    let Found { mut findings, mut work } = service.judge();
+    let Found { mut findings, mut work } = ownership::check(tracker, start);
     findings.extend(objects::check(&operations));
     findings.extend(order::check(registers));
     findings.extend(degraded(lines, &operations));
@@ -39,8 +50,19 @@ pub(crate) fn check(lines: &[Line], registers: &[Place<'_>]) -> Result<Found, Ma
             ProgramEvent::Handoff { partition, error: Some(error) } => Finding::invalid(
                 Check::Program,
                 format!("{partition} was not handed off, without any fault: {error}"),
-            ),
+            )
+            .due(Deadline::Between(service.recovered.unwrap_or_default(), line.time)),
             _ => continue,
+        });
+    }
+    if service.has_shards() {
+        let is_handoff = |it: &&Line| {
+            matches!(it.what, What::Program(ProgramEvent::Handoff { error: None, .. }))
+        };
+        work.push(Work {
+            name: "handoffs checked",
+            done: lines.iter().filter(is_handoff).count() as u64,
+            needed: 0,
         });
     }
     if !is_observed {

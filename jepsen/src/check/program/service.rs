@@ -1,65 +1,117 @@
-//! Replays who owned and served each shard, and checks the program's acts against it.
+//! Replays who owned and served each shard, and who acted for it.
 //!
-//! The change stream reports a grant after it was committed, so an act that follows the report of a
-//! successor is certainly stale. A shard is unserved while the registry says so, and also while its
-//! owner is dead, paused or cut off, which the registry learns only later.
+//! A shard is unserved while the registry says so, and also while its owner is dead, paused or cut
+//! off, which the registry learns only later. The harness's own moves, and an outage of all
+//! coordinators, do not count against the program.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{Epoch, MemberId};
 
 use crate::{
-    check::{Check, Finding, Found, Work, order::FINDINGS_MAX},
     history::{
-        FaultEvent, FaultId, Line, LineIndex, Nanos, Start, What,
+        FaultEvent, FaultId, Line, LineIndex, Nanos, What,
         program::{Holder, ProgramEvent, Shard},
     },
     nemesis::fault::{FaultClass, FaultKind},
 };
 
-const NANOS_PER_MS: u64 = 1_000_000;
-
 /// The state after some lines of a history.
 #[derive(Default)]
-pub(crate) struct Service<'a> {
-    start: Option<&'a Start>,
-    shards: BTreeMap<&'a str, &'a Shard>,
-    /// By partition, in the order of their epochs.
-    grants: BTreeMap<&'a str, Vec<(&'a Holder, &'a Line)>>,
-    acts: Vec<(&'a str, Epoch, Nanos, LineIndex)>,
+pub(crate) struct Service {
+    coordinators: u64,
+    shards: BTreeMap<String, Shard>,
+    /// The workers that take shards, with their hosts.
+    workers: BTreeMap<String, Option<MemberId>>,
+    /// The hosts that have ever had such a worker.
+    hosts: BTreeSet<Option<MemberId>>,
+    grants: Vec<Grant>,
+    /// By partition, in the order of time.
+    pub(super) successions: BTreeMap<String, Vec<GrantId>>,
+    /// By the shard's name in the log. An act can be read before its grant.
+    pub(super) acts: BTreeMap<Epoch, BTreeMap<String, Vec<Act>>>,
     /// Sessions whose process has ended.
-    dead: BTreeSet<&'a str>,
-    stalled: BTreeMap<FaultId, &'a [MemberId]>,
+    dead: BTreeSet<String>,
+    stalled: BTreeMap<FaultId, Vec<MemberId>>,
+    /// The outage of all coordinators, while it lasts.
+    blackout: Option<FaultId>,
+    /// The shards that the harness is moving, with the epochs that they leave.
+    moving: BTreeMap<String, Epoch>,
     is_measuring: bool,
-    has_ended: bool,
-    unserved_since: BTreeMap<&'a str, &'a Line>,
-    /// The partition, and the lines at which its outage began and ended.
-    pub(crate) outages: Vec<(&'a str, &'a Line, &'a Line)>,
-    owner_changes: u64,
-    exits: u64,
-    handoffs: u64,
-    findings: Vec<Finding>,
+    unserved_since: BTreeMap<String, Point>,
+    pub(crate) outages: Vec<Outage>,
+    /// When the registry last reported a shard, or a new worker.
+    pub(crate) changed: Nanos,
+    /// When the wait for the recovery ended.
+    pub(crate) recovered: Option<Nanos>,
+    /// What was still unserved then.
+    pub(super) unrecovered: Option<String>,
+    pub(super) exits: u64,
 }
 
-impl<'a> Service<'a> {
-    pub(crate) fn of(lines: &'a [Line]) -> Self {
-        let mut service = Self::default();
-        for line in lines {
-            if service.apply(line) {
-                service.measure(line);
-            }
-        }
-        service
-    }
+/// A line of the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Point {
+    pub(crate) time: Nanos,
+    pub(crate) index: LineIndex,
+}
 
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GrantId(usize);
+
+/// One epoch of a shard, as the change stream reported it.
+pub(crate) struct Grant {
+    pub(crate) id: GrantId,
+    pub(crate) partition: String,
+    pub(crate) holder: Holder,
+    pub(crate) from: Point,
+    pub(crate) until: Option<Nanos>,
+    /// Whether it was last reported as loaded, and not being released.
+    pub(crate) is_serving: bool,
+}
+
+pub(crate) struct Act {
+    /// The program checked its ownership after this time, and before the act was `logged`.
+    pub(crate) at: Nanos,
+    pub(crate) logged: Point,
+}
+
+/// A period in which a shard was unserved.
+pub(crate) struct Outage {
+    pub(crate) partition: String,
+    pub(crate) from: Point,
+    pub(crate) until: Point,
+}
+
+impl Grant {
+    /// How a program may name the shard: as a partition, or by its number.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let number = self.partition.rsplit_once('/').map(|(_, number)| number);
+        [&*self.partition].into_iter().chain(number)
+    }
+}
+
+impl Service {
     pub(crate) fn has_shards(&self) -> bool {
         !self.grants.is_empty() || !self.shards.is_empty()
     }
 
+    pub(crate) fn exists(&self, shard: &str) -> bool {
+        self.shards.contains_key(shard)
+    }
+
+    pub(crate) fn owner(&self, shard: &str) -> Option<&Holder> {
+        self.shards.get(shard)?.holder.as_ref()
+    }
+
+    /// The shard's owner, if it serves it.
+    pub(crate) fn server(&self, shard: &str) -> Option<&Holder> {
+        self.shards.get(shard).filter(|it| self.why_unserved(it).is_none())?.holder.as_ref()
+    }
+
     /// The shards that are served, with their owners.
-    pub(crate) fn served(&self) -> impl Iterator<Item = (&'a str, &'a Holder)> {
-        let served = self.shards.iter().filter(|(_, shard)| self.why_unserved(shard).is_none());
-        served.filter_map(|(id, shard)| Some((*id, shard.holder.as_ref()?)))
+    pub(crate) fn served(&self) -> impl Iterator<Item = (&str, &Holder)> {
+        self.shards.keys().filter_map(|id| Some((&**id, self.server(id)?)))
     }
 
     /// Describes the shards that are not served, if any.
@@ -74,205 +126,192 @@ impl<'a> Service<'a> {
         ))
     }
 
-    fn why_unserved(&self, shard: &'a Shard) -> Option<&'a str> {
-        let is_stalled = |host| self.stalled.values().any(|hosts| hosts.contains(&host));
+    /// The workers that can take a shard now, with their hosts.
+    pub(crate) fn workers(&self) -> impl Iterator<Item = (&str, Option<MemberId>)> {
+        let workers = self.workers.iter().map(|(name, host)| (&**name, *host));
+        workers.filter(|(_, host)| !self.is_stalled(*host))
+    }
+
+    /// Whether each copy that has ever registered is registered now.
+    pub(crate) fn has_all_copies(&self) -> bool {
+        self.hosts.iter().all(|host| self.workers.values().any(|it| it == host))
+    }
+
+    pub(crate) fn grant(&self, id: GrantId) -> &Grant {
+        &self.grants[id.0]
+    }
+
+    /// All grants, in the order of time.
+    pub(crate) fn grants(&self) -> impl Iterator<Item = &Grant> {
+        self.grants.iter()
+    }
+
+    /// The current grants of the live workers that run on this host, or on an unknown one.
+    pub(crate) fn grants_on(&self, host: MemberId) -> impl Iterator<Item = &Grant> {
+        let latest = self.successions.values().filter_map(|it| Some(self.grant(*it.last()?)));
+        latest.filter(move |it| {
+            it.until.is_none()
+                && it.holder.host.is_none_or(|its| its == host)
+                && !self.dead.contains(&it.holder.session)
+        })
+    }
+
+    /// In a program without shards, every copy counts as an owner.
+    pub(crate) fn may_own(&self, host: MemberId) -> bool {
+        !self.has_shards() || self.grants_on(host).next().is_some()
+    }
+
+    /// The grants after which the shard returned to a session that had owned it before.
+    pub(crate) fn visits(&self) -> impl Iterator<Item = &Grant> {
+        let session = |id: &GrantId| &self.grant(*id).holder.session;
+        self.successions.values().flat_map(move |grants| {
+            let mut former = BTreeSet::new();
+            grants.windows(2).filter_map(move |pair| {
+                former.insert(session(&pair[0]));
+                let returns =
+                    session(&pair[0]) != session(&pair[1]) && former.contains(session(&pair[1]));
+                returns.then(|| self.grant(pair[0]))
+            })
+        })
+    }
+
+    pub(crate) fn acts_of(&self, grant: &Grant) -> impl Iterator<Item = &Act> {
+        self.logs_of(grant).flatten()
+    }
+
+    /// How many acts were logged under a grant since a time.
+    pub(crate) fn acts_since(&self, grant: &Grant, since: Nanos) -> usize {
+        self.logs_of(grant)
+            .map(|acts| acts.len() - acts.partition_point(|it| it.logged.time < since))
+            .sum()
+    }
+
+    pub(crate) fn apply(&mut self, line: &Line) {
+        let point = Point { time: line.time, index: line.index };
+        match &line.what {
+            What::Start(start) => self.coordinators = start.nodes,
+            What::Fault(fault) => self.strike(fault),
+            What::Over(over) => {
+                self.stalled.remove(&over.id);
+                self.blackout.take_if(|id| *id == over.id);
+            }
+            What::Ended(end) if end.node.get() > self.coordinators => {
+                self.exits += 1;
+                self.bury(&[end.node]);
+            }
+            What::Program(ProgramEvent::Started) => self.is_measuring = true,
+            What::Program(ProgramEvent::Recovered) => {
+                self.is_measuring = false;
+                self.recovered = Some(line.time);
+                self.unrecovered = self.unserved();
+            }
+            What::Program(event) => return self.apply_event(event, point),
+            _ => return,
+        }
+        for id in self.shards.keys().cloned().collect::<Vec<_>>() {
+            self.measure(&id, point);
+        }
+    }
+
+    /// Applies the events that change whether at most one shard is served.
+    fn apply_event(&mut self, event: &ProgramEvent, point: Point) {
+        match event {
+            ProgramEvent::Registry { partition, now } => {
+                match now {
+                    Some(shard) => self.shards.insert(partition.clone(), shard.clone()),
+                    None => self.shards.remove(partition),
+                };
+                self.changed = point.time;
+                self.follow_grant(partition, now.clone().unwrap_or_default(), point);
+                self.measure(partition, point);
+            }
+            ProgramEvent::Worker { name, host, is_active: true } => {
+                self.hosts.insert(*host);
+                if self.workers.insert(name.clone(), *host).is_none() {
+                    self.changed = point.time;
+                }
+            }
+            ProgramEvent::Worker { name, .. } => drop(self.workers.remove(name)),
+            ProgramEvent::Move { partitions } => {
+                for id in partitions {
+                    self.moving.extend(self.owner(id).map(|it| (id.clone(), it.epoch)));
+                }
+            }
+            ProgramEvent::Act { shard, epoch, at } => {
+                let acts = self.acts.entry(*epoch).or_default().entry(shard.clone()).or_default();
+                acts.push(Act { at: *at, logged: point });
+            }
+            _ => {}
+        }
+    }
+
+    fn logs_of(&self, grant: &Grant) -> impl Iterator<Item = &Vec<Act>> {
+        grant.names().filter_map(|name| self.acts.get(&grant.holder.epoch)?.get(name))
+    }
+
+    fn is_stalled(&self, host: Option<MemberId>) -> bool {
+        self.stalled.values().flatten().any(|it| Some(*it) == host)
+    }
+
+    fn why_unserved<'a>(&self, shard: &'a Shard) -> Option<&'a str> {
         shard.not_served.as_deref().or_else(|| match &shard.holder {
             None => Some("it has no owner"),
-            Some(holder) if self.dead.contains(&*holder.session) => Some("its owner is dead"),
+            Some(holder) if self.dead.contains(&holder.session) => Some("its owner is dead"),
             Some(holder) => {
-                holder.host.is_some_and(is_stalled).then_some("its owner is paused or cut off")
+                self.is_stalled(holder.host).then_some("its owner is paused or cut off")
             }
         })
     }
 
-    /// Returns whether the line can change what is served.
-    fn apply(&mut self, line: &'a Line) -> bool {
-        match &line.what {
-            What::Start(start) => self.start = Some(start),
-            What::Fault(fault) => self.strike(fault),
-            What::Over(over) => drop(self.stalled.remove(&over.id)),
-            What::Ended(end) if self.start.is_some_and(|start| end.node.get() > start.nodes) => {
-                self.exits += 1;
-                self.bury(&[end.node]);
-            }
-            What::Program(ProgramEvent::Registry { partition, now: None }) => {
-                self.shards.remove(&**partition);
-            }
-            What::Program(ProgramEvent::Registry { partition, now: Some(shard) }) => {
-                self.shards.insert(partition, shard);
-                shard.holder.iter().for_each(|holder| self.grant(partition, holder, line));
-            }
-            What::Program(ProgramEvent::Started) => self.is_measuring = true,
-            What::Program(ProgramEvent::Recovered) => {
-                (self.is_measuring, self.has_ended) = (false, true);
-                let unserved = self.unserved().map(|it| format!("after healing, {it}"));
-                self.findings.extend(unserved.map(|it| Finding::invalid(Check::Program, it)));
-            }
-            What::Program(ProgramEvent::Handoff { error: None, .. }) => self.handoffs += 1,
-            What::Program(ProgramEvent::Act { shard, epoch, at }) => {
-                self.acts.push((shard, *epoch, *at, line.index));
-                return false;
-            }
-            _ => return false,
+    fn strike(&mut self, fault: &FaultEvent) {
+        self.moving.clear();
+        if matches!(fault.fault, FaultKind::Outage(_)) {
+            self.blackout = Some(fault.id);
         }
-        true
-    }
-
-    fn strike(&mut self, fault: &'a FaultEvent) {
         match (fault.fault.class(), fault.fault) {
             (FaultClass::Kill, _) => self.bury(&fault.nodes),
             (FaultClass::Pause, _) | (FaultClass::Partition, FaultKind::Worker(_)) => {
-                self.stalled.insert(fault.id, &fault.nodes);
+                self.stalled.insert(fault.id, fault.nodes.clone());
             }
             _ => {}
         }
     }
 
     fn bury(&mut self, hosts: &[MemberId]) {
+        let is_hit = |host: Option<MemberId>| host.is_some_and(|host| hosts.contains(&host));
         let holders = self.shards.values().filter_map(|shard| shard.holder.as_ref());
-        let on_hosts = holders.filter(|it| it.host.is_some_and(|host| hosts.contains(&host)));
-        self.dead.extend(on_hosts.map(|it| &*it.session));
+        self.dead.extend(holders.filter(|it| is_hit(it.host)).map(|it| it.session.clone()));
+        self.workers.retain(|_, host| !is_hit(*host));
     }
 
-    fn grant(&mut self, partition: &'a str, holder: &'a Holder, line: &'a Line) {
-        let grants = self.grants.entry(partition).or_default();
-        if let Some((last, granted)) = grants.last() {
-            if (last.epoch, &last.session) == (holder.epoch, &holder.session) {
+    fn follow_grant(&mut self, partition: &str, shard: Shard, point: Point) {
+        let is_serving = shard.not_served.is_none();
+        let succession = self.successions.entry(partition.to_owned()).or_default();
+        if let Some(last) = succession.last().map(|id| &mut self.grants[id.0]) {
+            let is_same =
+                |it: &Holder| it.epoch == last.holder.epoch && it.session == last.holder.session;
+            if shard.holder.as_ref().is_some_and(is_same) {
+                last.is_serving = is_serving;
                 return;
             }
-            if last.epoch >= holder.epoch {
-                let message = format!("the epoch of {partition} did not grow with its new owner");
-                self.findings.push(
-                    Finding::invalid(Check::Ownership, message)
-                        .shown_by([granted.index, line.index]),
-                );
-            }
-            self.owner_changes += u64::from(self.is_measuring && last.session != holder.session);
+            last.until.get_or_insert(point.time);
         }
-        grants.push((holder, line));
+        let Some(holder) = shard.holder else { return };
+        let id = GrantId(self.grants.len());
+        succession.push(id);
+        let partition = partition.to_owned();
+        self.grants.push(Grant { id, partition, holder, from: point, until: None, is_serving });
     }
 
-    fn measure(&mut self, line: &'a Line) {
-        let changed: Vec<&str> = match &line.what {
-            What::Program(ProgramEvent::Registry { partition, .. }) => vec![partition],
-            _ => self.shards.keys().copied().collect(),
-        };
-        for id in changed {
-            if self.is_measuring
-                && self.shards.get(id).is_some_and(|it| self.why_unserved(it).is_some())
-            {
-                self.unserved_since.entry(id).or_insert(line);
-            } else if let Some(since) = self.unserved_since.remove(id) {
-                self.outages.push((id, since, line));
-            }
+    fn measure(&mut self, id: &str, point: Point) {
+        if self.server(id).is_some_and(|it| self.moving.get(id) != Some(&it.epoch)) {
+            self.moving.remove(id);
         }
-    }
-
-    /// The first stale act of each grant.
-    fn check_acts(&self) -> Vec<Finding> {
-        // For each grant, the next one to another session.
-        let mut successors = BTreeMap::new();
-        for (&partition, grants) in &self.grants {
-            let number = partition.rsplit('/').next().unwrap_or(partition);
-            for (at, (holder, _)) in grants.iter().enumerate() {
-                let next = grants[at..].iter().find(|(other, _)| other.session != holder.session);
-                successors.extend(
-                    [partition, number]
-                        .map(|name| ((name, holder.epoch), (partition, *holder, next))),
-                );
-            }
+        let is_excused = self.blackout.is_some() || self.moving.contains_key(id);
+        if self.is_measuring && !is_excused && self.exists(id) && self.server(id).is_none() {
+            self.unserved_since.entry(id.to_owned()).or_insert(point);
+        } else if let Some(from) = self.unserved_since.remove(id) {
+            self.outages.push(Outage { partition: id.to_owned(), from, until: point });
         }
-        let mut first_acts = BTreeMap::new();
-        for &(shard, epoch, at, line) in &self.acts {
-            let first = first_acts.entry((shard, epoch)).or_insert((at, line));
-            *first = (at, line).min(*first);
-        }
-        let mut findings = BTreeMap::new();
-        for &(shard, epoch, at, line) in &self.acts {
-            let (message, shown) = match successors.get(&(shard, epoch)) {
-                // An interrupted run can end before the registry has reported a grant.
-                None if !self.has_ended => continue,
-                None => (
-                    format!(
-                        "a copy acted for shard {shard} in epoch {epoch}, which was never granted"
-                    ),
-                    vec![line],
-                ),
-                Some((partition, holder, Some((next, granted)))) => {
-                    let reported = (granted.time, granted.index);
-                    let (since, proof) = first_acts
-                        .get(&(shard, next.epoch))
-                        .map_or(reported, |it| reported.min(*it));
-                    if at <= since {
-                        continue;
-                    }
-                    let (stale, next) = (&holder.worker, &next.worker);
-                    (
-                        format!("{stale} acted for {partition} after it was granted to {next}"),
-                        vec![proof, line],
-                    )
-                }
-                Some(_) => continue,
-            };
-            findings
-                .entry((epoch, shard))
-                .or_insert_with(|| Finding::invalid(Check::Ownership, message).shown_by(shown));
-        }
-        findings.into_values().take(FINDINGS_MAX).collect()
-    }
-
-    pub(super) fn judge(mut self) -> Found {
-        self.findings.extend(self.check_acts());
-        let length_ms =
-            |(_, from, until): &(&str, &Line, &Line)| (until.time.0 - from.time.0) / NANOS_PER_MS;
-        let longest = self.outages.iter().max_by_key(|it| length_ms(it));
-        let longest_ms = longest.map_or(0, length_ms);
-        let limit = self.start.and_then(|start| start.copies.as_ref()?.unserved_ms_max);
-        if let (Some((partition, from, until)), Some(limit)) =
-            (longest, limit.filter(|it| longest_ms > *it))
-        {
-            let message = format!(
-                "{partition} was unserved for {longest_ms} ms; --max-unserved allows {limit} ms"
-            );
-            self.findings.push(
-                Finding::invalid(Check::Program, message).shown_by([from.index, until.index]),
-            );
-        }
-        let count = |name, done| Work { name, done, needed: 0 };
-        let mut work = vec![count("copies that exited and were restarted", self.exits)];
-        let unplaced =
-            self.grants.values().flatten().filter(|(holder, _)| holder.host.is_none()).count()
-                as u64;
-        if unplaced > 0 {
-            work.push(count(
-                "grants to an unknown host, which make the unserved times too low",
-                unplaced,
-            ));
-        }
-        if limit.is_some() && (unplaced > 0 || !self.has_shards()) {
-            let message =
-                "--max-unserved needs shards whose owners register with their {name} or {address}";
-            self.findings.push(Finding::unknown(Check::Program, message));
-        }
-        if self.has_shards() {
-            let ends_sessions = |start: &Start| {
-                start.minimum.faults > 0 && start.nemeses.iter().any(|it| it.on_worker().is_some())
-            };
-            work.extend([
-                Work {
-                    name: "changes of a shard's owner",
-                    done: self.owner_changes,
-                    needed: self.start.is_some_and(ends_sessions).into(),
-                },
-                count("acts logged", self.acts.len() as u64),
-                count("handoffs checked", self.handoffs),
-                count("unserved, longest (ms)", longest_ms),
-                count(
-                    "unserved, total (shard-seconds)",
-                    self.outages.iter().map(length_ms).sum::<u64>() / 1_000,
-                ),
-            ]);
-        }
-        Found { findings: self.findings, work }
     }
 }

@@ -82,7 +82,8 @@ impl Run {
     }
 
     fn findings(self) -> Vec<Finding> {
-        check(&self.event(ProgramEvent::Recovered).0, &[]).unwrap().findings
+        let lines = self.event(ProgramEvent::Recovered).0;
+        check(&lines, &Tracker::of(&lines), &[]).unwrap().findings
     }
 
     #[track_caller]
@@ -157,10 +158,17 @@ fn an_act_counts_when_it_was_decided_and_not_when_it_was_logged() {
     assert_eq!(moved().act("0.9", 3_100).act("0.5", 2_900).findings(), []);
     moved().act("0.5", 3_001).act("0.5", 3_002).finds(
         Verdict::Invalid,
-        "w4 acted for test/7 after it was granted to w5",
+        "host4 acted for test/7 after it was granted to host5",
         2,
     );
-    moved().act("0.9", 2_500).act("0.5", 2_600).finds(Verdict::Invalid, "w4 acted", 2);
+    let reported_late =
+        Run::new().grant(4, "0.5").act("0.9", 2_900).act("0.5", 3_100).grant(5, "0.9");
+    reported_late.finds(Verdict::Invalid, "host4 acted", 2);
+    assert_eq!(
+        moved().act("0.9", 2_500).act("0.5", 2_600).findings(),
+        [],
+        "the successor read its clock before it gained the shard"
+    );
     moved().act("0.6", 2_500).finds(Verdict::Invalid, "never granted", 1);
     assert_eq!(
         Run::new().grant(4, "0.5").grant(4, "0.9").act("0.5", 3_500).findings(),

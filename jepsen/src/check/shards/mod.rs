@@ -13,8 +13,9 @@ use quorate_core::{ClusterId, MemberId};
 use super::{
     Check, Finding, Found, Work,
     counter::{self, Counted, by_count},
-    healed_at,
+    healed_at, liveness,
     order::{self, FINDINGS_MAX, Place},
+    starvation::Deadline,
 };
 use crate::{
     history::{
@@ -96,7 +97,7 @@ fn one_cluster(lines: &[Line]) -> Option<Finding> {
         let Some(cluster) = cluster else { continue };
         let (index, host, known) = *first.get_or_insert((line.index, node, cluster));
         if cluster != known {
-            let message = format!("two clusters: {known} on host {host}, {cluster} on host {node}");
+            let message = format!("two clusters: {known} on host{host}, {cluster} on host{node}");
             return Some(Finding::invalid(Check::Shards, message).shown_by([index, line.index]));
         }
     }
@@ -124,7 +125,7 @@ fn all_served(requests: &[Request], healed: Nanos, copies: usize) -> Option<Find
     } else {
         return None;
     };
-    Some(Finding::invalid(Check::Shards, message))
+    Some(Finding::invalid(Check::Shards, message).due(Deadline::Recovery))
 }
 
 fn complete_at_the_end(lines: &[Line], healed: Nanos, copies: usize) -> Option<Finding> {
@@ -137,16 +138,21 @@ fn complete_at_the_end(lines: &[Line], healed: Nanos, copies: usize) -> Option<F
         Some(roster) => format!("after healing the membership is incomplete: {:?}", roster.members),
         None => "after healing no copy lists the members".to_owned(),
     };
-    Some(Finding::invalid(Check::Shards, message))
+    Some(Finding::invalid(Check::Shards, message).due(Deadline::Recovery))
 }
 
 fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Request>>) -> Vec<Work> {
     let refused = |line: &&Line| matches!(&line.what, What::Stranded(it) if it.cluster.is_none());
-    // Shards also move while the copies first join, which says nothing about the faults.
-    let first_fault = lines.iter().find(|it| matches!(&it.what, What::Fault(it) if !it.bootstrap));
-    let since = first_fault.map(|line| line.time).unwrap_or_default();
+    // Shards also move for balance, so a change counts only if a fault hit the former owner meanwhile.
+    let faults = liveness::faults(lines);
     let is_move = |pair: &&[(u64, Nanos, &Request)]| {
-        served_by(pair[0].2) != served_by(pair[1].2) && pair[0].1 >= since
+        let former = served_by(pair[0].2);
+        let mut meanwhile =
+            faults.iter().filter(|it| it.from <= pair[1].1.0 && pair[0].2.invoked.0 <= it.until);
+        former != served_by(pair[1].2)
+            && meanwhile.any(|it| {
+                !it.fault.bootstrap && former.is_some_and(|host| it.fault.nodes.contains(&host))
+            })
     };
     let moves = carts.values().map(|cart| by_count(cart).windows(2).filter(is_move).count() as u64);
     let wipes = start.nemeses.iter().any(|it| matches!(it, FaultClass::Wipe | FaultClass::Mixed));

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, HashMap};
 use quorate_check::order::Floors;
 use quorate_core::{MemberId, Revision};
 
-use super::{Check, Finding, healed_at, order::Place, trace::Pins};
+use super::{Check, Finding, healed_at, order::Place, starvation::Deadline, trace::Pins};
 use crate::history::{
     Line, LineIndex, Nanos, What,
     stream::{Asked, StreamEvent, StreamId, StreamStart, StreamStep, Told},
@@ -181,11 +181,11 @@ fn reached(lines: &[Line], streams: &[Stream<'_>], attempts: &[Attempt<'_>]) -> 
     let behind = furthest.into_iter().filter(|(_, furthest)| *furthest < last);
     behind
         .map(|(node, furthest)| {
-            let through = node.map_or("the client library".to_owned(), |it| format!("node {it}"));
+            let through = node.map_or("the client library".to_owned(), |it| format!("host{it}"));
             let message = format!(
                 "after healing no stream through {through} came to revision {last}: {furthest}"
             );
-            Finding::invalid(Check::Watch, message)
+            Finding::invalid(Check::Watch, message).due(Deadline::Recovery)
         })
         .collect()
 }

@@ -331,7 +331,7 @@ impl<'a> Follower<'a, '_> {
 
     fn report(&mut self, what: String) {
         let asked = self.stream.asked;
-        let node = asked.node.map_or("the client library".to_owned(), |it| format!("node {it}"));
+        let node = asked.node.map_or("the client library".to_owned(), |it| format!("host{it}"));
         let message = format!(
             "stream {} through {node} ({:?}, prefix {:?}): {what}",
             self.stream.id.0, asked.start, asked.prefix

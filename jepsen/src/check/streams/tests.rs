@@ -375,7 +375,7 @@ fn other_ends_are_found() {
 fn a_coordinator_that_stays_behind_is_found() {
     let mut history = told();
     history.add(What::Healed);
-    expect(&history, "after healing no stream through node 1 came to revision 4");
+    expect(&history, "after healing no stream through host1 came to revision 4");
     history.progress(1, 5);
     assert_good(&history);
 }

@@ -6,7 +6,7 @@
 
 #[cfg(test)]
 mod tests;
-mod workers;
+pub(crate) mod workers;
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
@@ -38,6 +38,8 @@ pub(crate) struct Injection {
     pub(crate) effect: Effect,
     /// How long it stays.
     pub(crate) stays: Duration,
+    /// Set if it has yet to find its victim.
+    pub(crate) aim: Option<workers::Aim>,
 }
 
 impl Injection {
@@ -165,6 +167,7 @@ pub(crate) struct Schedule {
     decks: Vec<Deck>,
     turn: usize,
     pace: Pace,
+    length: Duration,
     outlasts_sessions: bool,
 }
 
@@ -174,7 +177,9 @@ struct Deck {
     dealt: bool,
     is_next_long: bool,
     has_struck: bool,
-    turns: u64,
+    turns: usize,
+    /// The run does not end before the deck has had this many turns.
+    required: usize,
 }
 
 /// How long faults and the calm between them last, in milliseconds.
@@ -187,13 +192,15 @@ struct Pace {
 const SHORT_RUN: Duration = Duration::from_secs(40);
 
 /// Longer than an election, the default session TTL of 10 s, and some writes of the next owner.
-const LONG_FAULT_MS: Range<u64> = 15_000..17_000;
+pub(super) const LONG_FAULT_MS: Range<u64> = 15_000..17_000;
 
 /// Longer than the bound of the liveness check.
 const LIVENESS_FAULT_MS: Range<u64> = 12_000..13_000;
 
 /// Longer than that bound and the detection of a stalled leader together.
 const MTU_FAULT_MS: Range<u64> = 22_000..24_000;
+
+const AIMED_CALM_MS: Range<u64> = 500..1_000;
 
 /// Several rounds of holds.
 const HOLD_FAULT_MS: Range<u64> = 6_000..8_000;
@@ -232,6 +239,7 @@ impl Schedule {
             is_next_long: Some(class) == first_long,
             has_struck: false,
             turns: 0,
+            required: 0,
         };
         let mut decks: Vec<Deck> = classes.iter().map(deck).collect();
         // Until a wiped voter is replaced, the first fault of another class can cause no election.
@@ -244,6 +252,7 @@ impl Schedule {
             workers: Vec::new(),
             turn: 0,
             pace,
+            length,
             outlasts_sessions: false,
         }
     }
@@ -256,7 +265,25 @@ impl Schedule {
 
     /// How long nothing happens before the next fault.
     pub(crate) fn calm(&mut self) -> Duration {
-        Duration::from_millis(self.rng.random_range(self.pace.calm_ms.clone()))
+        // An aimed fault waits for the program's recovery itself.
+        let is_aimed = self.has_required() && !self.workers.is_empty();
+        let calm_ms = if is_aimed { AIMED_CALM_MS } else { self.pace.calm_ms.clone() };
+        Duration::from_millis(self.rng.random_range(calm_ms))
+    }
+
+    /// Whether the next fault is one that the run must not end without.
+    pub(crate) fn has_required(&self) -> bool {
+        self.decks.iter().any(|it| it.turns < it.required)
+    }
+
+    /// Requires one more fault of a class, from the start of its script.
+    pub(crate) fn require(&mut self, class: FaultClass) {
+        if let Some(deck) =
+            self.decks.iter_mut().find(|it| it.class == class || class == FaultClass::Mixed)
+        {
+            deck.turns = 0;
+            deck.required = 1;
+        }
     }
 
     /// The next fault of a class that does not exclude one of those at work, given who leads now;
@@ -267,7 +294,7 @@ impl Schedule {
         at_work: &[FaultClass],
     ) -> Option<Injection> {
         let turn = self.next_deck(at_work)?;
-        if let Some(injection) = self.strike_worker(turn) {
+        if let Some(injection) = self.scripted(turn) {
             return Some(injection);
         }
         let kind = self.next_kind(turn)?;
@@ -286,7 +313,7 @@ impl Schedule {
         let stays = Duration::from_millis(self.rng.random_range(stays_ms)).max(at_least);
         let (effect, nodes, detail) = self.effect(kind, leader);
         let detail = detail.unwrap_or_else(|| topology::names(&nodes));
-        Some(Injection { kind, detail, nodes, effect, stays })
+        Some(Injection { kind, detail, nodes, effect, stays, aim: None })
     }
 
     /// What a kind of fault does, to whom, and a description if there is more to say than that.
@@ -307,7 +334,7 @@ impl Schedule {
                 let nodes = ways.nodes();
                 (Effect::Lose { ways, percent }, nodes, Some(detail))
             }
-            FaultKind::Worker(_) => unreachable!("no deck has this kind"),
+            FaultKind::Worker(_) | FaultKind::Outage(_) => unreachable!("no deck has this kind"),
             FaultKind::Kill(target) => (Effect::Kill, self.pick(target, leader), None),
             FaultKind::Pause(target) => (Effect::Pause, self.pick(target, leader), None),
             FaultKind::Disk(target) => (Effect::Fill, self.pick(target, leader), None),
@@ -518,8 +545,9 @@ impl Schedule {
     fn next_deck(&mut self, at_work: &[FaultClass]) -> Option<usize> {
         let turns = self.decks.len();
         let fits = |at: &usize| {
-            let class = self.decks[*at].class;
-            !at_work.iter().any(|other| class.excludes(*other))
+            let deck = &self.decks[*at];
+            (deck.turns < deck.required || !self.has_required())
+                && !at_work.iter().any(|other| deck.class.excludes(*other))
         };
         let turn = (0..turns).map(|step| (self.turn + step) % turns).find(fits)?;
         self.turn = (turn + 1) % turns;

@@ -216,3 +216,37 @@ fn a_service_without_pauses_still_begins_with_a_fault_that_outlasts_a_session() 
     let mut schedule = schedule(1, 3, &[FaultClass::Kill]).outlasting_sessions(true);
     assert!(play(&mut schedule, 1)[0].stays.as_secs() > 10);
 }
+
+fn of_program(seed: u64) -> Schedule {
+    let classes = [FaultClass::Partition, FaultClass::Kill, FaultClass::Pause];
+    let mut schedule = schedule(seed, 3, &classes).with_workers(&[4, 5, 6].map(MemberId));
+    schedule.require_opening();
+    schedule
+}
+
+#[test]
+fn a_program_meets_each_class_an_outage_and_a_struck_handoff_first() {
+    let mut schedule = of_program(1);
+    let mut opening = Vec::new();
+    while schedule.has_required() {
+        opening.extend(play(&mut schedule, 1));
+    }
+    let kinds: Vec<String> = opening.iter().map(|it| it.kind.to_string()).collect();
+    assert_eq!(
+        kinds,
+        ["partition:worker", "kill:worker", "pause:worker", "kill:outage", "kill:worker"]
+    );
+    assert_eq!(opening[3].nodes, [1, 2, 3].map(MemberId));
+    assert!(opening[3].stays > Duration::from_secs(10));
+    assert_eq!(opening[4].aim.as_ref().unwrap().moment, workers::Moment::Release);
+
+    schedule.require(FaultClass::Pause);
+    assert!(play(&mut schedule, 1)[0].aim.as_ref().unwrap().outlasts_session);
+    assert!(!schedule.has_required());
+}
+
+#[test]
+fn a_seed_repeats_the_aims() {
+    assert_eq!(play(&mut of_program(1), 40), play(&mut of_program(1), 40));
+    assert_ne!(play(&mut of_program(1), 40), play(&mut of_program(2), 40));
+}
