@@ -148,7 +148,7 @@ pub(crate) enum What {
     Crash(CrashEvent),
     /// Everything is healed for good; what follows must converge.
     Healed,
-    /// A wait for work, after the faults, has ended.
+    /// A wait for work has ended.
     Observed(Observation),
     /// The machine has been short of CPU or disk time.
     Starved {

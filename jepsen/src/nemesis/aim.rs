@@ -13,13 +13,18 @@ use super::{
     schedule::workers::{Aim, Moment},
     world::World,
 };
-use crate::{check::coverage::Tracker, history::Nanos};
+use crate::{
+    check::coverage::Tracker,
+    history::{Nanos, Observation},
+};
 
 /// How long a fault waits for the program to recover from the one before. Longer than the TTL.
 const RECOVER_WITHIN: Duration = Duration::from_secs(12);
 /// How long it waits for its preferred victim to work and, below, for any.
 const PREFERRED_WITHIN: Duration = Duration::from_secs(2);
 const WORK_WITHIN: Duration = Duration::from_secs(8);
+/// Work within this time shows that the program has recovered.
+const JUST_NOW: Duration = Duration::from_millis(500);
 const HANDOFF_WITHIN: Duration = Duration::from_secs(5);
 /// The period over which the work of owners is compared.
 const BUSY_OVER: Duration = Duration::from_secs(3);
@@ -36,7 +41,6 @@ const BETWEEN_ROUND_TRIPS: Duration = Duration::from_millis(200);
 impl World {
     /// Returns the victim at the moment at which it should be struck.
     pub(super) async fn take_aim(&self, aim: &Aim) -> MemberId {
-        self.await_served().await;
         let recently = self.recorder.now().minus(BUSY_OVER);
         // Some programs work only when they gain a shard.
         let is_idle = self.tracked(|it| it.activity.last_success().is_some_and(|at| at < recently));
@@ -50,12 +54,18 @@ impl World {
         }
     }
 
-    /// Waits until every copy is back, and every shard is served.
-    pub(super) async fn await_served(&self) {
+    /// Waits until every copy is back, every shard is served, and work continues. Returns false if work
+    /// has stopped, which the next restart or grant could hide.
+    pub(super) async fn await_recovery(&self) -> bool {
         self.until(RECOVER_WITHIN, |it| {
             it.service.has_all_copies() && it.service.unserved().is_none()
         })
         .await;
+        let since = self.recorder.now().minus(JUST_NOW);
+        if self.tracked(|it| it.is_undisturbed(since) && !it.has_stopped()) {
+            self.observe(Observation { since, is_last: false }).await;
+        }
+        !self.tracked(Tracker::has_stopped)
     }
 
     /// Waits until a struck host has lost these shards, and their next owners have worked. Until its

@@ -73,9 +73,16 @@ pub(super) struct Fault {
 impl Fault {
     /// Makes it, lets it stay, and heals it.
     pub(super) async fn run(mut self) -> anyhow::Result<()> {
+        let is_for_program =
+            matches!(self.injection.kind, FaultKind::Worker(_) | FaultKind::Outage(_));
+        if is_for_program
+            && self.span.halt.run_until_cancelled(self.world.await_recovery()).await != Some(true)
+        {
+            return Ok(());
+        }
         match self.injection.aim.take() {
             Some(aim) => self.run_aimed(&aim).await,
-            None if matches!(self.injection.kind, FaultKind::Outage(_)) => self.run_outage().await,
+            None if is_for_program => self.run_outage().await,
             None => self.inject().await,
         }
     }
@@ -118,9 +125,6 @@ impl Fault {
     }
 
     async fn run_outage(mut self) -> anyhow::Result<()> {
-        if self.span.halt.run_until_cancelled(self.world.await_served()).await.is_none() {
-            return Ok(());
-        }
         // An outage that the end of the run cuts short would not outlast the TTL.
         self.span.halt = self.span.abandon.clone();
         self.span.until = Instant::now() + self.injection.stays;

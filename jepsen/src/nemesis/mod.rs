@@ -182,7 +182,8 @@ impl Nemesis {
     fn needs_fault(&self) -> bool {
         let recently = self.world.recorder.now().minus(WORK_WITHIN);
         let is_futile = self.world.tracked(|it| {
-            !it.activity.kinds.is_empty() && it.activity.last_success() < Some(recently)
+            it.has_stopped()
+                || (!it.activity.kinds.is_empty() && it.activity.last_success() < Some(recently))
         });
         // Aimed faults take an unknown time, so --time alone may not reach the minimums.
         let is_short = self.is_of_program && self.world.recorder.with_lines(progress::lacks_faults);

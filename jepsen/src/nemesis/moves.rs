@@ -92,12 +92,8 @@ impl World {
     /// Moves shards, and gives their new owners time to work. Returns when they arrived.
     pub(crate) async fn visit(&self, placement: &Placement) -> Nanos {
         let moved = self.request_moves(placement).await;
-        let has_arrived = |it: &Tracker| {
-            moved
-                .iter()
-                .all(|shard| it.service.server(shard).map(|it| &it.worker) == placement.get(shard))
-        };
-        self.until(ARRIVE_WITHIN, has_arrived).await;
+        self.until(ARRIVE_WITHIN, |it| !moved.iter().any(|shard| it.service.is_moving(shard)))
+            .await;
         let arrived = self.recorder.now();
         if !moved.is_empty() {
             self.let_work(&moved).await;

@@ -47,6 +47,8 @@ const SPREAD_WITHIN: Duration = Duration::from_secs(15);
 const REGISTER_WITHIN: Duration = Duration::from_secs(40);
 /// The shards have spread if none has moved for this long.
 const QUIET_FOR: Duration = Duration::from_secs(1);
+/// How long to wait for the first operation of a client that need not log any.
+const CLIENT_LOGS_WITHIN: Duration = Duration::from_secs(5);
 const HANDOFF_WITHIN: Duration = Duration::from_secs(40);
 /// Each such part of `--time` adds a round trip after the recovery.
 const SECONDS_PER_ROUND_TRIP: u64 = 20;
@@ -265,13 +267,19 @@ impl UserProgram {
     /// Waits until each kind of logged work has succeeded. Nothing but time shows that a program, or its
     /// client, logs nothing.
     async fn await_work(&self) {
-        let is_working = |it: &Tracker| {
-            let has_operations = it.activity.kinds.keys().any(|kind| *kind != ACT);
-            it.activity.is_working()
-                && (self.args.client.is_none() || has_operations)
-                && (!has_operations || it.activity.has_writes())
-        };
         let began = Instant::now();
+        let is_working = |it: &Tracker| {
+            let activity = &it.activity;
+            if activity.kinds.keys().any(|kind| *kind != ACT) {
+                activity.is_working() && activity.has_writes()
+            } else if self.args.client.is_some() {
+                // A client that is checked in another way must not spend its load before the faults.
+                began.elapsed() > CLIENT_LOGS_WITHIN
+                    && (activity.is_working() || self.args.check.is_some())
+            } else {
+                activity.is_working()
+            }
+        };
         while !self.world.tracked(is_working) {
             if began.elapsed() > WORK_WITHIN {
                 eprintln!(
@@ -384,7 +392,9 @@ impl UserProgram {
 
     /// Waits for the work that the program has done all the time. Returns whether it came.
     async fn keeps_working(&self, since: Nanos) -> bool {
-        self.world.observe(Observation { since, is_last: false }).await;
+        if !self.world.tracked(Tracker::has_stopped) {
+            self.world.observe(Observation { since, is_last: false }).await;
+        }
         !self.world.tracked(Tracker::has_stopped)
     }
 

@@ -43,15 +43,22 @@ async function release(event) {
 const server = createServer(async ({ method, url }, response) => {
   const [, shard, tag] = url.split("/");
   const state = owned.get(Number(shard));
+  if (mistake === "reads-while-loading" && method === "GET" && state && !state.tags) return response.end("[]");
   if (!state?.tags || Date.now() >= deadline) return response.writeHead(421).end();
   if (method === "GET") return response.end(JSON.stringify(state.tags));
   if (mistake === "refuses-writes") return response.writeHead(400).end("bad request");
 
-  if (mistake === "saves-on-leaving") state.unsaved.push(tag);
+  if (mistake === "saves-on-leaving" || mistake === "writes-behind") state.unsaved.push(tag);
   else if ((await save(state, [tag])).error) return response.writeHead(503).end("not saved");
   state.tags.push(tag);
   response.end("null");
 });
+
+async function flush(state) {
+  const tags = [...state.unsaved];
+  if (tags.length && !(await save(state, tags)).error) state.unsaved = state.unsaved.filter((tag) => !tags.includes(tag));
+}
+if (mistake === "writes-behind") setInterval(() => owned.forEach(flush), 250);
 
 createInterface({ input: process.stdin }).on("line", (line) => {
   const event = JSON.parse(line);

@@ -7,16 +7,24 @@ const owned = new Map();
 const send = (line) => console.log(JSON.stringify(line));
 let deadline = 0;
 let rounds = 0;
+let isSuspended = false;
 
 createInterface({ input: process.stdin }).on("line", (line) => {
   const event = JSON.parse(line);
   switch (event.type) {
     case "start":
-      return send({ type: "started", address: process.env.JEPSEN_ADDRESS });
+      return send({ type: "started", address: process.env.JEPSEN_ADDRESS, keeps_state: true });
     case "ping":
       deadline = event.deadline_ms ?? 0;
       return send({ type: "pong" });
+    case "suspended":
+      isSuspended = true;
+      return send({ type: "suspended" });
+    case "resumed":
+      if (mistake !== "ignores-resumed") isSuspended = false;
+      return;
     case "gained":
+      if (mistake === "ignores-resumed") isSuspended = false;
       return owned.set(event.shard, event.epoch);
     case "leaving":
     case "lost":
@@ -27,7 +35,7 @@ createInterface({ input: process.stdin }).on("line", (line) => {
 
 const timer = setInterval(() => {
   const now = Date.now();
-  if (now >= deadline || owned.size === 0) return;
+  if (isSuspended || now >= deadline || owned.size === 0) return;
   for (const [shard, epoch] of owned) {
     appendFileSync(process.env.JEPSEN_LOG, `${JSON.stringify({ type: "act", shard, epoch, at_ms: now })}\n`);
   }

@@ -32,8 +32,8 @@ pub(crate) struct Activity {
     pub(crate) kinds: BTreeMap<&'static str, Tally>,
     /// The keys of the user's program.
     pub(super) keys: BTreeMap<String, Streak>,
-    /// When an operation last ended, in any way.
-    pub(super) last_result: Option<Nanos>,
+    /// When an operation last began or ended.
+    pub(super) last_operation: Option<Nanos>,
     has_faults: bool,
     active_faults: BTreeSet<FaultId>,
     has_registers: bool,
@@ -55,11 +55,11 @@ pub(crate) struct Tally {
     pub(super) streak: Streak,
 }
 
-/// The latest success, and the failures since.
+/// The latest success, and when attempts began since. One that hangs counts like one that fails.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Streak {
     pub(super) last_success: Option<Nanos>,
-    failures: Vec<Nanos>,
+    attempts: Vec<Nanos>,
 }
 
 /// A successful operation.
@@ -143,7 +143,7 @@ impl Activity {
             _ => operation.map_or(Stage::Ok, |it| it.stage),
         };
         match stage {
-            Stage::Invoke => return None,
+            Stage::Invoke => {}
             Stage::Ok if !self.has_faults => tally.before += 1,
             Stage::Ok if self.active_faults.is_empty() => tally.after += 1,
             Stage::Ok => tally.during += 1,
@@ -161,7 +161,7 @@ impl Activity {
         }
 
         let host = operation?.node;
-        self.last_result = Some(line.time);
+        self.last_operation = Some(line.time);
         (stage == Stage::Ok).then_some(Response { at: line.time, host, is_write: kind != READ })
     }
 
@@ -202,10 +202,10 @@ impl Tally {
 }
 
 impl Streak {
-    /// The number of attempts since a time, if earlier ones succeeded and all of these failed.
+    /// The number of attempts since a time, if earlier ones succeeded and none of these has.
     pub(super) fn failures_since(&self, since: Nanos) -> usize {
         match self.last_success {
-            Some(at) if at < since => self.failures.iter().filter(|at| **at >= since).count(),
+            Some(at) if at < since => self.attempts.iter().filter(|at| **at >= since).count(),
             _ => 0,
         }
     }
@@ -213,9 +213,9 @@ impl Streak {
     fn add(&mut self, stage: Stage<'_>, at: Nanos) {
         if stage == Stage::Ok {
             self.last_success = Some(at);
-            self.failures.clear();
-        } else {
-            self.failures.push(at);
+            self.attempts.clear();
+        } else if stage == Stage::Invoke {
+            self.attempts.push(at);
         }
     }
 }

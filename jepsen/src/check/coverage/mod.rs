@@ -177,6 +177,9 @@ impl Tracker {
         if !self.service.has_shards() {
             limits.push("ownership was not checked: the program has no shards");
         }
+        if self.has_client_ended {
+            limits.push("the --client exited before the run ended; it should send load until it gets SIGTERM");
+        }
         if self.has_anonymous_responses() {
             limits.push("most results do not name an owner as their `host`, so they count as the work of every owner");
         }

@@ -1,6 +1,6 @@
 //! Finds work that has stopped for good.
 //!
-//! After the faults, the run waits for work, and records each wait as an [`Observation`]. What is
+//! Between the faults and after them, the run waits for work, and records each wait as an [`Observation`]. What is
 //! still stalled at the end of a wait of [`Tracker::patience`] has stopped. Silence alone proves
 //! little, because work can be rare, so a program is compared with its own earlier pace.
 
@@ -86,12 +86,14 @@ impl Tracker {
 
     pub(super) fn judge_stalls(&self, observation: Observation, now: Nanos) -> Vec<Finding> {
         let waited = now.since(observation.since);
-        if waited < self.patience() {
+        // Until the recovery, a stall can have other causes.
+        let is_fair = self.service.recovered.is_some() || self.is_undisturbed(observation.since);
+        if waited < self.patience() || !is_fair {
             return Vec::new();
         }
         // A program that gets no requests may have nothing to do.
         let has_no_load = self.has_client_ended
-            || self.activity.last_result.is_some_and(|at| at < observation.since);
+            || self.activity.last_operation.is_some_and(|at| at < observation.since);
         let mut stalls = self.find_stalls(observation);
         for stall in &mut stalls {
             stall.message += &format!("; the run waited {} s without any fault", waited.as_secs());

@@ -67,6 +67,12 @@ impl Tracker {
         self.strikes.iter().map(|it| self.grants_ended_by(it) as u64).sum()
     }
 
+    /// Whether all shards are served, and no fault is active or has begun since a time.
+    pub(crate) fn is_undisturbed(&self, since: Nanos) -> bool {
+        self.service.unserved().is_none()
+            && self.strikes.iter().all(|it| it.from < since && it.until.is_some())
+    }
+
     pub(super) fn classes(&self) -> Vec<ClassCoverage> {
         let classes = self.start.iter().flat_map(|it| &it.nemeses);
         classes.map(|class| self.class(*class)).collect()

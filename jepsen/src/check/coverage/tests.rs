@@ -196,6 +196,9 @@ fn work_that_stops_for_good_is_invalid() {
     Run::struck(SERVES, 4)
         .end(|run| run.operate("add", "k", "info"))
         .is(Verdict::Invalid, "no add succeeds any more");
+    let hangs: Work =
+        |run| run.log(&json!({"type": "invoke", "id": run.now, "f": "read", "key": "k"}));
+    Run::struck(SERVES, 4).end(hangs).is(Verdict::Invalid, "no read succeeds any more");
     let loses_key: Work = |run| {
         run.operate("add", "other", "ok");
         run.operate("add", "k", "fail");
@@ -302,4 +305,20 @@ fn the_report_shows_owners_acts_and_coverage() {
     for part in [">0 per second", "Latency of", "worker 4", "host 4", "node4"] {
         assert!(!page.contains(part), "{part} in {page}");
     }
+}
+
+#[test]
+fn a_later_fault_does_not_hide_stopped_work() {
+    let stalled = |meanwhile: Work| {
+        let mut run = Run::struck(ACTS, 4);
+        let observation = Observation { since: run.now, is_last: false };
+        meanwhile(&mut run);
+        run.pass(16, IDLE);
+        run.add(What::Observed(observation));
+        run.heal();
+        run.pass(10, ACTS);
+        run.end(ACTS)
+    };
+    stalled(IDLE).is(Verdict::Invalid, "work stopped");
+    stalled(|run| run.fault(FaultKind::Kill(Target::All), &[1, 2, 3])).is(Verdict::Valid, "");
 }

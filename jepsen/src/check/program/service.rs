@@ -100,6 +100,11 @@ impl Service {
         self.shards.contains_key(shard)
     }
 
+    /// Whether the harness has moved the shard, and no new owner serves it yet.
+    pub(crate) fn is_moving(&self, shard: &str) -> bool {
+        self.moving.contains_key(shard)
+    }
+
     pub(crate) fn owner(&self, shard: &str) -> Option<&Holder> {
         self.shards.get(shard)?.holder.as_ref()
     }
@@ -281,6 +286,7 @@ impl Service {
         let is_hit = |host: Option<MemberId>| host.is_some_and(|host| hosts.contains(&host));
         let holders = self.shards.values().filter_map(|shard| shard.holder.as_ref());
         self.dead.extend(holders.filter(|it| is_hit(it.host)).map(|it| it.session.clone()));
+        self.moving.clear();
         self.workers.retain(|_, host| !is_hit(*host));
     }
 
@@ -307,7 +313,7 @@ impl Service {
         if self.server(id).is_some_and(|it| self.moving.get(id) != Some(&it.epoch)) {
             self.moving.remove(id);
         }
-        let is_excused = self.blackout.is_some() || self.moving.contains_key(id);
+        let is_excused = self.blackout.is_some() || self.is_moving(id);
         if self.is_measuring && !is_excused && self.exists(id) && self.server(id).is_none() {
             self.unserved_since.entry(id.to_owned()).or_insert(point);
         } else if let Some(from) = self.unserved_since.remove(id) {
