@@ -35,7 +35,7 @@ pub struct Summary {
     pub records: u64,
     /// The number of events in the history.
     pub events: u64,
-    /// The revision of the first event from which the history is contiguous. Archived events precede it.
+    /// The revision of the history's first event.
     pub oldest: Revision,
     /// The state's hash.
     pub hash: StateHash,
@@ -56,6 +56,8 @@ pub struct Builder {
     state: State,
     /// The key of the last internal record. Internal kinds sort after all others.
     last: Option<Key>,
+    /// The events so far, each with its hash.
+    events: Vec<(Arc<Event>, u64)>,
 }
 
 impl Builder {
@@ -65,10 +67,9 @@ impl Builder {
         let mut state = State::new(summary.identity);
         state.revision = summary.revision;
         state.time_ms = summary.time_ms;
-        state.history = History::starting_at(summary.oldest);
         // Earlier deletions of roles and accounts are unknown, so assume the latest revision.
         state.access_changed = summary.revision;
-        Self { summary, state, last: None }
+        Self { summary, state, last: None, events: Vec::new() }
     }
 
     /// Sets the state's feature level. The default is `Level::RELEASED`.
@@ -113,28 +114,30 @@ impl Builder {
         Ok(())
     }
 
-    /// Adds an event of the history. Events come in order, as `history().from(Revision(0))` yields them.
+    /// Adds an event of the history. Events come in order, as `history().from(summary.oldest)` yields them.
     ///
     /// # Errors
     /// Fails with [`Mismatch`] if the event is out of order or exceeds the summary's count.
     pub fn event(&mut self, event: Arc<Event>) -> Result<(), Mismatch> {
-        let events = self.state.history.len() as u64;
-        if self.state.history.event_count() >= self.summary.events {
+        let events = self.events.len() as u64;
+        if events >= self.summary.events {
             return Err(Mismatch(format!("more than {} events", self.summary.events)));
         }
-        let is_archived = self.state.level >= WITH_ARCHIVE
-            && (Revision(1)..self.summary.oldest).contains(&event.revision);
-        if is_archived && self.state.history.from(event.revision).next().is_none() {
-            self.state.history.push_archived(event);
-            return Ok(());
-        }
-        if self.summary.oldest.0.checked_add(events) != Some(event.revision.0) {
-            let (revision, oldest) = (event.revision, self.summary.oldest);
+
+        let revision = event.revision;
+        let oldest = self.summary.oldest;
+        let is_in_order = match self.events.last() {
+            // The archive skips revisions.
+            Some((last, _)) if self.state.level >= WITH_ARCHIVE => last.revision < revision,
+            _ => oldest.0.checked_add(events) == Some(revision.0),
+        };
+        if !is_in_order {
             let place = format!("event {revision} comes as number {events} from {oldest}");
             return Err(Mismatch(place));
         }
+
         let hash = history::event_hash(&event);
-        self.state.history.push(event, hash);
+        self.events.push((event, hash));
         Ok(())
     }
 
@@ -142,7 +145,8 @@ impl Builder {
     ///
     /// # Errors
     /// Fails with [`Mismatch`] if the state does not match the summary or violates an invariant.
-    pub fn finish(self) -> Result<State, Mismatch> {
+    pub fn finish(mut self) -> Result<State, Mismatch> {
+        self.restore_history();
         let found = self.state.summary();
         if found != self.summary {
             return Err(Mismatch(format!("found {found:?} instead of {:?}", self.summary)));
@@ -156,6 +160,28 @@ impl Builder {
             }
         }
     }
+
+    fn restore_history(&mut self) {
+        let first = self.end_of_archive().unwrap_or(self.summary.oldest);
+        self.state.history = History::starting_at(first);
+        for (event, hash) in self.events.drain(..) {
+            match event.revision < first {
+                true => self.state.history.push_archived(event),
+                false => self.state.history.push(event, hash),
+            }
+        }
+    }
+
+    /// Returns the revision of the first event after the archive. The released summary has no field for it, but its hash
+    /// covers it.
+    fn end_of_archive(&self) -> Option<Revision> {
+        if self.state.level < WITH_ARCHIVE || self.summary.oldest == Revision(0) {
+            return None;
+        }
+        let sum = self.events.iter().map(|(_, hash)| *hash).fold(0, u64::wrapping_add);
+        let mut revisions = self.events.iter().map(|(event, _)| event.revision);
+        revisions.find(|first| self.state.hash_with_history(*first, sum) == self.summary.hash)
+    }
 }
 
 impl State {
@@ -168,7 +194,7 @@ impl State {
             time_ms: self.time_ms,
             records: self.count(),
             events: self.history.event_count(),
-            oldest: self.history.first(),
+            oldest: self.history.archive_start(),
             hash: self.hash(),
         }
     }

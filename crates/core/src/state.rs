@@ -141,6 +141,11 @@ impl State {
     /// Hash of everything that replicas must agree on, kept incrementally.
     #[must_use]
     pub fn hash(&self) -> StateHash {
+        self.hash_with_history(self.history.first(), self.history.sum())
+    }
+
+    /// Returns the hash for a history with this first revision after its archive, and this sum of hashes.
+    pub(crate) fn hash_with_history(&self, first: Revision, history_sum: u64) -> StateHash {
         let Identity { cluster_id, restore_epoch } = self.identity;
         let released = hash::fold(
             hash::domain("state"),
@@ -160,8 +165,8 @@ impl State {
                 ]
                 .into_iter()
                 .fold(self.sum, u64::wrapping_add),
-                self.history.first().0,
-                self.history.sum(),
+                first.0,
+                history_sum,
             ],
         );
         // Stay compatible with the first release's hash while such members may exist.

@@ -85,7 +85,8 @@ impl History {
         self.archive.binary_search_by_key(&revision, |it| it.event.revision)
     }
 
-    fn archive_start(&self) -> Revision {
+    /// Returns the revision of the first event, archived or not.
+    pub(crate) fn archive_start(&self) -> Revision {
         self.archive.front().map_or(self.first, |it| it.event.revision)
     }
 

@@ -42,7 +42,10 @@ fn prefix(text: &str) -> KeyRange {
 fn reloaded(state: &State) -> State {
     let mut builder = Builder::new(state.summary()).at_level(state.level());
     state.records_from(&Key::entry("")).for_each(|(key, it)| builder.record(key, it).unwrap());
-    state.history().from(Revision(0)).for_each(|it| builder.event(Arc::clone(it)).unwrap());
+    state
+        .history()
+        .from(state.summary().oldest)
+        .for_each(|it| builder.event(Arc::clone(it)).unwrap());
     builder.finish().unwrap()
 }
 

@@ -26,7 +26,7 @@ impl Pieces {
         Self {
             summary: state.summary(),
             records: state.records_from(&Key::entry("")).collect(),
-            events: history.from(Revision(0)).cloned().collect(),
+            events: history.from(state.summary().oldest).cloned().collect(),
         }
     }
 

@@ -170,18 +170,16 @@ fn events<E>(
     emit: &mut impl FnMut(Piece) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut all = state.history().from(Revision(0)).peekable();
-    let Some(first) = all.peek().map(|event| event.revision) else { return Ok(()) };
     let blocks = base.map_or(&[][..], |base| &base.blocks).iter().enumerate();
     let changed: Vec<_> =
         base.into_iter().flat_map(|base| gaps::gaps_since(state, base.summary.revision)).collect();
-    // Events lose changes when they are archived.
-    let archived_since = base.map_or(first, |it| it.summary.oldest)..gaps::first_retained(state);
+    // Events lose changes when they are archived, so the archive's blocks are not reused.
+    let first = gaps::first_retained(state);
     let mut kept: Vec<(usize, Revision, Revision)> = blocks
         .filter_map(|(number, block)| revisions(block).map(|(from, to)| (number, block, from, to)))
         // Re-encode small blocks, so that the newest one grows until it is large enough.
         .filter(|(_, block, from, _)| *from >= first && block.bytes as usize >= block_bytes / 2)
         .map(|(number, _, from, to)| (number, from, to))
-        .filter(|(_, from, to)| *to < archived_since.start || *from >= archived_since.end)
         .filter(|(_, from, to)| !changed.iter().any(|gap| (from..=to).contains(&gap)))
         .collect();
     kept.reverse();
