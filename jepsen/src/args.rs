@@ -69,8 +69,8 @@ pub(crate) struct RunArgs {
     /// The fault classes to mix.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "partition,kill")]
     pub(crate) nemesis: Vec<FaultClass>,
-    /// How long faults are injected, in seconds or with a unit. The run continues for about a minute
-    /// at most if its coverage is incomplete. Recovery and checking take extra time.
+    /// How long faults are injected, in seconds or with a unit. The run continues for a bounded time
+    /// while its coverage is incomplete. Recovery and checking take extra time.
     #[arg(long, value_name = "DURATION", default_value_t = 60, value_parser = seconds)]
     pub(crate) time: u64,
     /// Number of coordinators [default: 5, or 3 with your own program].

@@ -162,7 +162,7 @@ impl Run {
                 launch,
                 bench.clone(),
                 nemesis.world.clone(),
-                args.length(),
+                args,
             )?),
             None => args.workload.load(&registers, &bench),
         };

@@ -42,6 +42,7 @@ use serde::Serialize;
 use crate::history::{
     KeyId, Line, LineIndex, Nanos, What,
     pair::{self, Malformed, Operation, Paired},
+    program::ProgramEvent,
 };
 use coverage::{Coverage, Tracker};
 use order::Place;
@@ -200,6 +201,14 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
         }
     }
     starvation::excuse(lines, &mut findings);
+    // A test that is broken lacks evidence of all kinds. Only the cause is of use.
+    if let Some(cause) = lines.iter().find_map(|line| match &line.what {
+        What::Program(ProgramEvent::Broken { error }) => Some(error),
+        _ => None,
+    }) {
+        findings.retain(|it| it.verdict == Verdict::Invalid);
+        findings.push(Finding::unknown(Check::Program, cause));
+    }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
     let verdict = findings.first().map_or(Verdict::Valid, |finding| finding.verdict);
     Judgement { verdict, counts, coverage, registers, findings, evidence }

@@ -41,7 +41,7 @@ use world::{LOOK_EVERY, Span, World};
 /// So often a mixed run has a moment without faults.
 const REST_EVERY: Duration = Duration::from_secs(30);
 
-/// How long after `--time` a fault may still begin, to gather missing evidence.
+/// How long after `--time` faults are still repeated, to gather missing evidence.
 const EXTENSION_MAX: Duration = Duration::from_secs(60);
 
 /// How long the first fault waits for each kind of work to succeed. After such a time without any
@@ -155,9 +155,10 @@ impl Nemesis {
 
     /// Makes one whole fault after the other, while one is needed.
     async fn extend(&mut self, until: Instant, stop: &CancellationToken) -> anyhow::Result<Ended> {
-        while Instant::now() < until && self.needs_fault() {
+        while (Instant::now() < until || self.schedule.has_required()) && self.needs_fault() {
             let calm = Instant::now() + self.schedule.calm();
-            if let Some(ended) = self.wait(calm, until, stop).await {
+            if let Some(ended) = self.wait(calm, calm, stop).await.filter(|it| *it != Ended::InTime)
+            {
                 return Ok(ended);
             }
             // The effects of the last fault may have shown meanwhile.
@@ -180,7 +181,8 @@ impl Nemesis {
     }
 
     fn needs_fault(&self) -> bool {
-        let recently = self.world.recorder.now().minus(WORK_WITHIN);
+        let recently =
+            self.world.recorder.now().minus(WORK_WITHIN + self.world.tracked(Tracker::load_time));
         let is_futile = self.world.tracked(|it| {
             it.has_stopped()
                 || (!it.activity.kinds.is_empty() && it.activity.last_success() < Some(recently))

@@ -20,6 +20,7 @@ const SHARDS_MAX: usize = 64;
 const REQUEST_WITHIN: Duration = Duration::from_secs(3);
 const ARRIVE_WITHIN: Duration = Duration::from_secs(10);
 /// How long shards stay with a new owner: at least the first, and up to the second until it works.
+/// A program that loads slowly gets its load time on top.
 const STAY_MIN: Duration = Duration::from_millis(1_200);
 const STAY_MAX: Duration = Duration::from_secs(4);
 /// A steady shard without an act for this long may have stalled.
@@ -115,7 +116,7 @@ impl World {
                     || grant.holder.host.is_none_or(|host| it.has_worked(host, since))
             })
         };
-        self.until(STAY_MAX - STAY_MIN, has_worked).await;
+        self.until(STAY_MAX - STAY_MIN + self.tracked(Tracker::load_time), has_worked).await;
     }
 
     /// Returns the shards whose moves the cluster has accepted.

@@ -13,7 +13,6 @@ use super::owners::Owners;
 use crate::{
     check::{coverage::Tracker, program::service::Service},
     history::{FaultEvent, FaultId, Line, Part, Process, Stage, StatusEvent, What},
-    nemesis::topology::names,
 };
 
 /// The lengths of intervals that are tried, in seconds; the first of which a run has few enough is
@@ -83,11 +82,12 @@ pub(super) fn host_names(hosts: &[MemberId]) -> String {
 impl FaultBar {
     /// Whom it hit, and how if there is more to say.
     pub(super) fn victims(&self) -> String {
-        if self.detail == names(&self.nodes) {
-            host_names(&self.nodes)
-        } else {
-            self.detail.clone()
-        }
+        // A detail lists hosts as `{1,2}`.
+        let parts = self.detail.split(['{', '}']).enumerate().map(|(at, part)| match at % 2 {
+            1 if !part.is_empty() => format!("host{}", part.replace(',', ", host")),
+            _ => part.to_owned(),
+        });
+        parts.collect()
     }
 
     /// The hosts that this host's packets do not reach reliably.

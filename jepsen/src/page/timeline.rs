@@ -112,14 +112,10 @@ fn faults(
             let rect = Rect { x, y, width, height: FAULT_ROW - 1.0 };
             drawing.rect(rect, fault_class(fault.class), &title(fault));
             let others = fault.unreachable_from(node);
-            let list = crate::nemesis::topology::names(&others);
+            let list = host_names(&others);
             let is_cut = !others.is_empty() && fault.class != "loss";
             let texts = if is_cut {
-                vec![
-                    format!("cut off from {}", host_names(&others)),
-                    format!("cut off from {list}"),
-                    format!("× {list}"),
-                ]
+                vec![format!("cut off from {list}"), format!("× {list}"), "cut off".to_owned()]
             } else {
                 vec![fault.class.to_owned()]
             };
@@ -131,7 +127,7 @@ fn faults(
 }
 
 pub(super) fn title(fault: &FaultBar) -> String {
-    format!("{} {} ({:.1} s to {:.1} s)", fault.kind, fault.detail, fault.from, fault.until)
+    format!("{} {} ({:.1} s to {:.1} s)", fault.kind, fault.victims(), fault.from, fault.until)
 }
 
 fn leaders(drawing: &mut Drawing, frame: &Frame, series: &Series, node: MemberId, top: f64) {
@@ -246,7 +242,7 @@ mod tests {
         history.run(1, 1, Call::Read, ok_read(absent()), 0);
         history.status(2, 2, 7, 1, 1);
         let text = draw(&series::read(&history.lines));
-        for part in ["host1", "host2", "host3", "term 7", "pause:one {3}", "1 ok, 0 failed"] {
+        for part in ["host1", "host2", "host3", "term 7", "pause:one host3", "1 ok, 0 failed"] {
             assert!(text.contains(part), "{part} in {text}");
         }
         assert_eq!(text.matches("f-pause").count(), 1, "only on the host that it hit");

@@ -47,11 +47,15 @@ enum Entry {
         id: Value,
         #[serde(default)]
         error: Value,
+        #[serde(default)]
+        host: Value,
     },
     Info {
         id: Value,
         #[serde(default)]
         error: Value,
+        #[serde(default)]
+        host: Value,
     },
 }
 
@@ -91,7 +95,12 @@ impl Parser {
         let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
         let reason =
             |error: Value| if error.is_null() { "no reason".to_owned() } else { text(error) };
-        let (id, mut step) = match from_slice(line).map_err(|error| error.to_string())? {
+        let entry = from_slice(line).map_err(|error| error.to_string())?;
+        let node = match &entry {
+            Entry::Fail { host, .. } | Entry::Info { host, .. } => host.as_str().and_then(host_at),
+            _ => None,
+        };
+        let (id, mut step) = match entry {
             Entry::Act { shard, epoch, at_ms } => return self.act(text(shard), &epoch, at_ms, now),
             Entry::Invoke { id, f, key, value, expected } => {
                 return self.invoke(
@@ -104,8 +113,8 @@ impl Parser {
                     Stamp::of_host(host.as_deref().and_then(host_at).unwrap_or(MemberId(0)));
                 (id, Step::Ok { answer: LoggedAnswer { value: canonical(value) }, stamp })
             }
-            Entry::Fail { id, error } => (id, Step::Fail { error: reason(error) }),
-            Entry::Info { id, error } => (id, Step::Info { error: reason(error) }),
+            Entry::Fail { id, error, .. } => (id, Step::Fail { error: reason(error) }),
+            Entry::Info { id, error, .. } => (id, Step::Info { error: reason(error) }),
         };
         let (process, call) = self.open.remove(&text(id)).ok_or("no open operation has this id")?;
         if let Step::Ok { answer, .. } = &mut step {
@@ -117,7 +126,7 @@ impl Parser {
                 _ => answer.value = "ok".to_owned(),
             }
         }
-        Ok(What::Logged(Event { process, node: None, call, step }))
+        Ok(What::Logged(Event { process, node, call, step }))
     }
 
     fn invoke(&mut self, id: String, call: LoggedCall) -> Result<What, String> {

@@ -86,6 +86,8 @@ pub(crate) struct UserProgram {
     world: Arc<World>,
     /// How often shards move away and back after the recovery, besides the tour.
     round_trips: u64,
+    /// How long the faults wait for work: longer if the user has said that there is some.
+    work_within: Duration,
     client: Task,
     log: Task,
     registry: Task,
@@ -149,7 +151,7 @@ impl UserProgram {
         launch: Launch,
         bench: Arc<Bench>,
         world: Arc<World>,
-        length: Duration,
+        run: &RunArgs,
     ) -> anyhow::Result<Self> {
         let path = launch.log.clone();
         fs::create_dir_all(&launch.shared)
@@ -160,8 +162,20 @@ impl UserProgram {
             read.await?.context("the log, program.jsonl")
         });
         let (client, registry, progress) = Default::default();
-        let round_trips = (length.as_secs() / SECONDS_PER_ROUND_TRIP).min(ROUND_TRIPS_MAX);
-        Ok(Self { args, launch, bench, world, round_trips, client, log, registry, progress })
+        let work_within = if run.minimum().ops > 0 { START_WITHIN } else { WORK_WITHIN };
+        let round_trips = (run.time / SECONDS_PER_ROUND_TRIP).min(ROUND_TRIPS_MAX);
+        Ok(Self {
+            args,
+            launch,
+            bench,
+            world,
+            round_trips,
+            work_within,
+            client,
+            log,
+            registry,
+            progress,
+        })
     }
 
     fn record(&self, event: ProgramEvent) {
@@ -281,10 +295,8 @@ impl UserProgram {
             }
         };
         while !self.world.tracked(is_working) {
-            if began.elapsed() > WORK_WITHIN {
-                eprintln!(
-                    "after {WORK_WITHIN:?}, the log still lacks successful work; the faults begin anyway"
-                );
+            if began.elapsed() > self.work_within {
+                eprintln!("the log still lacks successful work; the faults begin anyway");
                 return;
             }
             self.poll().await;

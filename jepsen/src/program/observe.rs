@@ -22,7 +22,7 @@ use crate::{
     cluster::launch,
     history::{
         What,
-        program::{Holder, ProgramEvent, Shard, abridged},
+        program::{Holder, ProgramEvent, Shard},
         record::Recorder,
     },
 };
@@ -52,7 +52,7 @@ pub(super) fn log(
             if !text.is_empty() {
                 let parsed = parser.parse(text, recorder.now());
                 recorder.add(parsed.map_err(|error| {
-                    anyhow!("line {number}: {error}: {}", abridged(&String::from_utf8_lossy(text)))
+                    anyhow!("line {number}: {error}: {:.200}", String::from_utf8_lossy(text))
                 })?);
             }
             line.clear();

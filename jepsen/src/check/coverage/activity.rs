@@ -30,8 +30,10 @@ const REGISTER_WORKLOADS: [&str; 4] = ["register", "etcd-register", "allocation"
 #[derive(Default)]
 pub(crate) struct Activity {
     pub(crate) kinds: BTreeMap<&'static str, Tally>,
-    /// The keys of the user's program.
-    pub(super) keys: BTreeMap<String, Streak>,
+    /// By key and kind, for the user's program.
+    pub(super) keys: BTreeMap<(String, &'static str), Streak>,
+    /// When its writes failed, in ascending order.
+    pub(super) failed_writes: Vec<Nanos>,
     /// When an operation last began or ended.
     pub(super) last_operation: Option<Nanos>,
     has_faults: bool,
@@ -154,10 +156,12 @@ impl Activity {
         }
         tally.streak.add(stage, line.time);
         if let What::Logged(event) = &line.what
-            && tally.has_succeeded()
-            && (kind != CAS || stage == Stage::Ok)
+            && kind != CAS
         {
-            self.keys.entry(event.call.key.clone()).or_default().add(stage, line.time);
+            self.keys.entry((event.call.key.clone(), kind)).or_default().add(stage, line.time);
+            if kind != READ && matches!(stage, Stage::Fail(_) | Stage::Info(_)) {
+                self.failed_writes.push(line.time);
+            }
         }
 
         let host = operation?.node;

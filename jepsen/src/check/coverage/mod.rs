@@ -161,7 +161,7 @@ impl Tracker {
     }
 
     fn limits(&self) -> Vec<&'static str> {
-        if !self.is_of_program() {
+        if !self.is_of_program() || self.is_interrupted {
             return Vec::new();
         }
         let kinds: Vec<&str> = self.activity.kinds.keys().copied().collect();
@@ -169,7 +169,7 @@ impl Tracker {
         match kinds[..] {
             [] if !self.service.has_shards() => {}
             [] if self.has_check => limits.push("only ownership and --check were checked: the program logged nothing to $JEPSEN_LOG"),
-            [] => limits.push("only ownership was checked: the program logged nothing to $JEPSEN_LOG"),
+            [] => limits.push("only ownership was checked: the program logged nothing to $JEPSEN_LOG (--min-ops 1 requires work)"),
             [READ] | [ACT, READ] => limits.push("no data was checked: the log has reads, but no writes"),
             ["write"] | [ACT, "write"] => limits.push("no data was checked: the log has writes, but no reads"),
             _ => {}

@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use quorate_core::MemberId;
+
 use super::{
     Tracker,
     activity::{ACT, CAS, PERSISTENT_FAILURES},
@@ -43,12 +45,22 @@ impl Tracker {
         (2 * pauses.max().unwrap_or_default()).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 
+    /// The longest that a new owner has needed for its first act.
+    pub(crate) fn load_time(&self) -> Duration {
+        let times = self
+            .service
+            .grants()
+            .filter_map(|it| Some(self.service.acts_of(it).next()?.at.since(it.from.time)));
+        times.max().unwrap_or_default().min(PATIENCE_MAX)
+    }
+
     /// Whether a longer wait could add evidence.
     pub(crate) fn awaits_work(&self, observation: Observation) -> bool {
         let Observation { since, is_last } = observation;
         let is_failing = self.activity.keys.values().any(|it| it.failures_since(since) > 1);
         !self.find_stalls(observation).is_empty()
             || is_failing
+            || self.read_only_owner(since, 2).is_some()
             || (is_last && self.activity.missing_after().next().is_some())
     }
 
@@ -123,8 +135,8 @@ impl Tracker {
                 .keys
                 .iter()
                 .filter(|(_, it)| it.failures_since(since) >= PERSISTENT_FAILURES);
-            stalls.extend(keys.map(|(key, _)| {
-                stopped(format!("every operation on key {} fails", abridged(key)))
+            stalls.extend(keys.map(|((key, kind), _)| {
+                stopped(format!("every {kind} on key {} fails", abridged(key)))
             }));
         }
         for (shard, last) in self.silent_shards(since) {
@@ -138,8 +150,27 @@ impl Tracker {
         if is_last && stalls.is_empty() {
             stalls.extend(self.no_owner_acts());
         }
+        if stalls.is_empty()
+            && let Some(host) = self.read_only_owner(since, PERSISTENT_FAILURES)
+        {
+            let message =
+                format!("host{host} serves reads but no writes any more, and writes fail");
+            stalls.push(Finding::unknown(Check::Coverage, message));
+        }
         stalls.truncate(FINDINGS_MAX);
         stalls
+    }
+
+    /// An owner that has served writes, and since a time only reads, while this many writes failed. It
+    /// is only a suspect, for keys that are too many to be judged one by one.
+    fn read_only_owner(&self, since: Nanos, failures: usize) -> Option<MemberId> {
+        self.activity.failed_writes.iter().rev().nth(failures - 1).filter(|at| **at >= since)?;
+        let hosts = &self.start.as_ref()?.copies.as_ref()?.hosts;
+        hosts.iter().copied().find(|host| {
+            let recent = self.work_of(*host, since);
+            let has_read = self.responses_of(Some(*host), since).next().is_some();
+            has_read && recent.writes == 0 && self.work_of(*host, Nanos(0)).writes > 0
+        })
     }
 
     /// For acts that are too irregular to be judged by shard.

@@ -201,9 +201,10 @@ fn work_that_stops_for_good_is_invalid() {
     Run::struck(SERVES, 4).end(hangs).is(Verdict::Invalid, "no read succeeds any more");
     let loses_key: Work = |run| {
         run.operate("add", "other", "ok");
+        run.operate("read", "k", "ok");
         run.operate("add", "k", "fail");
     };
-    Run::struck(SERVES, 4).end(loses_key).is(Verdict::Invalid, "every operation on key k fails");
+    Run::struck(SERVES, 4).end(loses_key).is(Verdict::Invalid, "every add on key k fails");
 }
 
 #[test]
@@ -321,4 +322,31 @@ fn a_later_fault_does_not_hide_stopped_work() {
     };
     stalled(IDLE).is(Verdict::Invalid, "work stopped");
     stalled(|run| run.fault(FaultKind::Kill(Target::All), &[1, 2, 3])).is(Verdict::Valid, "");
+}
+
+#[test]
+fn an_owner_that_only_reads_does_not_hide_behind_many_keys() {
+    fn serve(run: &mut Run, host: &str, write: &str) {
+        for (f, end) in [("read", "ok"), ("write", write)] {
+            run.log(&json!({"type": "invoke", "id": 1, "f": f, "key": run.now, "value": 1}));
+            run.log(&json!({"type": end, "id": 1, "host": host}));
+        }
+    }
+    let mut run = Run::struck(|run| serve(run, "host4", "ok"), 4);
+    run.grant(0, 4);
+    let run = run.end(|run| {
+        serve(run, "host4", "fail");
+        serve(run, "host5", "ok");
+    });
+    run.is(Verdict::Unknown, "host4 serves reads but no writes");
+}
+
+#[test]
+fn a_broken_test_reports_only_its_cause() {
+    let mut run = Run::new();
+    run.add(What::Program(ProgramEvent::Broken { error: "line 1".to_owned() }));
+    run.add(What::Interrupted);
+    let judgement = judge(&run.lines);
+    assert_eq!(judgement.findings, [Finding::unknown(Check::Program, "line 1")]);
+    assert!(judgement.coverage.limits.is_empty());
 }

@@ -45,7 +45,6 @@ pub(crate) fn check(
         let What::Program(event) = &line.what else { continue };
         is_observed |= matches!(event, ProgramEvent::Checked { .. });
         findings.push(match event {
-            ProgramEvent::Broken { error } => Finding::unknown(Check::Program, error),
             ProgramEvent::Checked { error: Some(error) } => Finding::invalid(Check::Program, error),
             ProgramEvent::Handoff { partition, error: Some(error) } => Finding::invalid(
                 Check::Program,
