@@ -129,7 +129,7 @@ struct Run {
     bootstrap: Option<Vec<Round>>,
     wipes: bool,
     is_embedded: bool,
-    _progress: Progress,
+    progress: Option<Progress>,
 }
 
 impl Run {
@@ -177,7 +177,7 @@ impl Run {
             nemesis,
             bootstrap: (args.workload == Workload::Shards).then(|| bootstrap::plan(seed, &classes)),
             wipes: classes.contains(&FaultClass::Wipe),
-            _progress: Progress::start(recorder.clone()),
+            progress: Some(Progress::start(recorder.clone())),
             recorder,
         })
     }
@@ -305,6 +305,8 @@ impl Run {
     /// note but no verdict.
     async fn finish(&mut self) -> anyhow::Result<Vec<String>> {
         self.nemesis.look();
+        // No line of progress may follow the verdict.
+        drop(self.progress.take());
         self.nemesis.world.monitor.stop();
         let stubborn = self.nemesis.world.cluster.stop_all().await?;
         for panic in self.nemesis.world.cluster.panics() {

@@ -206,7 +206,11 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
         What::Program(ProgramEvent::Broken { error }) => Some(error),
         _ => None,
     }) {
-        findings.retain(|it| it.verdict == Verdict::Invalid);
+        // After the faults, a starved machine can be what broke it.
+        let is_healed = healed_at(lines).is_some();
+        findings.retain(|it| {
+            it.verdict == Verdict::Invalid || (is_healed && it.check == Check::Machine)
+        });
         findings.push(Finding::unknown(Check::Program, cause));
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
