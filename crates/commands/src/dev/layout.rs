@@ -285,6 +285,7 @@ fn check_free(listen: &Listen) -> Result<()> {
                 return Err(Failure::rejected(format!("address {address} is already in use"))
                     .hint("`quorate status` shows whether a cluster is running here")
                     .hint("choose other ports with --base-port 8100, or any free ports with --base-port 0")
+                    .hint("a --dir keeps its ports: stop what uses them, or choose a new directory too")
                     .into());
             }
             Err(error) => return Err(error).with_context(|| format!("cannot listen on {address}")),
