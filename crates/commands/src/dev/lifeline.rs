@@ -47,7 +47,7 @@ impl Lifeline {
                 }
             };
             if time::timeout(STOP_TIMEOUT, exited).await.is_err() {
-                log::warn!(member = %member.id(), "a restarted member did not stop; end its `quorate serve`");
+                log::warn!(member = %member.id(), "a restarted member did not stop; end its process");
             }
         }
     }
