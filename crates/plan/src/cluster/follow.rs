@@ -74,12 +74,18 @@ impl ClusterView {
         }
         let extent = match workers.is_empty() && networks.is_empty() {
             true => Extent::Partitions,
-            false => self.follow_structure(state, workers, networks)?,
+            false => self.follow_structure(state, workers, &networks)?,
         };
         let implied = self.implied.clone().unwrap_or_else(|| Implied::of(state));
         let is_followed = changed.iter().all(|key| match key.kind {
             Kind::Load => self.follow_load(state, key),
             Kind::Throughput => self.follow_throughput(state, key),
+            // A changed network has just been read whole.
+            Kind::Partition
+                if key.as_partition().is_some_and(|it| networks.contains(&it.network)) =>
+            {
+                true
+            }
             Kind::Partition => self.follow_partition(state, &implied, key),
             _ => true,
         });
@@ -148,10 +154,10 @@ impl ClusterView {
         &mut self,
         state: &State,
         workers: BTreeSet<Name>,
-        networks: BTreeSet<Name>,
+        networks: &BTreeSet<Name>,
     ) -> Option<Extent> {
         if !networks.is_empty() {
-            return self.follow_networks(state, &networks).map(|()| Extent::All);
+            return self.follow_networks(state, networks).map(|()| Extent::All);
         }
         let implied = self.implied.as_ref().filter(|it| **it == Implied::of(state))?;
         let read = |name: Name| {

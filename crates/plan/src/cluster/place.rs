@@ -71,24 +71,25 @@ pub fn grant_within(
             None => {}
         }
     }
-    let numbers: Vec<(u32, &PartitionId)> =
-        waiting.keys().filter_map(|id| Some((view.partition(id)?, id))).collect();
-    for (number, id) in &numbers {
-        view.partitions[*number as usize].wish = waiting[*id].clone();
+    let mut numbers = Vec::with_capacity(waiting.len());
+    for (id, wish) in waiting {
+        let Some(number) = view.partition(id) else { continue };
+        view.partitions[number as usize].wish = wish.clone();
+        numbers.push((number, id));
     }
     view.bytes = bytes(state, view, &numbers, candidates);
     let policy = BalancePolicy { moves: MoveScope::Grants, ..BalancePolicy::of(state.settings()) };
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
-    let grants = draft.moves.iter().filter_map(|step| {
-        let worker = view.workers[step.to as usize].name.clone();
+
+    // Partitions are numbered in the order of their ids.
+    let grants = numbers.into_iter().filter(|it| draft.moved[it.0 as usize]);
+    let grants = grants.filter_map(|(number, id)| {
+        let worker = view.workers[draft.usage.of(number)? as usize].name.clone();
         let session = candidates.get(&worker)?.session;
-        let partition = view.partitions[step.partition as usize].id.clone();
-        let grant = Grant { partition, owner: Owner { worker, session } };
-        waiting.contains_key(&grant.partition).then_some(grant)
+        Some(Grant { partition: id.clone(), owner: Owner { worker, session } })
     });
-    let mut grants: Vec<Grant> = grants.collect();
-    grants.sort_by(|a, b| a.partition.cmp(&b.partition));
+    let grants: Vec<Grant> = grants.collect();
     for (worker, declared) in view.workers.iter_mut().zip(declared) {
         (worker.state, worker.partitions_max) = declared;
     }

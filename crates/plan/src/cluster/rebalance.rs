@@ -117,6 +117,12 @@ pub(super) struct Step {
 struct Score {
     rank: Rank,
     crowding: Crowding,
+    cost: Cost,
+}
+
+/// What decides between workers that are equally safe for a partition. Lower is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Cost {
     /// How far its load would be above the ceiling.
     over: u64,
     /// The load of the network's other unconnected partitions there.
@@ -323,19 +329,18 @@ impl<'a> Draft<'a> {
         let rare: Option<ByLoad> =
             rare.map(|it| it.into_iter().map(|it| by_load(&self.usage, it)).collect());
         let by_load = indexed.or(rare.as_ref()).unwrap_or(&self.by_load);
-        let mut near = self.usage.near(partition);
-        near.extend(by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker));
-        let near = near.into_iter().filter(may);
-        let mut best = near.filter_map(|worker| self.score(partition, worker)).min();
+        let least_loaded = by_load.iter().take(LEAST_LOADED).map(|(.., worker)| *worker);
+        let likely = self.usage.near(partition).into_iter().chain(least_loaded);
+        let mut best = self.best_of(partition, likely.filter(may));
         let is_crowded = |score: &Score| self.usage.is_crowded(partition, score.crowding);
-        if let Some(score) = best.filter(|it| it.over == 0 && !is_crowded(it)) {
-            return Some(score.worker);
+        if let Some(score) = best.filter(|it| it.cost.over == 0 && !is_crowded(it)) {
+            return Some(score.cost.worker);
         }
         let mut tried = 0;
         for (visited, (load, _, worker)) in by_load.iter().filter(|it| may(&it.2)).enumerate() {
             // Adding a partition only raises a worker's load, and later workers are at least as
             // loaded.
-            let is_worse = best.is_some_and(|it| load.saturating_sub(self.ceiling) > it.over);
+            let is_worse = best.is_some_and(|it| load.saturating_sub(self.ceiling) > it.cost.over);
             let is_crowded = best.as_ref().is_some_and(is_crowded);
             let is_enough =
                 *load > self.ceiling && tried >= TRIED || best.is_some() && visited >= VISITED_MAX;
@@ -346,15 +351,41 @@ impl<'a> Draft<'a> {
             tried += usize::from(score.is_some());
             best = best.into_iter().chain(score).min();
         }
-        best.map(|score| score.worker)
+        best.map(|score| score.cost.worker)
+    }
+
+    /// Returns the best score among `workers`, and computes only as much of the others as rules them out.
+    fn best_of(&self, partition: u32, workers: impl Iterator<Item = u32>) -> Option<Score> {
+        let has_standbys = self.usage.view.is_tied(partition, |it| !it.standbys.is_empty());
+        let is_safest =
+            |it: &&Score| !has_standbys && it.rank.is_sound() && it.crowding == Crowding::default();
+        let costs_more = |worker: u32, best: &Cost| {
+            let traffic_decides = best.over == 0 && best.kin == 0;
+            traffic_decides && self.usage.traffic(partition, worker) > best.traffic
+                || self.cost(partition, worker) >= *best
+        };
+
+        let mut best: Option<Score> = None;
+        for worker in workers {
+            if best.as_ref().filter(is_safest).is_some_and(|it| costs_more(worker, &it.cost)) {
+                continue;
+            }
+            best = best.into_iter().chain(self.score(partition, worker)).min();
+        }
+        best
     }
 
     /// Returns a worker's score for a partition, or `None` if the partition does not fit.
     fn score(&self, partition: u32, worker: u32) -> Option<Score> {
+        self.usage.fits(partition, worker).then(|| Score {
+            rank: self.usage.rank(partition, worker),
+            crowding: self.usage.crowding(partition, worker),
+            cost: self.cost(partition, worker),
+        })
+    }
+
+    fn cost(&self, partition: u32, worker: u32) -> Cost {
         let usage = &self.usage;
-        if !usage.fits(partition, worker) {
-            return None;
-        }
         let load = usage.load_with(worker, partition);
         let kin = match usage.view.network_of_unconnected(partition) {
             None => 0,
@@ -364,16 +395,14 @@ impl<'a> Draft<'a> {
                 .max(1)
                 .saturating_mul(usage.kin(partition, worker).into()),
         };
-        Some(Score {
-            rank: usage.rank(partition, worker),
-            crowding: usage.crowding(partition, worker),
+        Cost {
             over: load.saturating_sub(self.ceiling),
             kin,
             traffic: usage.traffic(partition, worker),
             load,
             partitions: usage.members(worker).len(),
             worker,
-        })
+        }
     }
 
     /// Places the unowned partitions and those of draining or down workers, largest first.
@@ -399,7 +428,7 @@ impl<'a> Draft<'a> {
         // that their misses in `no_fit` affect no others.
         let is_claimed =
             |it| view.is_tied(it, |tie| tie.claims.iter().any(|it| view.is_active(*it)));
-        pending.sort_by_key(|(_, it, why)| {
+        pending.sort_by_cached_key(|(_, it, why)| {
             (
                 *why == MoveReason::Place,
                 is_capped(*it),

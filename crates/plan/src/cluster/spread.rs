@@ -10,7 +10,7 @@ use quorate_core::plan::MoveReason;
 use super::{links::Cuts, rebalance::Draft, topology::DOMAIN_LEVELS, usage::Usage};
 
 /// How many others a partition would fail together with on some worker. Lower is better.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Crowding {
     aversion: usize,
     cuts: Cuts,
