@@ -5,7 +5,7 @@
 //! without such labels accepts any partition; this supports programs that decide for themselves
 //! what they run.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use crate::{
     access::permission_text,
@@ -27,7 +27,7 @@ pub fn component_label(component: &str) -> String {
 /// Returns whether `labels` declare any components.
 #[must_use]
 pub fn names_components(labels: &BTreeMap<String, String>) -> bool {
-    let next = labels.range(COMPONENT_LABEL.to_owned()..).next();
+    let next = labels.range::<str, _>((Bound::Included(COMPONENT_LABEL), Bound::Unbounded)).next();
     next.is_some_and(|(name, _)| name.starts_with(COMPONENT_LABEL))
 }
 

@@ -4,6 +4,8 @@
 //! different partitions, as are processes that require different values of one label. Must not know
 //! how an assignment is found.
 
+#![expect(clippy::result_large_err, reason = "the signature of `check` is released")]
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,

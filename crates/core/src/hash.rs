@@ -19,10 +19,15 @@ pub(crate) fn fold<const N: usize>(seed: u64, numbers: [u64; N]) -> u64 {
     numbers.into_iter().fold(seed, |seed, number| xxh3_64_with_seed(&number.to_le_bytes(), seed))
 }
 
+/// Hashes a key with its kind.
+pub(crate) fn key(key: &Key) -> u64 {
+    xxh3_64_with_seed(&key.bytes, key.kind as u64)
+}
+
 /// Hashes a record with its key. Never returns 0, which stands for an absent record in event
 /// hashes.
 pub(crate) fn record(key: &Key, record: &Versioned<Record>) -> u64 {
-    let seed = xxh3_64_with_seed(&key.bytes, key.kind as u64);
+    let seed = self::key(key);
     let value = match &record.value {
         Record::Entry(Entry { value, session: None }) => xxh3_64_with_seed(value, seed),
         Record::Setting(text) => xxh3_64_with_seed(text.as_bytes(), seed),

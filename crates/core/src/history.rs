@@ -12,18 +12,19 @@
 //! trimming depends only on the events and the clock, not on how the replica obtained its history.
 
 mod archive;
+mod deleted;
 pub(crate) mod gaps;
 
 use std::sync::Arc;
 
-use self::{archive::is_archived, gaps::is_gap};
+use self::{archive::is_archived, deleted::DeletedRecords, gaps::is_gap};
 use crate::{
     command::Origin,
     etcd::chosen_id,
     event::{Change, Event},
     hash,
     id::{Revision, SessionId},
-    key::{Key, KeyRange, Kind},
+    key::{Key, Kind},
     record::{Record, Versioned},
     size,
     watch::EventIndex,
@@ -48,8 +49,7 @@ pub struct History {
     /// The client-chosen ids of leases that end in these events. Past versions of their keys still
     /// report them.
     ended_leases: imbl::OrdMap<SessionId, i64>,
-    /// The deletions in these events, each with the record that it deleted.
-    deleted: imbl::OrdMap<(Key, Revision), Arc<Versioned<Record>>>,
+    deleted: DeletedRecords,
     /// The bytes of all events that were ever appended here.
     appended: u64,
     /// For each event that is slow to remove, its revision, its time and the value of `appended` before it.
@@ -170,17 +170,6 @@ impl History {
         changes.find(|it| it.key == *key)?.previous.as_ref()
     }
 
-    /// Returns the records of a range that were deleted after `revision`, by key and then by time.
-    pub(crate) fn deleted_after<'a>(
-        &'a self,
-        range: &'a KeyRange,
-        revision: Revision,
-    ) -> impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)> {
-        let later = self.deleted.range((range.first(), revision)..);
-        let within = later.take_while(|((key, _), _)| range.contains(key));
-        within.filter(move |((_, at), _)| *at > revision).map(|((key, _), record)| (key, record))
-    }
-
     pub(crate) fn ended_lease(&self, session: SessionId) -> Option<i64> {
         self.ended_leases.get(&session).copied()
     }
@@ -247,7 +236,7 @@ impl History {
         self.bytes += bytes;
         self.sum = self.sum.wrapping_add(*hash);
         self.ended_leases.extend(event.changes.iter().filter_map(ended_lease));
-        self.deleted.extend(deletions(event));
+        self.deleted.add(event);
         self.gaps.extend(is_gap(event).then_some(event.revision));
     }
 
@@ -256,10 +245,10 @@ impl History {
         let RetainedEvent { event, bytes, hash, .. } = kept;
         self.bytes -= bytes;
         self.sum = self.sum.wrapping_sub(*hash);
-        if !self.deleted.is_empty() {
+        self.deleted.remove(event);
+        if !self.ended_leases.is_empty() {
             let ended = event.changes.iter().filter_map(ended_lease);
             ended.for_each(|(id, _)| _ = self.ended_leases.remove(&id));
-            deletions(event).for_each(|(id, _)| _ = self.deleted.remove(&id));
         }
         if kept.may_be_large() {
             self.by_size.remove(&(*bytes, event.revision));
@@ -267,11 +256,6 @@ impl History {
             self.gaps.remove(&event.revision);
         }
     }
-}
-
-fn deletions(event: &Event) -> impl Iterator<Item = ((Key, Revision), Arc<Versioned<Record>>)> {
-    let deletions = event.changes.iter().filter(|it| it.current.is_none());
-    deletions.filter_map(|it| Some(((it.key.clone(), event.revision), it.previous.clone()?)))
 }
 
 /// Returns the session and the client-chosen id of the lease that a change ends.

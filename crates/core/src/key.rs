@@ -195,6 +195,11 @@ impl PartitionId {
         let (network, index) = text.split_once('/')?;
         Some(Self { index: parse_index(index)?, network: Name::new(network).ok()? })
     }
+
+    /// Returns `prefix`, followed by the id's text.
+    pub(crate) fn key_after(&self, prefix: &str) -> Bytes {
+        concat(&[prefix, self.network.as_str(), "/", itoa::Buffer::new().format(self.index)])
+    }
 }
 
 /// Parses a partition's number, which has no sign and no leading zero.
@@ -202,20 +207,9 @@ fn parse_index(text: &str) -> Option<u32> {
     (text == "0" || !text.starts_with(['0', '+'])).then(|| text.parse().ok())?
 }
 
-/// Builds `net/0` or `net/0->net/1` with one allocation, since every lookup by id does it.
-fn partitions_key(network: &Name, indexes: &[u32]) -> Bytes {
-    let digits = |index: u32| index.checked_ilog10().unwrap_or(0) + 1;
-    let length = |index: &u32| network.as_str().len() + digits(*index) as usize + "/->".len();
-    let mut key = Vec::with_capacity(indexes.iter().map(length).sum::<usize>() - "->".len());
-    for index in indexes {
-        if !key.is_empty() {
-            key.extend_from_slice(b"->");
-        }
-        key.extend_from_slice(network.as_str().as_bytes());
-        key.push(b'/');
-        key.extend((0..digits(*index)).rev().map(|at| b'0' + (index / 10_u32.pow(at) % 10) as u8));
-    }
-    key.into()
+/// Builds the bytes of a key with one allocation and no formatter, since every lookup by id does it.
+pub(crate) fn concat(parts: &[&str]) -> Bytes {
+    parts.concat().into()
 }
 
 impl RecordId for PartitionId {
@@ -224,7 +218,7 @@ impl RecordId for PartitionId {
     }
 
     fn to_key(&self) -> Bytes {
-        partitions_key(&self.network, &[self.index])
+        self.key_after("")
     }
 }
 
@@ -234,7 +228,35 @@ impl RecordId for ConnectionId {
     }
 
     fn to_key(&self) -> Bytes {
-        partitions_key(&self.network, &[self.from, self.to])
+        let network = self.network.as_str();
+        let [from, to] = &mut [itoa::Buffer::new(); 2];
+        concat(&[network, "/", from.format(self.from), "->", network, "/", to.format(self.to)])
+    }
+}
+
+impl RecordId for SessionId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        Self::parse(str::from_utf8(bytes).ok()?)
+    }
+
+    fn to_key(&self) -> Bytes {
+        let [restore, revision] = &mut [itoa::Buffer::new(); 2];
+        concat(&[restore.format(self.restore.0), ".", revision.format(self.revision.0)])
+    }
+}
+
+impl RecordId for LoadId {
+    fn from_key(bytes: &Bytes) -> Option<Self> {
+        Self::parse(str::from_utf8(bytes).ok()?)
+    }
+
+    fn to_key(&self) -> Bytes {
+        match self {
+            Self::Worker(name) => name.to_key(),
+            Self::Partition(id) => id.to_key(),
+            Self::Allocation(_) => self.to_string().into(),
+            Self::Connection(id) => id.to_key(),
+        }
     }
 }
 

@@ -1,17 +1,22 @@
 //! Amounts of resources.
 //!
 //! Invariant: an amount of 0 is not stored, so that equal resources are equal values.
+//!
+//! Clones share their map, since each version of a partition and each planner's view has the same demand.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::name::Name;
 
 /// An amount per resource name, such as `cpu_millis` and `memory_bytes`. Absent means 0.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "BTreeMap<Name, u64>")]
-pub struct Resources(BTreeMap<Name, u64>);
+pub struct Resources(
+    /// `None` if it would be empty.
+    Option<Arc<BTreeMap<Name, u64>>>,
+);
 
 impl Resources {
     /// Thousandths of a core.
@@ -21,38 +26,43 @@ impl Resources {
 
     /// Sets the amount of one resource.
     pub fn set(&mut self, name: Name, amount: u64) {
+        let amounts = Arc::make_mut(self.0.get_or_insert_default());
         if amount == 0 {
-            self.0.remove(&name);
+            amounts.remove(&name);
         } else {
-            self.0.insert(name, amount);
+            amounts.insert(name, amount);
         }
+        self.0.take_if(|it| it.is_empty());
     }
 
     /// The amount of one resource.
     #[must_use]
     pub fn get(&self, name: &Name) -> u64 {
-        self.0.get(name).copied().unwrap_or(0)
+        self.amounts().get(name).copied().unwrap_or(0)
     }
 
     /// The amounts that are not 0, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, u64)> {
-        self.0.iter().map(|(name, amount)| (name, *amount))
+        self.amounts().iter().map(|(name, amount)| (name, *amount))
     }
 
     /// Returns the number of resources with a non-zero amount.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.amounts().len()
     }
 
     /// Whether every amount is 0.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
     }
 
     /// Adds `times` x `other`, resource by resource; saturates.
     pub fn add(&mut self, other: &Self, times: u32) {
+        if self.is_empty() && times == 1 {
+            return self.clone_from(other);
+        }
         for (name, amount) in other.iter() {
             let sum = self.get(name).saturating_add(amount.saturating_mul(u64::from(times)));
             self.set(name.clone(), sum);
@@ -71,6 +81,23 @@ impl Resources {
         };
         self.iter().map(share).max().unwrap_or(0)
     }
+
+    fn amounts(&self) -> &BTreeMap<Name, u64> {
+        static NONE: BTreeMap<Name, u64> = BTreeMap::new();
+        self.0.as_deref().unwrap_or(&NONE)
+    }
+}
+
+impl fmt::Debug for Resources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Resources").field(self.amounts()).finish()
+    }
+}
+
+impl Serialize for Resources {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_newtype_struct("Resources", self.amounts())
+    }
 }
 
 impl FromIterator<(Name, u64)> for Resources {
@@ -86,6 +113,6 @@ impl FromIterator<(Name, u64)> for Resources {
 impl From<BTreeMap<Name, u64>> for Resources {
     fn from(mut amounts: BTreeMap<Name, u64>) -> Self {
         amounts.retain(|_, amount| *amount != 0);
-        Self(amounts)
+        Self((!amounts.is_empty()).then(|| Arc::new(amounts)))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A worker without such labels serves any network.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use crate::{
     component::COMPONENT_LABEL, level::WITH_POLICIES, name::Name, record::Worker, state::State,
@@ -37,7 +37,7 @@ pub fn service_labels(worker: &Worker) -> Vec<&str> {
 /// Returns whether `labels` declare any networks.
 #[must_use]
 pub fn names_networks(labels: &BTreeMap<String, String>) -> bool {
-    let next = labels.range(NETWORK_LABEL.to_owned()..).next();
+    let next = labels.range::<str, _>((Bound::Included(NETWORK_LABEL), Bound::Unbounded)).next();
     next.is_some_and(|(name, _)| name.starts_with(NETWORK_LABEL))
 }
 

@@ -108,6 +108,14 @@ impl State {
                 }
             }
         }
+        if let Some(((old, id), (new, same))) = bound(before).zip(bound(after))
+            && id == same
+            && let Some(held) = self.sessions.get_mut(&id)
+        {
+            held.bytes = held.bytes + size::release_size(key, new) - size::release_size(key, old);
+            return;
+        }
+
         // An ending session drops its whole set, and may be processed before or after its records.
         if let Some((record, id)) = bound(before)
             && self.sessions.contains_key(&id)

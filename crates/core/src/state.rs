@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::Area,
-    adjacency::IncomingConnections,
+    adjacency::Adjacency,
     command::Origin,
     connection::{Connection, ConnectionStatus},
     event::{Change, Event},
@@ -59,8 +59,8 @@ pub struct State {
     pub(crate) sessions: imbl::OrdMap<SessionId, SessionRecords>,
     /// The leases with client-chosen ids. Derived from the records.
     pub(crate) leases: imbl::OrdMap<i64, SessionId>,
-    /// The incoming connections of each partition. Derived from the records.
-    pub(crate) incoming: IncomingConnections,
+    /// The connections of each partition. Derived from the records.
+    pub(crate) adjacency: Adjacency,
     /// The number of workers. Derived from the records.
     pub(crate) workers: usize,
     /// The number of accounts. Derived from the records.
@@ -103,7 +103,7 @@ impl State {
             sum: 0,
             sessions: imbl::OrdMap::new(),
             leases: imbl::OrdMap::new(),
-            incoming: IncomingConnections::new(),
+            adjacency: Adjacency::default(),
             workers: 0,
             accounts: 0,
             access_changed: Revision(0),

@@ -153,6 +153,11 @@ impl Usage {
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         self.unsettled.note(key, before, after);
         self.links.note(key, before, after);
+        if let (Some(Record::Partition(old)), Some(Record::Partition(new))) = (before, after)
+            && (&old.owner, &old.demand) == (&new.owner, &new.demand)
+        {
+            return;
+        }
         match before {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),

@@ -5,6 +5,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, iter, sync::Arc};
 
+use super::positions::Positions;
 use crate::{
     definition::{OwnershipOptions, ownership::ownership_options},
     event::Change,
@@ -28,8 +29,7 @@ pub(super) struct Draft<'a> {
     state: &'a State,
     revision: Revision,
     changes: Vec<Change>,
-    /// The position of each key in `changes`.
-    index: BTreeMap<Key, usize>,
+    positions: Positions,
     /// The policy records that the command has changed.
     pub(super) policies: PolicyChanges,
     /// The deadlines of the entries that the command has written with a time to live.
@@ -54,7 +54,7 @@ impl<'a> Draft<'a> {
             state,
             revision,
             changes: Vec::new(),
-            index: BTreeMap::new(),
+            positions: Positions::default(),
             policies: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             options: BTreeMap::new(),
@@ -105,15 +105,15 @@ impl<'a> Draft<'a> {
 
     /// Returns a record, including uncommitted changes.
     pub(super) fn get(&self, key: &Key) -> Option<&Arc<Versioned<Record>>> {
-        match self.index.get(key) {
-            Some(&at) => self.changes[at].current.as_ref(),
+        match self.positions.get(&self.changes, key) {
+            Some(at) => self.changes[at].current.as_ref(),
             None => self.state.get(key),
         }
     }
 
     /// Returns a record as it was before the command, and as it is now.
     pub(super) fn versions(&self, key: &Key) -> Versions {
-        if let Some(&at) = self.index.get(key) {
+        if let Some(at) = self.positions.get(&self.changes, key) {
             let Change { previous, current, .. } = &self.changes[at];
             return Versions { previous: previous.clone(), current: current.clone() };
         }
@@ -130,7 +130,7 @@ impl<'a> Draft<'a> {
             KeyRange::Single(key) => {
                 Box::new(self.get(key).map(|record| (key, record)).into_iter())
             }
-            _ if self.index.is_empty() => Box::new(self.state.range(range)),
+            _ if self.changes.is_empty() => Box::new(self.state.range(range)),
             _ => Box::new(self.merged(range)),
         }
     }
@@ -206,6 +206,13 @@ impl<'a> Draft<'a> {
         self.write(key, |_, _| None);
     }
 
+    /// Like `delete`, but cheaper for an absent record: its key takes no place in the order of the changes.
+    pub(super) fn delete_if_present(&mut self, key: &Key) {
+        if self.get(key).is_some() {
+            self.delete(key);
+        }
+    }
+
     /// Deletes the records of a range and returns them as they were.
     pub(super) fn delete_range(&mut self, range: &KeyRange) -> Vec<KeyedRecord> {
         let found = self.range(range);
@@ -219,7 +226,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the number of keys in a range that the command has written or deleted.
     pub(super) fn changed_in(&self, range: &KeyRange) -> usize {
-        self.index.range(range.first()..).take_while(|(key, _)| range.contains(key)).count()
+        self.positions.range(&self.changes, range).count()
     }
 
     /// Returns the changes so far, including keys that this command created and deleted again.
@@ -240,14 +247,18 @@ impl<'a> Draft<'a> {
         key: &Key,
         current: impl FnOnce(Revision, Option<&Versioned<Record>>) -> Option<Arc<Versioned<Record>>>,
     ) {
-        if let Some(&at) = self.index.get(key) {
+        if let Some(at) = self.positions.get(&self.changes, key) {
             let change = &mut self.changes[at];
             change.current = current(self.revision, change.previous.as_deref());
             return;
         }
-        let previous = self.state.get(key).cloned();
+
+        // With the stored key, the history and the indexes share its bytes.
+        let stored = self.state.records.get_key_value(key);
+        let key = stored.map_or(key, |(key, _)| key);
+        let previous = stored.map(|(_, record)| Arc::clone(record));
         let current = current(self.revision, previous.as_deref());
-        self.index.insert(key.clone(), self.changes.len());
+        self.positions.insert(key, self.changes.len());
         // Most commands change one record, and the history retains this vector with its spare
         // capacity.
         if self.changes.is_empty() {
@@ -262,15 +273,13 @@ impl<'a> Draft<'a> {
         range: &'b KeyRange,
     ) -> impl Iterator<Item = (&'b Key, &'b Arc<Versioned<Record>>)> {
         let mut stored = self.state.range(range).peekable();
-        let start = (range.start(), std::ops::Bound::Unbounded);
-        let mut written =
-            self.index.range(start).take_while(|(key, _)| range.contains(key)).peekable();
+        let mut written = self.positions.range(&self.changes, range).peekable();
         let step = move || {
             let order = match (stored.peek(), written.peek()) {
                 (None, None) => return None,
                 (Some(_), None) => Ordering::Less,
                 (None, Some(_)) => Ordering::Greater,
-                (Some((stored, _)), Some((written, _))) => stored.cmp(written),
+                (Some((stored, _)), Some(written)) => Key::cmp(stored, &written.key),
             };
             if order == Ordering::Less {
                 return stored.next().map(|(key, record)| (key, Some(record)));
@@ -278,7 +287,7 @@ impl<'a> Draft<'a> {
             if order == Ordering::Equal {
                 stored.next();
             }
-            written.next().map(|(key, &at)| (key, self.changes[at].current.as_ref()))
+            written.next().map(|it| (&it.key, it.current.as_ref()))
         };
         iter::from_fn(step).filter_map(|(key, record)| record.map(|record| (key, record)))
     }

@@ -2,10 +2,7 @@
 //!
 //! Invariant: a link is written once per command, by [`Links::write`], which keeps no link that nothing needs.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    sync::Arc,
-};
+use std::collections::BTreeMap;
 
 use super::{connection, draft::Draft, session, worker::worker};
 use crate::{
@@ -25,7 +22,8 @@ use crate::{
 /// The links that a command has touched.
 #[derive(Default)]
 pub(super) struct Links {
-    touched: BTreeMap<LinkId, Link>,
+    /// Boxed, since an insertion moves its neighbors.
+    touched: BTreeMap<LinkId, Box<Link>>,
     ends: Ends,
 }
 
@@ -35,15 +33,10 @@ type Ends = BTreeMap<Name, Option<LinkEnd>>;
 impl Links {
     /// Returns a link, which is new if the draft has none.
     pub(super) fn get(&mut self, draft: &Draft<'_>, id: &LinkId) -> &mut Link {
-        match self.touched.entry(id.clone()) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(slot) => slot.insert(
-                stored(draft, id)
-                    .cloned()
-                    .or_else(|| fresh(draft, &mut self.ends, id))
-                    .unwrap_or_default(),
-            ),
-        }
+        self.touched.entry(id.clone()).or_insert_with(|| {
+            let link = stored(draft, id).cloned().or_else(|| fresh(draft, &mut self.ends, id));
+            Box::new(link.unwrap_or_default())
+        })
     }
 
     /// Counts one more connection on a link.
@@ -69,15 +62,15 @@ impl Links {
                 continue;
             };
             if (&fresh.from.address, &fresh.to.address) != (&link.from.address, &link.to.address) {
-                link = Link { connections: link.connections, ..fresh };
-                readdressed.insert(id.clone(), link.clone());
+                *link = Link { connections: link.connections, ..fresh };
+                readdressed.insert(id.clone(), Link::clone(&link));
             }
             settle(draft, &id, &mut link);
             if link.connections == 0 && link.state() != LinkState::Broken && link.dead_ms.is_none()
             {
                 draft.delete(&key);
-            } else if draft.get(&key).and_then(|it| Link::of(&it.value)) != Some(&link) {
-                draft.put(&key, Record::Link(Arc::new(link)));
+            } else if draft.get(&key).and_then(|it| Link::of(&it.value)) != Some(&*link) {
+                draft.put(&key, Record::Link(link.into()));
             }
         }
         for (_, id, status) in carried(draft.state(), &readdressed) {
@@ -231,7 +224,7 @@ fn report(
     };
     let decided =
         links.touched.iter().filter(|(id, it)| stored(draft, id).map(verdict) != Some(verdict(it)));
-    let decided = decided.map(|(id, link)| (id.clone(), link.clone())).collect();
+    let decided = decided.map(|(id, link)| (id.clone(), Link::clone(link))).collect();
     for (link, id, status) in carried(draft.state(), &decided) {
         connection::follow_link(draft, &id, status, link);
     }

@@ -32,6 +32,7 @@ mod network;
 pub(crate) mod ownership;
 mod policy;
 mod pool;
+mod positions;
 mod replicas;
 mod requirement;
 mod resize;
@@ -326,7 +327,10 @@ fn check_changes(
     }
     if is_bounded(command) {
         within_limits(state, command, changes)?;
-        session::within_limits(state, changes)?;
+        // Deleting a network only shrinks what sessions hold.
+        if !matches!(command, Command::DeleteNetwork { .. }) {
+            session::within_limits(state, changes)?;
+        }
     }
     state.within_quotas(command, changes, deadlines)
 }

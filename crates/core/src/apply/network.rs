@@ -364,7 +364,8 @@ fn connections(
     for edge in &spec.connections {
         let (from, to) = (partition_of(&edge.from), partition_of(&edge.to));
         if from != to {
-            crossing.entry((from, to)).or_default().push(edge.clone());
+            // Most connections have one edge, and the record keeps any spare capacity.
+            crossing.entry((from, to)).or_insert_with(|| Vec::with_capacity(1)).push(edge.clone());
         }
     }
     let policy = spec.connection_policy(settings);

@@ -67,16 +67,15 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else { continue };
-        let takes = worker(draft, &owner.worker).is_some_and(|worker| {
-            (worker.state == WorkerState::Active
-                || last_copy(draft.state(), id).as_ref() == Some(owner))
-                && worker.session == Some(owner.session)
-                && lacks(&worker, &partition).is_none()
-                && serves(draft.state(), &worker, &id.network)
-                && lacked_component(draft, id, &worker, &partition).is_none()
-                && may_run(draft, owner.session, id).is_ok()
-                && has_capacity(draft, &mut needed, &owner.worker, &worker, &partition)
-        });
+        let Some(worker) = worker(draft, &owner.worker) else { continue };
+        let takes = (worker.state == WorkerState::Active
+            || last_copy(draft.state(), id).as_ref() == Some(owner))
+            && worker.session == Some(owner.session)
+            && lacks(&worker, &partition).is_none()
+            && serves(draft.state(), &worker, &id.network)
+            && lacked_component(draft, id, &worker, &partition).is_none()
+            && may_run(draft, owner.session, id).is_ok()
+            && has_capacity(draft, &mut needed, &owner.worker, &worker, &partition);
         if !takes
             || partition.state != PartitionState::Unassigned
             || replicas_of(draft.state(), id).is_some_and(|it| it.parent.is_some())
@@ -86,16 +85,16 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         }
 
         debug_assert!(partition.owner.is_none(), "only an unowned partition is granted");
-        let granted_to = Partition {
+        let granted_to = Arc::new(Partition {
             owner: Some(owner.clone()),
             epoch: Some(epoch),
             state: PartitionState::Assigned,
             target: None,
             ..(*partition).clone()
-        };
+        });
         groups.changed(id, &partition, &granted_to);
         needed.entry(&owner.worker).or_default().add(&partition.demand);
-        put(draft, &key, granted_to.clone());
+        draft.put(&key, Record::Partition(Arc::clone(&granted_to)));
 
         if partition.epoch.is_some() {
             policy::note_motion(draft, id, &partition);
@@ -105,7 +104,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
         status::granted(draft, id, owner);
         handoff::end_if_served(draft, id);
 
-        if draft.state().worker(&owner.worker).is_some_and(|it| it.state == WorkerState::Draining) {
+        if worker.state == WorkerState::Draining {
             policy::begin_warm_up(draft, id, &granted_to, None);
         }
         granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
@@ -337,7 +336,7 @@ fn lacked_component(
     worker: &Worker,
     partition: &Partition,
 ) -> Option<String> {
-    if draft.state().level() < WITH_COMPONENTS {
+    if draft.state().level() < WITH_COMPONENTS || !component::names_components(&worker.labels) {
         return None;
     }
     match &draft.get(&Key::network(&id.network))?.value {
@@ -533,9 +532,9 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
     if let Some(id) = key.as_partition() {
         allocation::partition_gone(draft, &id);
         status::remove(draft, &id);
-        draft.delete(&Key::throughput(&id));
+        draft.delete_if_present(&Key::throughput(&id));
         draft.forget(&id);
-        draft.delete(&Key::load(&LoadId::Partition(id)));
+        draft.delete_if_present(&Key::load(&LoadId::Partition(id)));
     }
 
     if partition.owner.is_none() {

@@ -233,9 +233,7 @@ pub(super) fn granted(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
 
 /// Removes the status of a partition that has lost its owner, or its place in the network.
 pub(super) fn remove(draft: &mut Draft<'_>, id: &PartitionId) {
-    if status(draft, id).is_some() {
-        draft.delete(&Key::of::<PartitionStatus>(id));
-    }
+    draft.delete_if_present(&Key::of::<PartitionStatus>(id));
 }
 
 /// Clears the error of a served partition once the policies have forgotten it.

@@ -6,12 +6,13 @@
 //!   are releasing), and the status names their epochs and sessions;
 //! - a status's time is not in the future, only a broken connection has a retry time, and the
 //!   error's length is bounded;
-//! - the index of incoming connections matches the records.
+//! - the index of connections by partition matches the records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Report;
 use crate::{
+    adjacency::Adjacency,
     connection::{CONNECTION_ERROR_BYTES_MAX, Connection, ConnectionState, ConnectionStatus},
     id::{Epoch, SessionId},
     key::{ConnectionId, PartitionId},
@@ -51,9 +52,9 @@ pub(super) fn check(state: &State, report: &mut Report) {
     for id in statuses.keys() {
         report.require(false, id, format_args!("a status without a connection"));
     }
-    let incoming: BTreeSet<_> =
-        connections.keys().map(|id| (id.ends()[1].clone(), id.from)).collect();
-    let same = incoming.iter().eq(state.incoming.iter());
+    let mut adjacency = Adjacency::default();
+    connections.keys().for_each(|id| adjacency.insert(id));
+    let same = adjacency == state.adjacency;
     report.require(same, &"connections", format_args!("the index is recomputed"));
 }
 

@@ -446,7 +446,7 @@ fn rules_of_connections_and_their_index() {
     write(&mut state, at, Some(Record::Connection(Arc::new(connection))));
     says(&violation(&state), "those of its network");
     let mut state = connected();
-    state.incoming.clear();
+    state.adjacency = Default::default();
     says(&violation(&state), "the index is recomputed");
 }
 

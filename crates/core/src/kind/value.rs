@@ -13,8 +13,8 @@ use super::Kind;
 use crate::{
     access::AccountName,
     alert::AlertId,
-    id::{MemberId, SessionId},
-    key::{AllocationId, Key, KeyRange, LoadId},
+    id::MemberId,
+    key::{AllocationId, Key, KeyRange},
     name::Name,
     record::Record,
     state::State,
@@ -65,7 +65,7 @@ macro_rules! text_ids {
     };
 }
 
-text_ids! { AccountName AlertId AllocationId LoadId MemberId SessionId }
+text_ids! { AccountName AlertId AllocationId MemberId }
 
 impl RecordId for Name {
     fn from_key(bytes: &Bytes) -> Option<Self> {

@@ -14,40 +14,41 @@ use crate::{
 /// The links by receiver, and those that are not plainly up.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LinkIndex {
-    incoming: imbl::OrdSet<(Name, Key)>,
+    /// The senders to each worker that has any.
+    incoming: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
     troubled: imbl::OrdSet<Key>,
     /// With the time since when each is unknown.
-    unknown: imbl::OrdMap<Key, u64>,
+    unknown: imbl::OrdMap<LinkId, u64>,
 }
 
 impl LinkIndex {
     /// Updates the index when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        let Some(id) = key.id::<Link>() else { return };
         let links = [before, after].map(|it| it.and_then(Link::of));
-        set(&mut self.troubled, links.map(|it| it.is_some_and(Link::is_troubled)), || {
-            Some(key.clone())
-        });
-        set(&mut self.incoming, links.map(|it| it.is_some()), || {
-            Some((key.id::<Link>()?.to, key.clone()))
-        });
+        match links.map(|it| it.is_some_and(Link::is_troubled)) {
+            [false, true] => _ = self.troubled.insert(key.clone()),
+            [true, false] => _ = self.troubled.remove(key),
+            _ => {}
+        }
+
+        if before.is_some() != after.is_some() {
+            let senders = self.incoming.entry(id.to.clone()).or_default();
+            match after {
+                Some(_) => _ = senders.insert(id.from.clone()),
+                None => _ = senders.remove(&id.from),
+            }
+            if senders.is_empty() {
+                self.incoming.remove(&id.to);
+            }
+        }
+
         let is_unknown = |it: &&Link| it.state() == LinkState::Unknown && it.connections > 0;
         match links.map(|it| it.filter(is_unknown).map(|it| it.since_ms)) {
             [before, after] if before == after => {}
-            [_, Some(since_ms)] => _ = self.unknown.insert(key.clone(), since_ms),
-            [_, None] => _ = self.unknown.remove(key),
+            [_, Some(since_ms)] => _ = self.unknown.insert(id, since_ms),
+            [_, None] => _ = self.unknown.remove(&id),
         }
-    }
-}
-
-fn set<T: Ord + Clone>(
-    all: &mut imbl::OrdSet<T>,
-    [was_member, is_member]: [bool; 2],
-    item: impl FnOnce() -> Option<T>,
-) {
-    if was_member != is_member
-        && let Some(item) = item()
-    {
-        _ = if is_member { all.insert(item) } else { all.remove(&item) };
     }
 }
 
@@ -62,10 +63,8 @@ pub fn troubled(state: &State) -> impl Iterator<Item = (LinkId, &Link)> {
 
 /// Returns the links that carry connections, and on which neither end has reported: sender, receiver, and since when.
 pub fn unknown(state: &State) -> impl Iterator<Item = (&str, &str, u64)> {
-    state.in_use.links.unknown.iter().filter_map(|(key, since_ms)| {
-        let (from, to) = str::from_utf8(&key.bytes).ok()?.split_once('/')?;
-        Some((from, to, *since_ms))
-    })
+    let unknown = state.in_use.links.unknown.iter();
+    unknown.map(|(id, since_ms)| (id.from.as_str(), id.to.as_str(), *since_ms))
 }
 
 /// Returns the links from a worker.
@@ -84,7 +83,10 @@ pub fn incoming<'a>(
     state: &'a State,
     worker: &Name,
 ) -> impl Iterator<Item = (LinkId, &'a Link)> + use<'a> {
+    let senders = state.in_use.links.incoming.get(worker).into_iter().flatten();
     let worker = worker.clone();
-    let later = state.in_use.links.incoming.range((worker.clone(), Key::entry(""))..);
-    later.take_while(move |(to, _)| *to == worker).filter_map(|(_, key)| find(state, key))
+    senders.filter_map(move |from| {
+        let id = LinkId::new(from.clone(), worker.clone());
+        state.value(&Key::of::<Link>(&id)).map(|link| (id, link))
+    })
 }

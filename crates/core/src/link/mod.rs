@@ -24,6 +24,7 @@ use crate::{
     connection::{CONNECTION_ERROR_BYTES_MAX, ConnectionObservation},
     extensible::extensible,
     id::{Epoch, SessionId},
+    key,
     kind::RecordId,
     level::WITH_LINKS,
     name::Name,
@@ -70,7 +71,7 @@ impl RecordId for LinkId {
     }
 
     fn to_key(&self) -> Bytes {
-        format!("{}/{}", self.from, self.to).into()
+        key::concat(&[self.from.as_str(), "/", self.to.as_str()])
     }
 }
 

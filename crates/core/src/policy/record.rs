@@ -235,7 +235,7 @@ impl RecordId for PolicyId {
 
     fn to_key(&self) -> Bytes {
         match self {
-            Self::Partition(id) => format!("partition:{id}").into(),
+            Self::Partition(id) => id.key_after("partition:"),
             Self::Cordon(name) => format!("cordon:{name}").into(),
             Self::Connection(id) => format!("connection:{id}").into(),
             Self::DeletedSet(name) => format!("deleted-set:{name}").into(),

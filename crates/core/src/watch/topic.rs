@@ -3,7 +3,10 @@
 //! Invariant: everything here selects a superset of the matching changes. The subscriber's own
 //! filter decides what is sent.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use super::{family::partitions_of, past::record_at};
 use crate::{
@@ -12,9 +15,9 @@ use crate::{
     hash,
     history::gaps::is_gap,
     id::Revision,
-    key::{Key, KeyRange, Kind},
+    key::{Key, KeyRange, Kind, PartitionId},
     kind::RecordValue as _,
-    record::{Partition, Record},
+    record::{Partition, Record, Versioned},
     state::State,
 };
 
@@ -150,9 +153,10 @@ impl EventIndex {
     fn by_subject(&self, state: &State, event: &Event) -> &[(u64, usize)] {
         self.by_subject.get_or_init(|| {
             let mut all = Vec::new();
+            let changed = changed_partitions(event);
             for (at, change) in event.changes.iter().enumerate() {
                 let mut add = |subject: &str| all.push((subject_hash(subject), at));
-                for_each_subject(state, event.revision, change, &mut add);
+                for_each_subject(state, event.revision, &changed, change, &mut add);
             }
             all.sort_unstable();
             all.dedup();
@@ -177,16 +181,24 @@ pub fn for_each_subject_hash(state: &State, event: &Event, visit: &mut dyn FnMut
         let subjects = index.by_subject(state, event).chunk_by(|a, b| a.0 == b.0);
         return subjects.for_each(|it| visit(it[0].0));
     }
+    let changed = changed_partitions(event);
     for change in &event.changes {
-        for_each_subject(state, event.revision, change, &mut |it| visit(subject_hash(it)));
+        for_each_subject(state, event.revision, &changed, change, &mut |it| {
+            visit(subject_hash(it))
+        });
     }
 }
 
+fn changed_partitions(event: &Event) -> BTreeMap<PartitionId, &Change> {
+    event.changes.iter().filter_map(|it| Some((it.key.as_partition()?, it))).collect()
+}
+
 /// Visits the workers and partitions that a change is about, some of them repeatedly. `revision` is
-/// that of the change, and must be in the state's history.
+/// that of the change, and must be in the state's history. `changed` has its changes of partitions.
 fn for_each_subject(
     state: &State,
     revision: Revision,
+    changed: &BTreeMap<PartitionId, &Change>,
     change: &Change,
     visit: &mut dyn FnMut(&str),
 ) {
@@ -201,31 +213,23 @@ fn for_each_subject(
             replicas.workers().for_each(|worker| visit(worker.as_str()));
         }
     }
-    let mut visit_workers = |partition: &Partition| {
+    let mut visit_workers = |record: &Arc<Versioned<Record>>| {
+        let Some(partition) = Partition::of(&record.value) else { return };
         let owner = partition.owner.iter().map(|owner| &owner.worker);
         owner.chain(&partition.target).for_each(|worker| visit(worker.as_str()));
     };
-    for record in current.iter().chain(previous) {
-        if let Record::Partition(partition) = &record.value {
-            visit_workers(partition);
-        }
-    }
+    current.iter().chain(previous).for_each(&mut visit_workers);
     if !Topic::BY_OWNER.contains(&key.kind) {
         return;
     }
+
     let exists_at = if current.is_some() { revision } else { Revision(revision.0 - 1) };
     for id in partitions_of(state, key, exists_at) {
-        let key = Key::partition(&id);
-        let after = record_at(state, &key, revision);
-        let before = match &after {
-            Some(it) if it.modified < revision => None,
-            Some(_) => state.history.before(&key, revision).cloned(),
-            None => record_at(state, &key, Revision(revision.0 - 1)),
-        };
-        before
-            .iter()
-            .chain(&after)
-            .filter_map(|it| Partition::of(&it.value))
-            .for_each(&mut visit_workers);
+        match changed.get(&id) {
+            Some(it) => it.current.iter().chain(&it.previous).for_each(&mut visit_workers),
+            None => {
+                record_at(state, &Key::partition(&id), revision).iter().for_each(&mut visit_workers)
+            }
+        }
     }
 }

@@ -8,10 +8,7 @@
 mod reports;
 mod retries;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 pub(super) use self::{
     reports::{report, validate},
@@ -24,7 +21,7 @@ use super::{
 use crate::{
     connection::{Connection, ConnectionEnd, ConnectionState, ConnectionStatus},
     event::Change,
-    key::{ConnectionId, Key, Kind, LoadId, PartitionId},
+    key::{ConnectionId, Key, Kind, LoadId},
     kind::RecordValue as _,
     level::WITH_LINKS,
     link::{ConnectionFaults, Link, LinkId, LinkState, Side, incoming, outgoing},
@@ -35,13 +32,15 @@ use crate::{
 /// Updates connection statuses and links after the command's changes to owners, networks and workers. This is the only
 /// place that creates or deletes a status.
 pub(super) fn update_statuses(draft: &mut Draft<'_>) {
-    let (state, mut touched, mut links) = (draft.state(), BTreeSet::new(), Links::default());
+    let state = draft.state();
+    let mut touched = Vec::new();
+    let mut links = Links::default();
     for Change { key, previous, current, .. } in draft.changes() {
         let (before, after) = (previous.as_deref(), current.as_deref());
         match key.kind {
             Kind::Partition if grant(before).map(|it| it.0) != grant(after).map(|it| it.0) => {
                 let id = key.as_partition();
-                touched.extend(id.into_iter().flat_map(|id| state.connections_of(&id)));
+                touched.extend(id.iter().flat_map(|id| state.adjacency.of(id)));
             }
             Kind::Connection if before.is_some() != after.is_some() => {
                 touched.extend(key.as_connection());
@@ -56,13 +55,18 @@ pub(super) fn update_statuses(draft: &mut Draft<'_>) {
             _ => {}
         }
     }
-    let mut versions = BTreeMap::new();
-    for id in &touched {
-        let ends = id.ends().map(|end| {
-            let find = |end: &PartitionId| draft.versions(&Key::partition(end));
-            versions.entry(end).or_insert_with_key(find).clone()
-        });
-        reconcile_status(draft, &mut links, id, &ends);
+    touched.sort();
+    touched.dedup();
+
+    for of_network in touched.chunk_by(|a, b| a.network == b.network) {
+        let mut versions = BTreeMap::new();
+        for id in of_network {
+            let ends = id.ends().map(|end| {
+                let find = || draft.versions(&Key::partition(&end));
+                versions.entry(end.index).or_insert_with(find).clone()
+            });
+            reconcile_status(draft, &mut links, id, &ends);
+        }
     }
     links.write(draft);
 }
@@ -87,6 +91,12 @@ fn reconcile_status(
     [from, to]: &[Versions; 2],
 ) {
     let ends = grant(from.current.as_deref()).zip(grant(to.current.as_deref()));
+    let former = grant(from.previous.as_deref()).zip(grant(to.previous.as_deref()));
+    if ends.is_none() && former.is_none() {
+        debug_assert!(status(draft, id).is_none(), "a status needs two owners");
+        return;
+    }
+
     let ends = ends.filter(|_| draft.get(&Key::connection(id)).is_some());
     let ends = ends.map(|(from, to)| ((from.0, to.0), LinkId::new(from.1.clone(), to.1.clone())));
     let known = status(draft, id).map(|status| (status.from, status.to));
@@ -94,12 +104,11 @@ fn reconcile_status(
         return;
     }
     // The load was measured between the previous owners.
-    draft.delete(&Key::load(&LoadId::Connection(id.clone())));
+    draft.delete_if_present(&Key::load(&LoadId::Connection(id.clone())));
     let has_links = draft.state().level() >= WITH_LINKS;
     if has_links
         && known.is_some()
-        && let Some(((_, from), (_, to))) =
-            grant(from.previous.as_deref()).zip(grant(to.previous.as_deref()))
+        && let Some(((_, from), (_, to))) = former
     {
         let link = links.get(draft, &LinkId::new(from.clone(), to.clone()));
         link.connections = link.connections.saturating_sub(1);
