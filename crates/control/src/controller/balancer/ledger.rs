@@ -72,7 +72,9 @@ impl Ledger {
         ledger.freed.drain(..).for_each(|id| ledger.view.rest(&id, true));
         let rebuilt = |hot| Self::of(state).map(|it| Self { hot, ..it });
         let Some(changes) = changes::since(state, ledger.seen) else { return rebuilt(ledger.hot) };
-        let changed: BTreeSet<_> = changes.map(|change| change.key).collect();
+        // These are most of the changes, and no view reads them.
+        let is_read = |kind| !matches!(kind, Kind::Entry | Kind::ConnectionStatus | Kind::Link);
+        let changed: BTreeSet<_> = changes.map(|it| it.key).filter(|it| is_read(it.kind)).collect();
         if !ledger.view.follow(state, changed.iter().copied()) {
             return rebuilt(ledger.hot);
         }

@@ -9,7 +9,8 @@
 //! recomputed a few times. After a reconcile pass with nothing to do, later passes return early
 //! until workers, partitions, connections, links, settings or loads change.
 //!
-//! Joining workers get no partitions until they are due.
+//! Joining workers get no partitions until they are due. Nothing is planned while the scheduler works off a backlog of
+//! grants: a plan would place all those partitions again, and take CPU time from their failover.
 
 mod join;
 mod joins;
@@ -21,10 +22,11 @@ mod tests;
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use quorate_core::{
-    Change, Command, Key, Kind, Revision, Settings, State,
+    Change, Command, Key, Kind, Partition, Revision, Settings, State,
     internal::{
         policy,
-        timing::{PLAN_MS, REPORT_MS},
+        timing::{PLAN_MS, REPORT_MS, RETRY_MS},
+        unsettled,
     },
     plan::Basis,
     rejection::Reason,
@@ -36,6 +38,7 @@ use self::{join::Shares, ledger::Ledger};
 use super::{
     changes,
     runner::{Action, ActionCount, Controller, Now, Outcome, Pace, Plan, held},
+    scheduler::PARTITIONS_MAX,
     timeline::Timeline,
 };
 use crate::{
@@ -57,6 +60,8 @@ pub(super) struct Balancer {
     ledger: Option<Ledger>,
     /// When this coordinator began to lead, on its monotonic clock.
     leads_since_ms: Option<u64>,
+    /// Since when more partitions are unowned than one command grants, on the same clock.
+    backlog_since_ms: Option<u64>,
     shares: Shares,
     /// Whether the timer has fired since the last pass.
     has_ticked: bool,
@@ -106,6 +111,9 @@ impl Controller for Balancer {
     }
 
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
+        if self.yields_to_grants(state, now) {
+            return Err(HoldReason::UnderWay);
+        }
         if !self.is_periodic {
             return Ok(self.shares.plan(state, now.unix_ms));
         }
@@ -145,6 +153,17 @@ impl Controller for Balancer {
 
     fn due(&self, state: &State, now: Now) -> Option<Duration> {
         self.shares.due(state, now.unix_ms)
+    }
+}
+
+impl Balancer {
+    /// Returns whether a backlog of grants goes first. That ends after [`RETRY_MS`], since its partitions may fit nowhere.
+    fn yields_to_grants(&mut self, state: &State, now: Now) -> bool {
+        let mut unowned = unsettled::<Partition>(state).filter(|(.., it)| it.owner.is_none());
+        let has_backlog = unowned.nth(PARTITIONS_MAX).is_some();
+        self.backlog_since_ms =
+            has_backlog.then(|| self.backlog_since_ms.unwrap_or(now.elapsed_ms));
+        self.backlog_since_ms.is_some_and(|since_ms| now.elapsed_ms < since_ms + RETRY_MS)
     }
 }
 

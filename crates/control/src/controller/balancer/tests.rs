@@ -11,7 +11,8 @@ use quorate_core::{
     ApplyNetwork, Command, Grant, Kind, Load, LoadId, Name, NetworkSpec, Owner, PartitionId,
     PartitionPolicy, PartitionState, Process, Record, RegisterWorker, Reply, Resources, SessionId,
     Stamp, State, Term, apply,
-    fixtures::{empty_state, name, put},
+    fixtures::{chain, empty_state, name, put},
+    internal::timing::RETRY_MS,
 };
 
 use super::{
@@ -19,7 +20,7 @@ use super::{
     moves::{self, plan_now},
     reason,
 };
-use crate::controller::runner::Controller as _;
+use crate::controller::runner::{Controller as _, Now};
 
 const NOW: u64 = 100_000_000;
 
@@ -286,4 +287,24 @@ fn the_reason_counts_each_kind() {
     let moves = [(id(0), name("a"), MoveCause::Balance), (id(1), name("a"), MoveCause::Overload)];
     let more = [(id(2), name("a"), MoveCause::Balance)];
     assert_eq!(reason(&[&moves[..], &more].concat()), "overload: 1, balance: 2");
+}
+
+#[test]
+fn a_backlog_that_fits_nowhere_delays_balancing_only_once() {
+    let (mut state, _) = lopsided(20);
+    let mut backlog = chain("backlog", 1_001);
+    for process in &mut backlog.spec.processes {
+        process.requires.insert("zone".into(), "nowhere".into());
+    }
+    run(&mut state, &Command::ApplyNetwork(backlog));
+
+    let mut balancer = Balancer::default();
+    let mut pass = |elapsed_ms| {
+        let now = Now { elapsed_ms, unix_ms: 2 * NOW + elapsed_ms };
+        balancer.tick();
+        assert!(balancer.follow(&state, now));
+        balancer.plan(&state, &Default::default(), now).map(|acts| acts.len())
+    };
+    assert_eq!([0, RETRY_MS - 1].map(&mut pass), [Err(HoldReason::UnderWay); 2]);
+    assert_eq!([RETRY_MS, RETRY_MS + 1].map(&mut pass), [Ok(1); 2]);
 }

@@ -60,7 +60,7 @@ use super::{
 use crate::activity::{ControllerName, HoldReason};
 
 /// Maximum number of partitions in one command.
-const PARTITIONS_MAX: usize = 1_000;
+pub(super) const PARTITIONS_MAX: usize = 1_000;
 
 /// Times are on the leader's monotonic clock.
 #[derive(Debug, Default)]
