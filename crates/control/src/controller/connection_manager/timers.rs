@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
-    ConnectionAction, ConnectionId, ConnectionPolicy, ConnectionState, ConnectionStep, Key, Kind,
-    Record, Revision, SessionId, State,
+    ConnectionAction, ConnectionId, ConnectionPolicy, ConnectionState, ConnectionStatus,
+    ConnectionStep, Key, Kind, Record, Revision, SessionId, State,
 };
 
 use crate::controller::changes::{self, Changed};
@@ -47,8 +47,8 @@ impl Timers {
     pub(super) fn follow(&mut self, state: &State, now_ms: u64) {
         match self.seen.and_then(|seen| changes::since(state, seen)) {
             Some(changes) => {
-                for Changed { key, .. } in changes {
-                    if matches!(key.kind, Kind::Connection | Kind::ConnectionStatus) {
+                for Changed { key, before, after, .. } in changes {
+                    if affects_timer(before, after) {
                         key.as_connection().iter().for_each(|id| self.note(state, id, now_ms));
                     }
                 }
@@ -99,6 +99,23 @@ impl Timers {
     }
 }
 
+/// Returns whether a change may start, change or end a timer. Those of a grant or a release usually do not.
+fn affects_timer(before: Option<&Record>, after: Option<&Record>) -> bool {
+    before.into_iter().chain(after).any(|record| match record {
+        Record::ConnectionStatus(status) => has_timer(status),
+        Record::Connection(_) => before.is_some() && after.is_some(),
+        _ => false,
+    })
+}
+
+fn has_timer(status: &ConnectionStatus) -> bool {
+    match status.state {
+        // Otherwise no worker has ever reported on this connection, and perhaps none will.
+        ConnectionState::Connecting => status.attempts > 0 || !status.error.is_empty(),
+        state => state == ConnectionState::Broken,
+    }
+}
+
 /// Returns the timer for a connection whose current status is first observed at `now_ms`, if it
 /// needs one.
 fn waiting(state: &State, id: &ConnectionId, now_ms: u64) -> Option<Waiting> {
@@ -106,10 +123,7 @@ fn waiting(state: &State, id: &ConnectionId, now_ms: u64) -> Option<Waiting> {
     let Record::ConnectionStatus(status) = &record.value else { return None };
     let policy = &state.connection(id)?.policy;
     let (due, after_ms) = match status.state {
-        // No worker has ever reported on this connection, and perhaps none will.
-        ConnectionState::Connecting if status.attempts == 0 && status.error.is_empty() => {
-            return None;
-        }
+        _ if !has_timer(status) => return None,
         ConnectionState::Connecting => (ConnectionAction::TimeOut, policy.connect_timeout_ms),
         ConnectionState::Broken if status.awaits_link() => {
             (ConnectionAction::Retry, all_backoffs_ms(policy))
