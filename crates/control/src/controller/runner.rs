@@ -312,7 +312,11 @@ impl<C: Controller> Runner<C> {
         let (held, acts) = planned.map_or_else(|held| (Some(held), Vec::new()), |it| (None, it));
         let next = match acts.is_empty() {
             true => Next::Wait(controller.due(&view.state, now)),
-            false => self.propose_all(&mut controller, acts).await,
+            false => {
+                // It would keep every record in memory that the commands replace.
+                drop(view);
+                self.propose_all(&mut controller, acts).await
+            }
         };
         self.record_pass(held, controller.waiting());
         self.controller = Some(controller);
