@@ -17,6 +17,8 @@ use tracing_subscriber::fmt::MakeWriter;
 
 /// The capacity of the queue.
 const WAITING_BYTES_MAX: usize = 4 << 20;
+/// The pause after each write, so that a burst of lines costs few system calls.
+const WRITE_PAUSE: Duration = Duration::from_millis(1);
 /// The timeout for flushing the last lines at process exit.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
@@ -67,9 +69,12 @@ impl Queue {
             waiting.dropped += 1;
             return;
         }
+        let is_idle = !waiting.writing && waiting.bytes.is_empty();
         waiting.bytes.extend_from_slice(line);
         drop(waiting);
-        self.changed.notify_all();
+        if is_idle {
+            self.changed.notify_all();
+        }
     }
 
     fn write_to(&self, mut target: impl Write) {
@@ -90,6 +95,7 @@ impl Queue {
             }
             // There is nowhere to report a failure to write the log.
             let _ = target.write_all(&bytes);
+            thread::sleep(WRITE_PAUSE);
         }
     }
 }

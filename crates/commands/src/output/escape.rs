@@ -6,6 +6,10 @@
 
 /// Escapes text that must stay on one line: line breaks and tabs are replaced too.
 pub(crate) fn line(text: &str) -> String {
+    // Every log line passes here, and most need nothing.
+    if text.bytes().all(|it| matches!(it, b' '..=b'~')) {
+        return text.to_owned();
+    }
     text.chars().map(printable).collect()
 }
 
