@@ -52,7 +52,6 @@ const TRANSFER_MAX: Duration = Duration::from_millis(1_500);
 #[derive(Clone)]
 pub(crate) struct Lifecycle {
     store: Store,
-    others: OtherMembers,
     /// `None`: this member has no seeds, and its id is configured.
     seeds: Option<Arc<Context>>,
     /// Ends [`Lifecycle::run`].
@@ -65,8 +64,7 @@ impl Lifecycle {
         seeds: Option<Arc<Context>>,
         stop: &CancellationToken,
     ) -> Self {
-        let (others, leaving) = (OtherMembers::new(store), stop.child_token());
-        Self { store: store.clone(), others, seeds, leaving }
+        Self { store: store.clone(), seeds, leaving: stop.child_token() }
     }
 
     /// Makes this member ready, and keeps its report current until it stops.
@@ -107,7 +105,12 @@ impl Lifecycle {
     /// Whether this member votes, and the other voters that respond and are not stopping are no quorum.
     /// The log orders the reports of members that stop concurrently, so the decisive one sees the others.
     pub(crate) async fn ends_quorum(&self) -> bool {
-        let (responding, me) = (self.responding().await, self.me());
+        let me = self.me();
+        if members::standing(&self.store.view(), me) == Some(Standing::Learner) {
+            return false;
+        }
+
+        let responding = self.responding().await;
         let voters: Vec<_> = self.store.view().membership.voter_ids().map(MemberId).collect();
         let staying = voters.iter().filter(|id| **id != me && responding.contains_key(id));
         voters.contains(&me) && 2 * staying.count() <= voters.len()
@@ -234,7 +237,9 @@ impl Lifecycle {
             });
             members
         };
-        let responses = self.others.ask(&members, false, self.store.contact_max()).await;
+        // Handles that were kept would leave every pair of members connected.
+        let others = OtherMembers::new(&self.store);
+        let responses = others.ask(&members, false, self.store.contact_max()).await;
         let levels = responses.into_iter().map(|(id, it)| (id, Level::told(it.level)));
         levels.chain([(self.me(), self.store.level_known())]).collect()
     }

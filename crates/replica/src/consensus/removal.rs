@@ -42,6 +42,9 @@ impl Removal {
                 return "its own log records it".to_owned();
             }
             if *self.contact.subscribe().borrow() {
+                // Let the transport close these connections: learners need none to each other.
+                peers.clear();
+
                 // A removal changes the membership first, so a listed member need not check every entry.
                 let logged = self.raft.server_metrics().borrow_watched().membership_config.clone();
                 let is_listed = logged.membership().get_node(&self.me.get()).is_some();
