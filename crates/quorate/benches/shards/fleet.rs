@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, process::Stdio, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate::{Client, config::ReservedPort, store::Role};
 use tokio::{
@@ -35,7 +36,7 @@ struct Replay {
     gaps: Vec<(f64, f64)>,
 }
 
-struct Fleet {
+pub(crate) struct Fleet {
     data: tempfile::TempDir,
     /// Peer and client port of each copy.
     ports: Vec<[ReservedPort; 2]>,
@@ -44,14 +45,17 @@ struct Fleet {
 }
 
 pub(crate) async fn measure() -> Result<Figures> {
-    let mut fleet = Fleet::new()?;
+    let mut fleet = Fleet::new(COPIES)?;
     let mut figures = Figures::new();
     let mut note = |name: &str, value: f64| figures.push((name.to_owned(), value));
 
     let began = now();
     (0..SEEDS).try_for_each(|copy| fleet.start(copy))?;
     note("even after the first start of three copies, s", fleet.even().await? - began);
-    note("idle CPU of the busiest copy, % of a core", fleet.idle_percent().await?);
+    note(
+        "idle CPU of the busiest copy, % of a core",
+        fleet.idle_percent().await?.into_iter().fold(0.0, f64::max),
+    );
 
     for (role, name) in ROLES {
         let (copy, began) = (fleet.find(role).await?, now());
@@ -67,13 +71,8 @@ pub(crate) async fn measure() -> Result<Figures> {
     note("even after a fourth copy starts, s", fleet.even().await? - began);
     note("shards moved for it", fleet.gaps_since(began)?.len() as f64);
 
-    let (began, mut restarted) = (now(), 0.0);
-    for copy in 0..COPIES {
-        fleet.stop(copy).await?;
-        restarted = now();
-        fleet.start(copy)?;
-        fleet.until(|replay| replay.owners.values().any(|owner| *owner == copy)).await?;
-    }
+    let began = now();
+    let restarted = fleet.restart_each().await?;
     note("even after the last start of a rolling restart, s", fleet.even().await? - restarted);
     note("longest time unserved in the rolling restart, ms", 1e3 * fleet.longest_gap_since(began)?);
 
@@ -88,20 +87,18 @@ pub(crate) async fn measure() -> Result<Figures> {
         fleet.start(copy)?;
         fleet.even().await?;
     }
-    for copy in 0..COPIES {
-        fleet.kill(copy).await?;
-    }
+    fleet.kill_all().await?;
     Ok(figures)
 }
 
 impl Fleet {
-    fn new() -> Result<Self> {
-        let ports = (0..COPIES).map(|_| Ok([ReservedPort::new()?, ReservedPort::new()?]));
+    pub(crate) fn new(copies: usize) -> Result<Self> {
+        let ports = (0..copies).map(|_| Ok([ReservedPort::new()?, ReservedPort::new()?]));
         let (data, ports) = (tempfile::tempdir()?, ports.collect::<Result<_>>()?);
         Ok(Self { data, ports, running: BTreeMap::new(), events: Arc::default() })
     }
 
-    fn start(&mut self, copy: usize) -> Result<()> {
+    pub(crate) fn start(&mut self, copy: usize) -> Result<()> {
         let seeds: Vec<_> =
             self.ports[..SEEDS].iter().map(|[peer, _]| peer.address().to_string()).collect();
         let mut command = Command::new(std::env::current_exe()?);
@@ -142,9 +139,33 @@ impl Fleet {
         Ok(())
     }
 
-    async fn find(&self, role: Role) -> Result<usize> {
-        for (copy, [_, clients]) in self.ports.iter().enumerate() {
-            let client = Client::connect([clients.address().to_string()])?;
+    pub(crate) async fn kill_all(&mut self) -> Result<()> {
+        for copy in 0..self.ports.len() {
+            self.kill(copy).await?;
+        }
+        Ok(())
+    }
+
+    /// Restarts one copy after another, and waits until each has a shard. Returns the time of the last start.
+    pub(crate) async fn restart_each(&mut self) -> Result<f64> {
+        let mut restarted = 0.0;
+        for copy in 0..self.ports.len() {
+            self.stop(copy).await?;
+            restarted = now();
+            self.start(copy)?;
+            self.until(|replay| replay.owners.values().any(|owner| *owner == copy)).await?;
+        }
+        Ok(restarted)
+    }
+
+    pub(crate) fn client(&self, copy: usize) -> Result<Client> {
+        let [_, clients] = &self.ports[copy];
+        Ok(Client::connect([clients.address().to_string()])?)
+    }
+
+    pub(crate) async fn find(&self, role: Role) -> Result<usize> {
+        for copy in 0..self.ports.len() {
+            let client = self.client(copy)?;
             if client.status(&client.endpoints()[0]).await?.value.role == role {
                 return Ok(copy);
             }
@@ -170,7 +191,7 @@ impl Fleet {
         Ok(replay)
     }
 
-    fn gaps_since(&self, since: f64) -> Result<Vec<f64>> {
+    pub(crate) fn gaps_since(&self, since: f64) -> Result<Vec<f64>> {
         Ok(self
             .replay()?
             .gaps
@@ -180,7 +201,7 @@ impl Fleet {
             .collect())
     }
 
-    fn longest_gap_since(&self, since: f64) -> Result<f64> {
+    pub(crate) fn longest_gap_since(&self, since: f64) -> Result<f64> {
         self.gaps_since(since)?.into_iter().reduce(f64::max).context("no shard has moved")
     }
 
@@ -208,14 +229,31 @@ impl Fleet {
         .await
     }
 
-    async fn idle_percent(&self) -> Result<f64> {
-        let used = || self.running.values().map(cpu_seconds).collect::<Result<Vec<f64>>>();
+    /// Waits until all shards are owned, and each copy has one.
+    pub(crate) async fn all_serve(&self) -> Result<f64> {
+        self.until(|Replay { owners, .. }| {
+            let serves = |copy: &usize| owners.values().any(|owner| owner == copy);
+            owners.len() == SHARDS as usize && self.running.keys().all(serves)
+        })
+        .await
+    }
+
+    /// Returns the idle CPU use of each running copy, in percent of a core.
+    pub(crate) async fn idle_percent(&self) -> Result<Vec<f64>> {
         sleep(Duration::from_secs(2)).await;
+        let ((), cpu) = self.cpu_during(sleep(IDLE).map(Ok)).await?;
+        Ok(cpu.into_iter().map(|seconds| 100.0 * seconds / IDLE.as_secs_f64()).collect())
+    }
+
+    /// Returns the result of `work`, and the CPU seconds that each running copy used meanwhile.
+    pub(crate) async fn cpu_during<T>(
+        &self,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<(T, Vec<f64>)> {
+        let used = || self.running.values().map(cpu_seconds).collect::<Result<Vec<f64>>>();
         let before = used()?;
-        sleep(IDLE).await;
-        let most =
-            used()?.iter().zip(before).map(|(after, before)| after - before).fold(0.0, f64::max);
-        Ok(100.0 * most / IDLE.as_secs_f64())
+        let result = work.await?;
+        Ok((result, used()?.iter().zip(before).map(|(after, before)| after - before).collect()))
     }
 }
 

@@ -61,7 +61,8 @@ pub(crate) async fn measure<S: Store>(leader: &S, follower: &S) -> Result<Figure
     {
         for tasks in [1, 64] {
             let name = format!("durable writes on {role}, {tasks} at a time, 1000/s");
-            figures.push((name, write_rate(writer, other, tasks).await? / 1e3));
+            let (writes, took) = write(writer, other, tasks).await?;
+            figures.push((name, writes as f64 / took.as_secs_f64() / 1e3));
         }
     }
     Ok(figures)
@@ -116,8 +117,12 @@ async fn scaling<S: Store>(writer: &S, reader: &S) -> Result<f64> {
     Ok(tokio::try_join!(read, write)?.0)
 }
 
-/// Returns writes per second. Each task's last write must reach `other`.
-async fn write_rate<S: Store>(writer: &S, other: &S, tasks: usize) -> Result<f64> {
+/// Returns the number of writes and their duration. Each task's last write must reach `other`.
+pub(crate) async fn write<S: Store>(
+    writer: &S,
+    other: &S,
+    tasks: usize,
+) -> Result<(usize, Duration)> {
     let began = Instant::now();
     let tasks = (0..tasks).map(|task| {
         let (writer, key) = (writer.clone(), format!("written/{task}"));
@@ -137,7 +142,7 @@ async fn write_rate<S: Store>(writer: &S, other: &S, tasks: usize) -> Result<f64
         arrives(other, &key, &value(writes)).await?;
         total += writes;
     }
-    Ok(total as f64 / took.as_secs_f64())
+    Ok((total, took))
 }
 
 async fn arrives(store: &impl Store, key: &str, value: &[u8]) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Measures an embedded, sharded service with default settings: `cargo bench -p quorate`.
 //!
 //! Each figure is the median of three rounds. Every round checks its answers, and that no shard has two
-//! owners. With `-- store`, it measures only reads and writes.
+//! owners. With `-- store`, it measures only reads and writes, and with `-- copies`, 5 and 50 copies.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
@@ -10,6 +10,7 @@ mod fleet;
 mod load;
 mod owner;
 mod reads;
+mod scale;
 
 use anyhow::Result;
 
@@ -27,6 +28,9 @@ async fn main() -> Result<()> {
     }
     if arguments.iter().any(|argument| argument == "store") {
         return load::report(reads::measure).await;
+    }
+    if arguments.iter().any(|argument| argument == "copies") {
+        return load::report(scale::measure).await;
     }
     load::report(async || Ok([fleet::measure().await?, reads::measure().await?].concat())).await
 }
