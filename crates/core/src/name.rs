@@ -3,14 +3,17 @@
 //! Invariant: a [`Name`] matches `[A-Za-z0-9][A-Za-z0-9._-]{0,127}`; it is validated once, on
 //! construction.
 
+mod text;
+
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use smol_str::SmolStr;
+
+use self::text::Text;
 
 /// A valid name. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Name(SmolStr);
+pub struct Name(Text);
 
 /// The error for a string that is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +38,7 @@ impl Name {
             && text.starts_with(|c: char| c.is_ascii_alphanumeric())
             && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
         if valid {
-            Ok(Self(text.into()))
+            Ok(Self(Text::new(text)))
         } else {
             Err(InvalidName { text: text.chars().take(64).collect() })
         }
@@ -44,13 +47,18 @@ impl Name {
     /// Returns the name as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        &self.0
+        self.0.as_str()
+    }
+
+    /// Returns the name's bytes, which is cheaper than `as_str`.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(self.as_str())
     }
 }
 

@@ -62,14 +62,14 @@ pub(crate) fn release_size(key: &Key, value: &Record) -> u64 {
 
 /// Returns the size of the change that ends `owner`'s ownership of a partition.
 pub(crate) fn release_size_of_partition(key: &Key, value: &Partition, owner: &Name) -> u64 {
-    let names = len(owner.as_str().as_bytes()) + 2 * Name::LEN_MAX as u64;
+    let names = len(owner.as_bytes()) + 2 * Name::LEN_MAX as u64;
     CHANGE_OVERHEAD + len(&key.bytes) + names + 2 * partition(value)
 }
 
 /// Returns an upper bound on the size of deleting the status of any connection in this network.
 pub(crate) fn release_size_of_connection(network: &Name) -> u64 {
     // Two partitions' ids: `net/0->net/1`, with up to ten digits each.
-    let key = 2 * (len(network.as_str().as_bytes()) + 1 + 10) + 2;
+    let key = 2 * (len(network.as_bytes()) + 1 + 10) + 2;
     CHANGE_OVERHEAD + key + CONNECTION_ERROR_BYTES_MAX as u64
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn path(path: &Path) -> u64 {
 }
 
 fn endpoint(endpoint: &Endpoint) -> u64 {
-    len(endpoint.worker.as_str().as_bytes()) + len(endpoint.address.as_bytes())
+    len(endpoint.worker.as_bytes()) + len(endpoint.address.as_bytes())
 }
 
 pub(crate) fn member(member: &Member) -> u64 {
@@ -175,17 +175,14 @@ pub(crate) fn partition(partition: &Partition) -> u64 {
     let placed = partition.processes.iter().map(|process| &process.id);
     let names = placed.chain(&partition.apart);
     resources(&partition.demand)
-        + names.map(|name| ELEMENT_OVERHEAD + len(name.as_str().as_bytes())).sum::<u64>()
+        + names.map(|name| ELEMENT_OVERHEAD + len(name.as_bytes())).sum::<u64>()
         + labels(&partition.requires)
 }
 
 pub(crate) fn pool(pool: &Pool) -> u64 {
     let tenants = pool.tenants.iter().map(|(name, tenant)| {
-        let limits = tenant.limit.keys().map(|it| ELEMENT_OVERHEAD + len(it.as_str().as_bytes()));
-        ELEMENT_OVERHEAD
-            + len(name.as_str().as_bytes())
-            + resources(&tenant.guarantee)
-            + limits.sum::<u64>()
+        let limits = tenant.limit.keys().map(|it| ELEMENT_OVERHEAD + len(it.as_bytes()));
+        ELEMENT_OVERHEAD + len(name.as_bytes()) + resources(&tenant.guarantee) + limits.sum::<u64>()
     });
     resources(&pool.capacity) + tenants.sum::<u64>()
 }
@@ -193,7 +190,7 @@ pub(crate) fn pool(pool: &Pool) -> u64 {
 /// Returns an allocation's size in any state. It includes the allocation, tenant and resource names
 /// that a revocation adds.
 pub(crate) fn allocation(allocation: &Allocation) -> u64 {
-    let names = len(allocation.tenant.as_str().as_bytes()) + 4 * Name::LEN_MAX as u64;
+    let names = len(allocation.tenant.as_bytes()) + 4 * Name::LEN_MAX as u64;
     ELEMENT_OVERHEAD + names + resources(&allocation.amount)
 }
 
@@ -236,7 +233,7 @@ pub(crate) fn removal_of_requirement(id: &AllocationId, tenant: &Name, amount: &
 pub(crate) fn throughput(throughput: &Throughput) -> u64 {
     let of = |it: &ProcessThroughput| {
         let names = iter::once(&it.process).chain(it.sent.iter().map(|sent| &sent.to));
-        names.map(|name| 2 * ELEMENT_OVERHEAD + len(name.as_str().as_bytes())).sum::<u64>()
+        names.map(|name| 2 * ELEMENT_OVERHEAD + len(name.as_bytes())).sum::<u64>()
     };
     throughput.processes.iter().map(of).sum()
 }
@@ -247,7 +244,7 @@ pub(crate) fn role(role: &Role) -> u64 {
 
 pub(crate) fn account(account: &Account) -> u64 {
     let names = account.roles.iter().chain(account.tokens.keys());
-    names.map(|name| 2 * ELEMENT_OVERHEAD + len(name.as_str().as_bytes())).sum()
+    names.map(|name| 2 * ELEMENT_OVERHEAD + len(name.as_bytes())).sum()
 }
 
 pub(crate) fn spec(spec: &NetworkSpec) -> u64 {
@@ -256,7 +253,7 @@ pub(crate) fn spec(spec: &NetworkSpec) -> u64 {
     processes.sum::<u64>()
         + spec.connections.iter().map(edge).sum::<u64>()
         + std::mem::size_of_val(spec.policy.shares.as_slice()) as u64
-        + source.map(|it| len(it.as_str().as_bytes())).sum::<u64>()
+        + source.map(|it| len(it.as_bytes())).sum::<u64>()
 }
 
 /// Returns the accounted size of a process in a network's record.
@@ -264,11 +261,7 @@ pub(crate) fn spec(spec: &NetworkSpec) -> u64 {
 pub fn process(process: &Process) -> u64 {
     let groups = [&process.affinity, &process.anti_affinity].into_iter().flatten();
     let names = len(process.component.as_bytes())
-        + [&process.id]
-            .into_iter()
-            .chain(groups)
-            .map(|it| len(it.as_str().as_bytes()))
-            .sum::<u64>();
+        + [&process.id].into_iter().chain(groups).map(|it| len(it.as_bytes())).sum::<u64>();
     ELEMENT_OVERHEAD + names + resources(&process.needs) + labels(&process.requires)
 }
 
@@ -280,12 +273,12 @@ fn labels(labels: &BTreeMap<String, String>) -> u64 {
 }
 
 fn edge(edge: &ProcessEdge) -> u64 {
-    let names = len(edge.from.as_str().as_bytes()) + len(edge.to.as_str().as_bytes());
+    let names = len(edge.from.as_bytes()) + len(edge.to.as_bytes());
     ELEMENT_OVERHEAD + names
 }
 
 fn resources(resources: &Resources) -> u64 {
-    resources.iter().map(|(name, _)| ELEMENT_OVERHEAD + len(name.as_str().as_bytes())).sum()
+    resources.iter().map(|(name, _)| ELEMENT_OVERHEAD + len(name.as_bytes())).sum()
 }
 
 pub(crate) fn len(bytes: &[u8]) -> u64 {

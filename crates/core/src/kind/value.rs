@@ -73,7 +73,7 @@ impl RecordId for Name {
     }
 
     fn to_key(&self) -> Bytes {
-        Bytes::copy_from_slice(self.as_str().as_bytes())
+        Bytes::copy_from_slice(self.as_bytes())
     }
 }
 
