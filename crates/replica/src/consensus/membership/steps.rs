@@ -38,7 +38,7 @@ pub(super) enum Step {
     /// The change is rejected.
     Refused(Rejection),
     /// This command must update the member records next.
-    Note(Command),
+    Note(Box<Command>),
     /// A step was taken or is in progress; read the state again.
     Again,
 }
@@ -86,7 +86,7 @@ impl Members {
                 }
             };
             let step = match step {
-                Step::Note(command) => self.note(command, origin).await?,
+                Step::Note(command) => self.note(*command, origin).await?,
                 step => step,
             };
             match step {
@@ -171,7 +171,7 @@ impl Members {
         let Some(member) = now.find(id) else { return Ok(Step::Refused(unknown_member(id))) };
         let votes = match member.standing {
             Standing::Removed => return Ok(Step::Done(member)),
-            Standing::Joining => return Ok(Step::Note(Command::RetireMember { id })),
+            Standing::Joining => return Ok(Step::Note(Box::new(Command::RetireMember { id }))),
             Standing::Learner => false,
             Standing::Voter => true,
         };
@@ -198,7 +198,7 @@ impl Members {
         // Retire the id first, so that even an initial member's id is recorded as used if the
         // removal is interrupted.
         if !retired(&now.view.state, id) {
-            return Ok(Step::Note(Command::RetireMember { id }));
+            return Ok(Step::Note(Box::new(Command::RetireMember { id })));
         }
         log::info!(member = %id, "removing a member");
         let ids = BTreeSet::from([id.get()]);
@@ -300,7 +300,7 @@ fn add(now: &Now, wanted: Option<MemberId>, peer: &str, client: &str) -> Step {
         return Step::Refused(exists(field, "must be an address that no member has", message));
     }
     let (peer, client) = (peer.to_owned(), client.to_owned());
-    Step::Note(Command::AddMember { id, peer, client })
+    Step::Note(Box::new(Command::AddMember { id, peer, client }))
 }
 
 /// Rejects the change, or retries if a new leader has not had time to hear from the members.
