@@ -1,8 +1,11 @@
 //! Reports the partitions that fit on no worker, and why.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_core::plan::{Obstacle, RejectedPartition};
+use quorate_core::{
+    internal::policy::network_label,
+    plan::{Obstacle, RejectedPartition},
+};
 
 use super::{holds::Cause, rebalance::Draft, rules::Rule};
 
@@ -36,7 +39,8 @@ pub(super) fn rejected(draft: &Draft<'_>) -> Vec<RejectedPartition> {
     rejected.collect()
 }
 
-/// Returns the rule that blocks a partition on the most workers, with its smallest violation.
+/// Returns the rule that blocks a partition on the most workers, with its smallest violation. Workers that serve only
+/// other networks count last.
 fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obstacle {
     let mut rules: Vec<(Rule<'_>, u32)> = Vec::new();
     let takers = draft.by_load().filter(|worker| draft.usage.of(partition) != Some(*worker));
@@ -49,6 +53,43 @@ fn dominant_obstacle(draft: &Draft<'_>, partition: u32, workers: usize) -> Obsta
             None => rules.push((blocked, 1)),
         }
     }
-    let most = rules.into_iter().max_by(|a, b| (a.1, b.0).cmp(&(b.1, a.0)));
+    let served = network_label(&draft.usage.view.partitions[partition as usize].id.network);
+    let is_relevant = |rule: &Rule<'_>| !matches!(rule, Rule::Label(name, _) if *name == served);
+    let most =
+        rules.into_iter().max_by_key(|(rule, count)| (is_relevant(rule), *count, Reverse(*rule)));
     most.map_or(Obstacle::NoWorker, |(rule, _)| draft.usage.to_obstacle(rule))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{
+        Revision, WorkerState,
+        fixtures::{name, partition, resources},
+    };
+
+    use super::*;
+    use crate::cluster::{BalancePolicy, ClusterView, PartitionSpec, WorkerSpec, rebalance};
+
+    #[test]
+    fn workers_of_other_networks_do_not_hide_a_lack_of_capacity() {
+        let serves = |network| BTreeMap::from([(network_label(&name(network)), "yes".into())]);
+        let workers = [("a", "large"), ("b", "small"), ("c", "small")].map(|it| WorkerSpec {
+            name: name(it.0),
+            version: Revision(1),
+            capacity: resources([("gpu", 1)]),
+            labels: serves(it.1),
+            partitions_max: 9,
+            state: WorkerState::Active,
+        });
+        let mut large =
+            PartitionSpec::new(partition("large/0"), Revision(1), resources([("gpu", 3)]));
+        large.requires = serves("large");
+
+        let view = ClusterView::new(workers.into(), vec![large], &[]).unwrap();
+        let plan = rebalance(&view, &BalancePolicy::default());
+        assert_eq!(
+            plan.rejected[0].blocked,
+            Obstacle::Capacity { resource: name("gpu"), missing: 2 }
+        );
+    }
 }
