@@ -226,7 +226,9 @@ fn print_event(context: &Context, event: &WorkerEvent) -> Result<()> {
 
 fn lost(name: &Name, why: SessionLoss) -> anyhow::Error {
     let why = match why {
-        SessionLoss::Unheard => "the cluster was unreachable for too long",
+        SessionLoss::Unheard => {
+            "this process was suspended, or the cluster was unreachable, for too long"
+        }
         _ => "its session has ended",
     };
     Failure::new(Exit::Unavailable, format!("worker {name} lost its session: {why}")).into()
