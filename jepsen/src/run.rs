@@ -381,7 +381,7 @@ async fn make_nemesis(
     let monitor = Monitor::start(&hosts, recorder)?;
     let client = args.program().map(|_| bench.library()).transpose()?;
     let mut schedule = Schedule::new(seed, nodes.to_vec(), spare, classes, args.length())
-        .outlasting_sessions(args.is_embedded());
+        .embedded(args.is_embedded());
     if let Some(launch) = args.program().and(plan.launch.as_ref()) {
         schedule = schedule.with_workers(&launch.hosts);
         if !mixed && args.minimum().faults > 0 {

@@ -47,6 +47,13 @@ pub(crate) fn cut(
     }
 }
 
+/// Cuts the leader off from all other nodes.
+pub(crate) fn isolate(nodes: &[MemberId], leader: Option<MemberId>) -> (CutSet, String) {
+    let mut order = nodes.to_vec();
+    to_front(&mut order, leader);
+    split(&order, 1)
+}
+
 /// The ways on which packets get lost, how many of a hundred, and a description for people.
 pub(crate) fn losses(
     rate: Rate,

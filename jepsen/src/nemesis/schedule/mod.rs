@@ -15,8 +15,8 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     fault::{
-        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Outage, Stall, Starvation,
-        Storm, Stress, Target,
+        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Outage, Shape, Stall,
+        Starvation, Storm, Stress, Target,
     },
     links, topology,
 };
@@ -168,7 +168,7 @@ pub(crate) struct Schedule {
     turn: usize,
     pace: Pace,
     length: Duration,
-    outlasts_sessions: bool,
+    is_embedded: bool,
 }
 
 struct Deck {
@@ -253,14 +253,15 @@ impl Schedule {
             turn: 0,
             pace,
             length,
-            outlasts_sessions: false,
+            is_embedded: false,
         }
     }
 
     /// Makes every second fault of a class outlast a session, beginning with the first pause, or
     /// without pauses with the first fault.
-    pub(crate) fn outlasting_sessions(self, outlasts_sessions: bool) -> Self {
-        Self { outlasts_sessions, ..self }
+    /// Only some embedded copies vote, so the leader's minority is then the leader alone.
+    pub(crate) fn embedded(self, is_embedded: bool) -> Self {
+        Self { is_embedded, ..self }
     }
 
     /// How long nothing happens before the next fault.
@@ -299,7 +300,7 @@ impl Schedule {
         }
         let kind = self.next_kind(turn)?;
         let deck = self.decks.iter_mut().find(|deck| deck.class == kind.class())?;
-        let is_long = self.outlasts_sessions && deck.is_next_long;
+        let is_long = self.is_embedded && deck.is_next_long;
         deck.is_next_long = !deck.is_next_long;
         let at_least = if deck.has_struck { Duration::ZERO } else { FIRST_FAULT_MIN };
         deck.has_struck = true;
@@ -324,7 +325,12 @@ impl Schedule {
     ) -> (Effect, Vec<MemberId>, Option<String>) {
         match kind {
             FaultKind::Partition(shape) => {
-                let (cuts, detail) = topology::cut(shape, &self.nodes, leader, &mut self.rng);
+                let (cuts, detail) = match shape {
+                    Shape::LeaderMinority if self.is_embedded => {
+                        topology::isolate(&self.nodes, leader)
+                    }
+                    _ => topology::cut(shape, &self.nodes, leader, &mut self.rng),
+                };
                 let nodes = cuts.nodes();
                 (Effect::Cut(cuts), nodes, Some(detail))
             }

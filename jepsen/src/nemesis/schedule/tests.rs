@@ -98,7 +98,7 @@ fn targets_have_their_size() {
 
 #[test]
 fn every_second_fault_of_a_class_can_outlast_a_session() {
-    let mut schedule = schedule(1, 3, &FaultClass::OF_SERVICE).outlasting_sessions(true);
+    let mut schedule = schedule(1, 3, &FaultClass::OF_SERVICE).embedded(true);
     let long: Vec<_> = play(&mut schedule, 8).iter().map(|it| it.stays.as_secs() > 10).collect();
     assert_eq!(long, [false, false, true, false, true, true, false, true]);
 }
@@ -213,7 +213,7 @@ fn only_a_member_that_restarts_without_lookups_need_not_serve() {
 
 #[test]
 fn a_service_without_pauses_still_begins_with_a_fault_that_outlasts_a_session() {
-    let mut schedule = schedule(1, 3, &[FaultClass::Kill]).outlasting_sessions(true);
+    let mut schedule = schedule(1, 3, &[FaultClass::Kill]).embedded(true);
     assert!(play(&mut schedule, 1)[0].stays.as_secs() > 10);
 }
 
@@ -249,4 +249,12 @@ fn a_program_meets_each_class_an_outage_and_a_struck_handoff_first() {
 fn a_seed_repeats_the_aims() {
     assert_eq!(play(&mut of_program(1), 40), play(&mut of_program(1), 40));
     assert_ne!(play(&mut of_program(1), 40), play(&mut of_program(2), 40));
+}
+
+#[test]
+fn an_embedded_leader_keeps_no_voter_in_its_minority() {
+    let mut schedule = schedule(5, 5, &[FaultClass::Partition]).embedded(true);
+    let first = play(&mut schedule, 1).remove(0);
+    assert_eq!(first.kind, FaultKind::Partition(Shape::LeaderMinority));
+    assert_eq!(first.detail, "{2} | {1,3,4,5}");
 }
