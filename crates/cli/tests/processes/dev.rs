@@ -138,6 +138,30 @@ fn children_do_not_outlive_a_killed_parent() {
     std::fs::remove_dir_all(dir).unwrap();
 }
 
+#[test]
+#[ignore = "slow"]
+fn it_outlives_a_rolling_restart_and_ends_with_the_last_member() {
+    let mut cluster = Cluster::start_with(&["--base-port", "0", "--processes"]);
+    let restarted = [1, 2, 3].map(|id| {
+        let member = cluster.member(id);
+        signal(pid(member), Signal::KILL);
+        cluster.running.json_where(|line| line["event"] == "lost" && line["member_id"] == id);
+        until_blocking("the member is gone", || !runs(pid(member)));
+
+        let config = member["config"].as_str().unwrap();
+        let again = Running::start(command().args(["serve", "--config", config]));
+        cluster.running.json_where(|line| line["event"] == "back" && line["member_id"] == id);
+        again
+    });
+    cluster.run(&["status", "--wait", "60s"]).text(0);
+
+    for member in &restarted {
+        signal(member.child.id(), Signal::KILL);
+    }
+    assert_eq!(cluster.running.ended().code(), Some(1));
+    assert!(!cluster.dir().exists());
+}
+
 fn leader(cluster: &Cluster) -> Value {
     let rows = cluster.json(&["status"]);
     rows.into_iter().find(|row| row["role"] == "leader").unwrap()["member_id"].clone()

@@ -4,9 +4,13 @@ use anyhow::Result;
 use quorate_core::MemberId;
 use quorate_node::{Node, config::ServerConfig};
 use quorate_replica::log;
-use tokio::{sync::oneshot, task::JoinSet};
+use tokio::{sync::oneshot, task::JoinSet, time};
 
-use super::{layout::Layout, processes::Processes};
+use super::{
+    layout::Layout,
+    lifeline::{Lifeline, POLL_INTERVAL},
+    processes::Processes,
+};
 use crate::{
     args::{Dev, LogFormat},
     failure::Failure,
@@ -56,9 +60,9 @@ impl Coordinators {
         }
     }
 
-    /// Waits until the cluster cannot continue: an in-process coordinator failed, or the last child
-    /// process exited. Killing only some of the children is allowed.
-    pub(super) async fn failed(&mut self) -> Failure {
+    /// Waits until the cluster cannot continue: an in-process coordinator failed, or the last process
+    /// exited, including those that the user restarted.
+    pub(super) async fn failed(&mut self, lifeline: &Lifeline, layout: &Layout) -> Failure {
         match self {
             Self::InProcess(Tasks { tasks, .. }) => match tasks.join_next().await {
                 Some(Ok(Err(failure))) => failure,
@@ -66,12 +70,19 @@ impl Coordinators {
                 Some(Ok(Ok(()))) | None => std::future::pending().await,
             },
             Self::Processes(processes) => loop {
-                let (id, status) = processes.ended().await;
-                log::info!(member = %id, %status, "a coordinator's process has ended");
-                if processes.running() == 0 {
-                    return Failure::rejected(format!(
-                        "all coordinators have stopped; the last one was member {id}, with {status}"
-                    ));
+                let last = match processes.ended().await {
+                    Some((id, status)) => {
+                        log::info!(member = %id, %status, "a coordinator's process has ended");
+                        format!("member {id}, with {status}")
+                    }
+                    None => {
+                        time::sleep(POLL_INTERVAL).await;
+                        "a restarted member".to_owned()
+                    }
+                };
+                if processes.running() == 0 && lifeline.end_if_unused(layout) {
+                    let message = format!("all coordinators have stopped; the last one was {last}");
+                    return Failure::rejected(message);
                 }
             },
         }

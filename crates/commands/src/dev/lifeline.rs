@@ -3,7 +3,7 @@
 //! Such a member is no child of `dev`, so two file locks replace the pipe and the exit status. The
 //! operating system releases them however a process exits.
 //! - `dev` locks `DIR/dev.lock`. A member that finds it locked stops when it is released.
-//! - The member locks its configuration file. `dev` waits for that before it removes the data.
+//! - The member locks its configuration file. `dev` runs on for such a member, and waits for it before it removes the data.
 
 use std::{fs::File, io, path::Path, thread, time::Duration};
 
@@ -20,7 +20,7 @@ use super::layout::{self, Layout, MEMBERS};
 const LOCK_FILE: &str = "dev.lock";
 /// Longer than a member's own shutdown timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The lock that shows that `dev` runs.
 pub(super) struct Lifeline(File);
@@ -36,13 +36,30 @@ impl Lifeline {
         Ok(Self(file))
     }
 
+    /// Returns whether no restarted member runs, so that `dev` can end. A member that starts from then on is independent of
+    /// it, unless the data is about to be removed.
+    pub(super) fn end_if_unused(&self, layout: &Layout) -> bool {
+        // While these stay open, no member can attach.
+        let configs: Vec<_> = layout.members.iter().flat_map(|it| File::open(&it.file)).collect();
+        if configs.iter().any(has_member) {
+            return false;
+        }
+
+        if !layout.is_temporary()
+            && let Err(error) = flock(&self.0, FlockOperation::Unlock)
+        {
+            log::warn!(%error, "cannot unlock {LOCK_FILE}; members that start now will stop again");
+        }
+        true
+    }
+
     /// Stops the restarted members, and waits until they have exited.
     pub(super) async fn release(self, layout: &Layout) {
         drop(self.0);
         for member in &layout.members {
             let Ok(file) = File::open(&member.file) else { continue };
             let exited = async {
-                while is_locked(&file) {
+                while has_member(&file) {
                     time::sleep(POLL_INTERVAL).await;
                 }
             };
@@ -55,13 +72,15 @@ impl Lifeline {
 
 /// If `config` belongs to a running `dev`, returns a channel that closes when that ends.
 pub(crate) fn attach(config: &Path) -> io::Result<Option<oneshot::Receiver<()>>> {
-    let Some(lock) = lock_of(config).filter(is_locked) else { return Ok(None) };
+    let Some(lock) = lock_of(config) else { return Ok(None) };
     let config = File::open(config)?;
     // A second copy of a member fails later, with a clear error about its ports.
-    if flock(&config, FlockOperation::NonBlockingLockExclusive).is_ok() {
-        // The lock must last until this process exits.
-        std::mem::forget(config);
+    retry_on_intr(|| flock(&config, FlockOperation::LockShared))?;
+    if flock(&lock, FlockOperation::NonBlockingLockShared) != Err(Errno::WOULDBLOCK) {
+        return Ok(None);
     }
+    // The lock must last until this process exits.
+    std::mem::forget(config);
 
     let (ended, receiver) = oneshot::channel();
     thread::Builder::new().name("dev".to_owned()).spawn(move || {
@@ -80,6 +99,26 @@ fn lock_of(config: &Path) -> Option<File> {
     File::open(dir.join(LOCK_FILE)).ok()
 }
 
-fn is_locked(file: &File) -> bool {
-    flock(file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)
+/// Returns whether a restarted member has locked this configuration file. If not, locks it until it is closed.
+fn has_member(config: &File) -> bool {
+    flock(config, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dev::layout::Features;
+
+    #[test]
+    fn a_member_that_starts_while_dev_ends_runs_on_if_its_data_stays() {
+        let kept = tempfile::tempdir().unwrap();
+        for dir in [Some(kept.path()), None] {
+            let layout = Layout::open(dir, Some(0), Features::default()).unwrap();
+            let lifeline = Lifeline::hold(&layout).unwrap();
+            assert!(lifeline.end_if_unused(&layout));
+
+            let is_attached = attach(&layout.members[0].file).unwrap().is_some();
+            assert_eq!(is_attached, layout.is_temporary());
+        }
+    }
 }

@@ -76,8 +76,10 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
     let lifeline = Lifeline::hold(&layout)?;
     let mut coordinators = Coordinators::start(&layout, &args)?;
     let mut workers = Workers::default();
+    let following =
+        follow(context, &layout, &lifeline, &mut coordinators, args.workers, &mut workers);
     let result = tokio::select! {
-        result = follow(context, &layout, &mut coordinators, args.workers, &mut workers) => result,
+        result = following => result,
         why = stop.requested() => {
             log::info!(why, "stopping");
             Ok(())
@@ -97,6 +99,7 @@ pub(crate) async fn run(context: &Context, args: Dev) -> Result<()> {
 async fn follow(
     context: &Context,
     layout: &Layout,
+    lifeline: &Lifeline,
     coordinators: &mut Coordinators,
     worker_count: u16,
     workers: &mut Workers,
@@ -109,7 +112,7 @@ async fn follow(
     let client = Client::secured(config, security).map_err(|error| context.explain(&error))?;
     let mut rows = tokio::select! {
         rows = ready(&probe, &client) => rows?,
-        failure = coordinators.failed() => return Err(failure.into()),
+        failure = coordinators.failed(lifeline, layout) => return Err(failure.into()),
     };
     let leads = leader(&rows).map_or(0, |(member_id, _)| member_id);
     if layout.secured.is_some() {
@@ -151,7 +154,7 @@ async fn follow(
                 }
             }
             result = &mut owners, if worker_count > 0 => return result,
-            failure = coordinators.failed() => return Err(failure.into()),
+            failure = coordinators.failed(lifeline, layout) => return Err(failure.into()),
         }
     }
 }

@@ -53,15 +53,11 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Waits until a child exits, and returns its member id and exit status. Never returns if all
+    /// Waits until a child exits, and returns its member id and exit status. Returns `None` if all
     /// have exited.
-    pub(super) async fn ended(&mut self) -> (MemberId, String) {
-        match self.waiting.join_next().await {
-            Some(Ok((id, status))) => {
-                (id, status.map_or_else(|error| error.to_string(), |s| s.to_string()))
-            }
-            Some(Err(_)) | None => std::future::pending().await,
-        }
+    pub(super) async fn ended(&mut self) -> Option<(MemberId, String)> {
+        let (id, status) = self.waiting.join_next().await?.ok()?;
+        Some((id, status.map_or_else(|error| error.to_string(), |it| it.to_string())))
     }
 
     /// Returns the number of children still running.
