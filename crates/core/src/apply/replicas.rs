@@ -74,9 +74,7 @@ pub(super) fn step(draft: &mut Draft<'_>, id: &PartitionId, step: &ReplicaStep) 
             record.standbys.retain(|it| it.worker != *name || it.is_ready);
         }
         ReplicaStep::Clear if !is_wanted => (record.standbys, record.error) = Default::default(),
-        ReplicaStep::Split
-            if record.splits_into.is_some() && !draft.policy(id).failures.is_unsaved =>
-        {
+        ReplicaStep::Split if record.splits_into.is_some() && draft.policy(id).may_split(state) => {
             match &found.owner {
                 None if has_gate(state) => resize::split(draft, id, &mut record),
                 Some(owner) if !has_gate(state) || is_served(state, id) => {
@@ -218,9 +216,7 @@ fn settled(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> Re
             add(draft, (id, partition), &mut record, target);
         }
     }
-    let is_splitting =
-        || draft.policy(id).handoff_in_progress().is_some_and(|it| it.purpose == Purpose::Split);
-    if owner.is_none() && (!has_gate(draft.state()) || is_splitting()) {
+    if owner.is_none() && (!has_gate(draft.state()) || draft.policy(id).is_splitting()) {
         resize::split(draft, id, &mut record);
     }
     let address =

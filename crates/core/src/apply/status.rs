@@ -137,7 +137,7 @@ fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -
     true
 }
 
-/// Cancels an optional move, and postpones any other. A move that is planned again all the same is mandatory.
+/// Cancels a split or an optional move, and postpones any other. A move that is planned again all the same is mandatory.
 fn save_failed(
     draft: &mut Draft<'_>,
     id: &PartitionId,
@@ -150,13 +150,20 @@ fn save_failed(
         return false;
     }
 
-    let is_optional = is_active(draft, &owner.worker) && !draft.policy(id).failures.is_unsaved;
-    let now_ms = draft.state().time_ms();
-    draft.remember(id, |it| {
-        if !std::mem::replace(&mut it.failures.is_unsaved, true) {
+    let facts = draft.policy(id);
+    let is_split = is_releasing
+        && partition.target.is_none()
+        && facts.is_splitting()
+        && facts.may_split(draft.state());
+    let is_first = !facts.failures.is_unsaved;
+    let is_optional = (is_first || is_split) && is_active(draft, &owner.worker);
+    if is_first || is_optional {
+        let now_ms = draft.state().time_ms();
+        draft.remember(id, |it| {
+            it.failures.is_unsaved = true;
             it.failures.last_ms = now_ms;
-        }
-    });
+        });
+    }
 
     let known = status(draft, id).unwrap_or_default();
     let worker = Some(owner.worker.clone());

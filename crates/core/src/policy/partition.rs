@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     SUSPECT_CRASHES,
     facts::{Evidence, Failures, StandbyCrashes},
-    handoff::Handoff,
+    handoff::{Handoff, Purpose},
     is_warming_up, motion,
     timing::{MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
@@ -144,6 +144,17 @@ impl PartitionFacts {
         state.level() >= WITH_POSTPONED_MOVES
             && self.failures.is_unsaved
             && self.moving_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < PATIENCE_MS)
+    }
+
+    /// Returns whether a split may begin. Below feature level 11, none does while a failed save is remembered.
+    #[must_use]
+    pub fn may_split(&self, state: &State) -> bool {
+        !self.failures.is_unsaved || state.level() >= WITH_POSTPONED_MOVES
+    }
+
+    /// Returns whether it is unserved because of a split.
+    pub(crate) fn is_splitting(&self) -> bool {
+        self.handoff_in_progress().is_some_and(|it| it.purpose == Purpose::Split)
     }
 
     /// Drops the facts that an operator's decision overrides.

@@ -221,6 +221,37 @@ fn an_undrain_ends_the_retries_of_a_drain_that_cannot_save() {
 }
 
 #[test]
+fn splits_that_cannot_save_take_turns_and_continue_by_themselves() {
+    let mut world = set(3, 12, 0);
+    let unsplit = |world: &World| {
+        world.state.all::<Replicas>().filter(|(_, it)| it.splits_into.is_some()).count()
+    };
+    for worker in ["w0", "w1"] {
+        world.agent(worker).cannot_save = true;
+    }
+    world.policy(PolicyCommand::Resize(name("s"), 24)).unwrap();
+    world.run(60_000);
+    assert_eq!(unsplit(&world), 8);
+
+    let mut samples = Vec::new();
+    world.run_with(200_000, |world| {
+        let mut all = world.state.all::<Partition>();
+        samples.push(all.any(|(_, it)| it.state == PartitionState::Releasing));
+    });
+    let attempts = samples.windows(2).filter(|it| *it == [false, true]).count();
+    assert!((5..=7).contains(&attempts), "{attempts} attempts, instead of one in 30 s");
+
+    world.agent("w1").cannot_save = false;
+    world.change_leader();
+    world.run(200_000);
+    assert_eq!(unsplit(&world), 4, "the shards of w0 delay the others, but do not block them");
+
+    world.agent("w0").cannot_save = false;
+    world.run(45_000);
+    assert_eq!((unsplit(&world), world.unserved()), (0, 0));
+}
+
+#[test]
 fn standbys_that_fail_do_not_make_their_workers_count_as_unable_to_load() {
     let mut world = set(3, 12, 1);
     set_database(&mut world, false);
