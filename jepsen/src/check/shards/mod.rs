@@ -116,9 +116,12 @@ fn enough_voters(lines: &[Line]) -> Option<Finding> {
 
 fn all_served(requests: &[Request], healed: Nanos, copies: usize) -> Option<Finding> {
     let last = requests.iter().filter(|it| it.invoked > healed && !it.is_read());
+    let was_swept = last.clone().next().is_some();
     let owners: BTreeMap<_, _> =
         last.filter_map(|it| Some((it.call.cart(), served_by(it)?))).collect();
-    let message = if owners.len() < SHARDS as usize {
+    let message = if !was_swept {
+        format!("after healing the resize to {SHARDS} shards did not end")
+    } else if owners.len() < SHARDS as usize {
         format!("after healing only {} of {SHARDS} shards are served", owners.len())
     } else if !is_spread(&owners, copies) {
         format!("after healing the shards are not spread over all hosts: {:?}", shares(&owners))
