@@ -2,7 +2,7 @@
 //!
 //! Each use breaks ties in its own way, by spread and then by load.
 
-use quorate_core::{Name, PartitionId, State, internal::replicas::promotable};
+use quorate_core::{Name, PartitionId, State, WorkerState, internal::replicas::promotable};
 
 use super::{holds::Holds, links::Cuts, usage::Usage, view::ClusterView};
 
@@ -45,7 +45,8 @@ impl Usage<'_> {
 }
 
 /// Pairs each partition that is about to be released with its best ready standby. That is `None` if there is no choice:
-/// it has fewer than two, or its target is one of them.
+/// it has fewer than two, or its target is one of them. Only a drain may end elsewhere than at its target: any other move
+/// would be planned again.
 #[must_use]
 pub fn successors(
     view: &mut ClusterView,
@@ -55,8 +56,13 @@ pub fn successors(
 ) -> Vec<(PartitionId, Option<Name>)> {
     let choices = |id: &PartitionId| {
         let ready = promotable(state, id);
-        let target = state.partition(id)?.target.as_ref();
-        (ready.len() > 1 && target.is_none_or(|it| !ready.contains(&it))).then_some(ready)
+        let partition = state.partition(id)?;
+        let owner = state.worker(&partition.owner.as_ref()?.worker)?;
+        let is_open = partition
+            .target
+            .as_ref()
+            .is_none_or(|it| owner.state == WorkerState::Draining && !ready.contains(&it));
+        (ready.len() > 1 && is_open).then_some(ready)
     };
     if partitions.iter().all(|id| choices(id).is_none()) {
         return partitions.into_iter().map(|id| (id, None)).collect();

@@ -280,6 +280,16 @@ fn generated_fleets_with_standbys_keep_one_owner_per_key_and_a_ready_copy() {
 }
 
 #[test]
+fn a_copy_that_cannot_be_a_standby_gets_its_share_and_no_other_shard_moves() {
+    for standbys in [1, 2] {
+        let mut world = set(3, 12, standbys);
+        world.add("old", Agent { follows_ms: None, loads_ms: None, ..copy(0, 12) });
+        let grants = world.run(120_000);
+        assert_eq!((world.owned_by("old").len(), grants), (3, 3), "with {standbys} standbys");
+    }
+}
+
+#[test]
 fn owners_and_standbys_are_even_after_growth_and_a_rolling_restart() {
     let mut world = set(3, 12, 1);
     (3..6).for_each(|it| world.add(&format!("w{it}"), copy(it, 12)));
