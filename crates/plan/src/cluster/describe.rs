@@ -11,7 +11,7 @@ use quorate_core::{
         policy::{
             PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
         },
-        replicas::{is_replicated, promotable},
+        replicas::{self, is_replicated, promotable},
         status,
         timing::{AVOID_MS, MEMORY_MS, WAIT_MS_MAX},
     },
@@ -75,7 +75,7 @@ pub fn describe_holds(
         add(&it.partition, operation(state, it, &options_of(&it.partition)));
     }
     for (id, record) in &records {
-        add(id, state.partition(id).and_then(|it| unsaved(it, record)));
+        add(id, unsaved(state, id, record));
         add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
         add(id, claim(record));
@@ -177,9 +177,13 @@ fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> E
     Some((policy, worker, Some(until_ms), text))
 }
 
-fn unsaved<'a>(partition: &'a Partition, record: &PartitionFacts) -> Effect<'a> {
-    let owner = &partition.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
+fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
+    let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
+    let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
     let effect = match record.moving_ms {
+        _ if must_split && record.may_split(state) => {
+            "its split is retried in turn, 30 s after the set's last failed save"
+        }
         Some(_) => "its move waits until a save succeeds",
         None => "the balancer leaves it there for ten minutes",
     };

@@ -232,6 +232,8 @@ fn splits_that_cannot_save_take_turns_and_continue_by_themselves() {
     world.policy(PolicyCommand::Resize(name("s"), 24)).unwrap();
     world.run(60_000);
     assert_eq!(unsplit(&world), 8);
+    let holds = describe_holds(&world.state, world.now_ms, |_| true);
+    assert_eq!(holds.iter().filter(|it| it.text.contains("its split is retried")).count(), 8);
 
     let mut samples = Vec::new();
     world.run_with(200_000, |world| {
