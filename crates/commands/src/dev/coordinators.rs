@@ -82,7 +82,10 @@ impl Coordinators {
                 };
                 if processes.running() == 0 && lifeline.end_if_unused(layout) {
                     let message = format!("all coordinators have stopped; the last one was {last}");
-                    return Failure::rejected(message);
+                    return Failure::rejected(message).hint(match layout.is_temporary() {
+                        true => "its data was temporary; with --dir, a cluster survives this",
+                        false => "its data is kept, and members that you have started since run on",
+                    });
                 }
             },
         }

@@ -5,7 +5,13 @@
 //! - `dev` locks `DIR/dev.lock`. A member that finds it locked stops when it is released.
 //! - The member locks its configuration file. `dev` runs on for such a member, and waits for it before it removes the data.
 
-use std::{fs::File, io, path::Path, thread, time::Duration};
+use std::{
+    fs::{self, File},
+    io,
+    path::Path,
+    thread,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use quorate_replica::log;
@@ -55,9 +61,15 @@ impl Lifeline {
 
     /// Stops the restarted members, and waits until they have exited.
     pub(super) async fn release(self, layout: &Layout) {
+        let configs: Vec<_> = layout.members.iter().map(|it| (it, File::open(&it.file))).collect();
+        if layout.is_temporary() {
+            // A member that starts too late to attach must not start at all. `Layout::close` reports what is left.
+            layout.members.iter().for_each(|it| drop(fs::remove_file(&it.file)));
+        }
+
         drop(self.0);
-        for member in &layout.members {
-            let Ok(file) = File::open(&member.file) else { continue };
+        for (member, file) in configs {
+            let Ok(file) = file else { continue };
             let exited = async {
                 while has_member(&file) {
                     time::sleep(POLL_INTERVAL).await;
@@ -73,7 +85,8 @@ impl Lifeline {
 /// If `config` belongs to a running `dev`, returns a channel that closes when that ends.
 pub(crate) fn attach(config: &Path) -> io::Result<Option<oneshot::Receiver<()>>> {
     let Some(lock) = lock_of(config) else { return Ok(None) };
-    let config = File::open(config)?;
+    // The caller reports a configuration that cannot be read.
+    let Ok(config) = File::open(config) else { return Ok(None) };
     // A second copy of a member fails later, with a clear error about its ports.
     retry_on_intr(|| flock(&config, FlockOperation::LockShared))?;
     if flock(&lock, FlockOperation::NonBlockingLockShared) != Err(Errno::WOULDBLOCK) {
@@ -120,5 +133,12 @@ mod tests {
             let is_attached = attach(&layout.members[0].file).unwrap().is_some();
             assert_eq!(is_attached, layout.is_temporary());
         }
+    }
+
+    #[tokio::test]
+    async fn no_member_starts_on_data_that_is_about_to_be_removed() {
+        let layout = Layout::open(None, Some(0), Features::default()).unwrap();
+        Lifeline::hold(&layout).unwrap().release(&layout).await;
+        assert!(layout.members.iter().all(|it| !it.file.exists()));
     }
 }

@@ -56,6 +56,8 @@ async fn start(server: ServerConfig, services: Handle) -> Result<Node, StartErro
 }
 
 async fn serve(args: Serve, services: Handle) -> Result<()> {
+    // This comes first, so that `dev` does not remove a configuration that has been read.
+    let dev_ended = if args.stop_with_stdin { None } else { lifeline::attach(&args.config)? };
     let mut server = load(&args.config)?;
     let reloader = reload::Reloader::install(&args)?;
     let config = &mut server.config;
@@ -79,7 +81,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     let mut stop = StopSignal::install()?;
     if args.stop_with_stdin {
         stop = stop.with_stdin()?;
-    } else if let Some(ended) = lifeline::attach(&args.config)? {
+    } else if let Some(ended) = dev_ended {
         stop = stop.with_channel("its `quorate dev` has ended", ended);
     }
     systemd::notify("STATUS=waiting for its cluster");
