@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::{
-    Command, KeyRange, Kind, Name, Network, Revision, Settings, State,
+    Command, KeyRange, Kind, Name, Network, Partition, Revision, Settings, State,
     internal::deployment::{find, has_deployments, lock_key},
     rejection::Reason,
 };
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const REST_MS: u64 = 50;
-/// How long a worker may take to notice a partition that it got during a drain.
+/// How long a worker may take to notice a partition that it got during a drain, and a caller one that has lost its owner.
 const SETTLE_MS: u64 = 1_000;
 /// How long a forced deployment waits for workers to stop.
 const FORCED_STOP_MS: u64 = 5_000;
@@ -77,8 +77,11 @@ impl Controller for Deployer {
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan {
         self.switches.clear();
         let acts = self.active.iter().filter_map(|(name, Seen { lock, partitions })| {
+            // Owners from before the order confirm it. Without an owner, only the callers know what is in flight.
+            let has_kept_owners = partitions.0 < lock.0
+                && state.all_in::<Partition>(name).all(|(_, it)| it.owner.is_some());
             let waited = Waited {
-                is_settled: partitions.0 < lock.0 || now.elapsed_ms >= partitions.1 + SETTLE_MS,
+                is_settled: has_kept_owners || now.elapsed_ms >= partitions.1 + SETTLE_MS,
                 is_overdue: now.elapsed_ms >= lock.1 + FORCED_STOP_MS,
             };
             Some(match next_step(state, strategies, name, waited)? {
@@ -120,5 +123,39 @@ fn act(command: Command, network: &Name, what: &str) -> Action {
         command,
         reason: format!("network {network} {what}"),
         tally: ActionCount::Planned(Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::{
+        Entry, Key, Level, Record,
+        fixtures::{accept, chain, empty_state, name, put},
+        internal::deployment::{DRAIN, Deployment, PendingDefinition, pending_key},
+    };
+
+    use super::*;
+
+    #[test]
+    fn callers_get_time_to_announce_messages_if_an_owner_was_lost_before_the_drain() {
+        let mut state = empty_state();
+        accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+        accept(&mut state, &Command::ApplyNetwork(chain("n", 3)));
+        let wanted = PendingDefinition::new(chain("n", 2).spec, None, false);
+        for (key, value) in [
+            (pending_key(&name("n")), Deployment::Pending(wanted.into()).encode()),
+            (lock_key(&name("n")), DRAIN.into()),
+        ] {
+            let entry = Entry { value: value.into(), session: None };
+            accept(&mut state, &put(Key::entry(key), Record::Entry(entry)));
+        }
+
+        let mut deployer = Deployer::default();
+        let steps = [0, SETTLE_MS - 1, SETTLE_MS].map(|elapsed_ms| {
+            let now = Now { elapsed_ms, unix_ms: 0 };
+            deployer.follow(&state, now);
+            deployer.plan(&state, &Strategies::builtin(), now).unwrap().len()
+        });
+        assert_eq!(steps, [0, 0, 1]);
     }
 }

@@ -70,7 +70,7 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Waited {
     /// Partitions have been unchanged long enough for new owners to have withdrawn their
-    /// confirmations.
+    /// confirmations, and for callers to have announced their messages to lost owners.
     pub(crate) is_settled: bool,
     /// The grace period for workers to comply with a forced stop has expired.
     pub(crate) is_overdue: bool,
