@@ -5,7 +5,7 @@
 //! resumes once access is restored.
 
 mod access;
-mod stranded;
+pub(crate) mod stranded;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,7 +24,7 @@ use quorate_core::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -352,7 +352,12 @@ impl CallerTask {
         loop {
             let oldest = if self.waiters.is_empty() { 0 } else { self.done.low() + 1 };
             self.oldest.store(oldest, Ordering::Relaxed);
+            if self.stranded.is_some() && self.has_reconnected() {
+                self.stranded = None;
+            }
+
             tokio::select! {
+                () = sleep(stranded::RETRY_AFTER), if self.stranded.is_some() => {}
                 Some((feed, event)) = self.watch_events.recv() => {
                     if self.directory.take_in(&feed, event) {
                         self.wire();
@@ -371,6 +376,12 @@ impl CallerTask {
                 Some(submission) = self.submissions.recv(), if next.is_empty() => next.push_back(submission),
             }
         }
+    }
+
+    /// Returns whether every shard has an owner, and every message in flight an open edge.
+    fn has_reconnected(&self) -> bool {
+        self.owned == self.shards as usize
+            && self.flow.with(|flow| flow.unreachable_receiver(self.id)).is_none()
     }
 
     /// Connects to the current owners of the process or its shards.
@@ -394,7 +405,7 @@ impl CallerTask {
         self.flow.with(|flow| flow.wire(self.id, &wiring));
         let owned = wiring.outlets.iter().filter(|it| it.owner.is_some()).count();
         let has_lost_one = owned < std::mem::replace(&mut self.owned, owned);
-        if owned == wiring.outlets.len() || self.waiters.is_empty() {
+        if self.waiters.is_empty() {
             self.stranded = None;
         } else if has_lost_one && self.stranded.is_none() {
             let announce = stranded::announce(self.client.clone(), self.to.clone(), self.run);

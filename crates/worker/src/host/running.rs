@@ -20,12 +20,13 @@ use quorate_core::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, sleep_until},
+    time::{Instant, sleep},
 };
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
 use crate::{
+    caller::stranded,
     command::STOP_GRACE,
     components::Component,
     control_groups::ControlGroups,
@@ -39,9 +40,6 @@ use crate::{
     store::{Fence, ProcessStore},
 };
 
-/// For this long after its start, a draining process still accepts messages from callers, which
-/// redeliver what its last run left unfinished.
-const REDELIVERY_MAX: Duration = Duration::from_secs(2);
 const HOT_KEY_CHECKS: u32 = 5;
 
 /// The context shared by all processes of a worker.
@@ -319,17 +317,24 @@ impl Running {
 
     /// Stops whatever originates messages here: the source, or timers and callers. The future waits
     /// until their messages are finished.
-    pub(super) fn quiesce(&self, flow: &SharedFlow, is_drained: bool) -> BoxFuture<'static, ()> {
+    pub(super) fn quiesce(
+        &self,
+        worker: &WorkerContext,
+        is_drained: bool,
+    ) -> BoxFuture<'static, ()> {
         self.state.hold.cancel();
         if self.is_source {
             let mut ended = self.ended.clone();
             return async move { while ended.changed().await.is_ok() {} }.boxed();
         }
-        let (id, flow, state) = (self.id, flow.clone(), self.state.clone());
-        let callers_until =
-            self.started_at + if is_drained { Duration::ZERO } else { REDELIVERY_MAX };
+
+        let (client, flow) = (worker.client.clone(), worker.flow.clone());
+        let (name, state) = (self.name.clone(), self.state.clone());
+        let Self { id, started_at, .. } = *self;
         let quiet = async move {
-            sleep_until(callers_until).await;
+            if !is_drained {
+                stranded::redelivered(&client, &name, started_at).await;
+            }
             while !flow.with(|flow| flow.hold_callers(id)) {
                 sleep(Duration::from_millis(10)).await;
             }

@@ -302,7 +302,7 @@ impl Incarnation {
         running.clone().for_each(|it| it.pause.set_flushing(flushes));
         let draining = running.filter(|_| self.suspensions.drains(network));
         let is_drained = self.suspensions.is_drained(network);
-        let drained = draining.map(|it| it.quiesce(&self.surroundings.flow, is_drained)).collect();
+        let drained = draining.map(|it| it.quiesce(&self.surroundings, is_drained)).collect();
         self.suspensions.confirm(network, drained);
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.suspensions.forget(network);
