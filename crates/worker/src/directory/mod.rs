@@ -166,6 +166,10 @@ impl Directory {
         self.feeds.retain(|feed, _| !feed.is_of(network));
     }
 
+    pub(crate) fn has_partition(&self, id: &PartitionId) -> bool {
+        self.networks.get(&id.network).is_some_and(|it| it.partitions.contains_key(&id.index))
+    }
+
     /// Returns whether any worker is draining a partition of the network.
     pub(crate) fn is_moving(&self, network: &Name) -> bool {
         let mut partitions =

@@ -303,7 +303,13 @@ impl Incarnation {
         let draining = running.filter(|_| self.suspensions.drains(network));
         let is_drained = self.suspensions.is_drained(network);
         let drained = draining.map(|it| it.quiesce(&self.surroundings, is_drained)).collect();
-        self.suspensions.confirm(network, drained);
+        // A process that waits for a lagging watch may have messages to finish once it starts.
+        let is_known = |partition: &OwnedPartition| {
+            self.placements.contains_key(network) && self.directory.has_partition(partition.id())
+        };
+        if wanted.values().all(is_known) {
+            self.suspensions.confirm(network, drained);
+        }
         if wanted.is_empty() && !self.owned.keys().any(|id| id.network == *network) {
             self.suspensions.forget(network);
             self.forget(network);
