@@ -24,7 +24,7 @@ use quorate_core::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -246,6 +246,7 @@ impl Caller {
             done: DoneNumbers::default(),
             client: client.clone(),
             owned: 0,
+            owned_since: Instant::now(),
             stranded: None,
         };
         // Creates the outlets now, to buffer messages that are submitted before an owner is known.
@@ -341,8 +342,9 @@ struct CallerTask {
     waiters: BTreeMap<u64, Waiter>,
     done: DoneNumbers,
     client: Client,
-    /// How many shards of the process have an owner.
+    /// How many shards of the process have an owner, and when that last changed.
     owned: usize,
+    owned_since: Instant,
     stranded: Option<AbortOnDropHandle<()>>,
 }
 
@@ -352,12 +354,12 @@ impl CallerTask {
         loop {
             let oldest = if self.waiters.is_empty() { 0 } else { self.done.low() + 1 };
             self.oldest.store(oldest, Ordering::Relaxed);
-            if self.stranded.is_some() && self.has_reconnected() {
+            if self.stranded.is_some() && self.is_done_reconnecting() {
                 self.stranded = None;
             }
 
             tokio::select! {
-                () = sleep(stranded::RETRY_AFTER), if self.stranded.is_some() => {}
+                () = async { sleep(stranded::RETRY_AFTER).await }, if self.stranded.is_some() => {}
                 Some((feed, event)) = self.watch_events.recv() => {
                     if self.directory.take_in(&feed, event) {
                         self.wire();
@@ -378,10 +380,13 @@ impl CallerTask {
         }
     }
 
-    /// Returns whether every shard has an owner, and every message in flight an open edge.
-    fn has_reconnected(&self) -> bool {
-        self.owned == self.shards as usize
-            && self.flow.with(|flow| flow.unreachable_receiver(self.id)).is_none()
+    /// Returns whether every shard has an owner, which this caller has reached or has had its time to reach.
+    fn is_done_reconnecting(&self) -> bool {
+        if self.owned < self.shards as usize {
+            return false;
+        }
+        self.owned_since.elapsed() >= stranded::RECONNECT_MAX
+            || self.flow.with(|flow| flow.unreachable_receiver(self.id)).is_none()
     }
 
     /// Connects to the current owners of the process or its shards.
@@ -404,6 +409,9 @@ impl CallerTask {
         let wiring = Wiring { instances: 1, outlets, ..Wiring::default() };
         self.flow.with(|flow| flow.wire(self.id, &wiring));
         let owned = wiring.outlets.iter().filter(|it| it.owner.is_some()).count();
+        if owned != self.owned {
+            self.owned_since = Instant::now();
+        }
         let has_lost_one = owned < std::mem::replace(&mut self.owned, owned);
         if self.waiters.is_empty() {
             self.stranded = None;

@@ -1,9 +1,9 @@
 //! Announces to the cluster that a caller has messages in flight to a process that has lost its
 //! worker.
 //!
-//! They may have changed saved state, and only the caller can redeliver them. A deployment waits while the key
-//! `networks/NETWORK/status/caller/PROCESS/RUN` exists and the process runs nowhere. The caller keeps the key until it has
-//! reached the new owner, which waits for that before it drains.
+//! They may have changed saved state, and only the caller can redeliver them. While the key
+//! `networks/NETWORK/status/caller/PROCESS/RUN` exists, the leader does not end a drain, and a new owner accepts callers.
+//! The caller keeps the key until it has reached the new owner.
 
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ use crate::{
 };
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// How long a caller has to reach a new owner. It may reach the cluster but not that worker, and must not block deployments.
+pub(super) const RECONNECT_MAX: Duration = Duration::from_millis(PATIENCE_MS);
 /// How long callers have to redeliver: from a process's start, or from when the last announced one has reached it.
 const REDELIVERY_MAX: Duration = Duration::from_secs(2);
 
@@ -31,10 +33,9 @@ pub(super) async fn announce(client: Client, to: ProcessName, run: RunId) {
     }
 }
 
-/// Waits until callers have redelivered what the last run of a process left unfinished. That has a limit, since a caller
-/// may reach the cluster but not this worker.
+/// Waits until callers have redelivered what the last run of a process left unfinished.
 pub(crate) async fn redelivered(client: &Client, to: &ProcessName, started_at: Instant) {
-    let limit = started_at + Duration::from_millis(PATIENCE_MS);
+    let limit = started_at + RECONNECT_MAX;
     if Instant::now() >= limit {
         return;
     }

@@ -7,7 +7,7 @@ use quorate_testkit::internal::until;
 use quorate_worker::{Caller, CallerOptions};
 use tokio::task::block_in_place;
 
-use crate::{name, rig::Rig};
+use crate::{LOOPBACK, name, rig::Rig};
 
 const BEFORE: [&str; 3] = ["log", "count", "sink"];
 const AFTER: [&str; 4] = ["log", "pass", "count", "sink"];
@@ -127,6 +127,27 @@ async fn a_new_worker_waits_for_an_announced_caller_before_it_drains() {
 
     rig.cluster.client.delete(announcement).await.unwrap();
     rig.deployed().await;
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_caller_that_cannot_reach_the_new_worker_does_not_block_a_deployment() {
+    let mut rig = Rig::start().await;
+    rig.set_down(true);
+    rig.apply("", &["pass1", "count", "sink"]).await;
+    let caller = rig.caller("pass1").await;
+    let _sent = caller.send("k", "0").await.unwrap();
+    rig.reaches("state/", 1).await;
+    rig.cluster.kill("w1").await;
+    rig.submit(&["pass1", "pass2", "count", "sink"]).await;
+    waits_for(&rig, "process pass1 left unfinished").await;
+
+    let silent = std::net::TcpListener::bind(LOOPBACK).unwrap();
+    rig.cluster.address = Some(silent.local_addr().unwrap().to_string());
+    rig.worker("w2");
+    rig.deployed().await;
+    assert_eq!((processes(&rig).await, rig.sum("state/").await), (4, 1));
     rig.cluster.end().await;
 }
 

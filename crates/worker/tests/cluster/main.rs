@@ -73,6 +73,7 @@ struct Cluster {
     /// For the workers that start from now on.
     ttl: Duration,
     limits: WorkerLimits,
+    address: Option<String>,
     workers: BTreeMap<&'static str, Running>,
     events: Arc<Mutex<Vec<(&'static str, WorkerEvent)>>>,
 }
@@ -124,6 +125,7 @@ impl Cluster {
             client,
             ttl: TTL,
             limits: WorkerLimits::default(),
+            address: None,
             workers,
             events,
         }
@@ -133,6 +135,7 @@ impl Cluster {
         let mut options = WorkerOptions::new(LOOPBACK);
         options.session = SessionOptions::new(self.ttl);
         options.limits = self.limits;
+        options.address.clone_from(&self.address);
         options.metrics = Some(LOOPBACK);
         let (end, ended) = oneshot::channel();
         let (client, events) = (self.of_workers.clone(), self.events.clone());

@@ -52,8 +52,12 @@ pub fn progress(state: &State, name: &Name) -> Revision {
 }
 
 pub(super) fn is_paused_and_drained(state: &State, name: &Name) -> bool {
+    has_confirmed_pause(state, name) && waits_for(state, name).is_none()
+}
+
+/// From then on, workers accept no caller, and none has anything to redeliver.
+fn has_confirmed_pause(state: &State, name: &Name) -> bool {
     find(state, pause_key(name)).is_some_and(|it| it.entry.value == DRAINED)
-        && waits_for(state, name).is_none()
 }
 
 /// The pause key, if the leader has yet to mark it as drained.
@@ -141,7 +145,7 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
         });
         let has_callers = below(state, key("status/caller", process) + "/").next().is_some();
         is_ahead
-            || has_callers && !runs(state, name, process)
+            || has_callers && !has_confirmed_pause(state, name)
             || below(state, key("spilled", process) + "/").next().is_some()
             || below(state, key("timers", process) + "/").any(|(_, it)| has_fired(&it.entry.value))
     })

@@ -1,9 +1,9 @@
 //! Which changes drain, and the leader's steps.
 
 use quorate_core::{
-    Level, Process, ProcessEdge,
+    Grant, Level, Partition, Process, ProcessEdge,
     definition::{EdgeShare, NetworkOptions},
-    fixtures::{accept, empty_state, name},
+    fixtures::{accept, empty_state, name, register_worker},
 };
 
 use super::*;
@@ -138,6 +138,9 @@ fn a_pause_is_confirmed_only_when_nothing_is_left() {
     assert_eq!(status(&state, &name("n")).waits_for, "the leader to confirm the pause");
     assert_eq!(run(&mut state), ["is paused and drained"]);
     assert!(status(&state, &name("n")).waits_for.is_empty() && !is_active(&state, &name("n")));
+
+    set(&mut state, "status/caller/a/1", "");
+    assert_eq!(status(&state, &name("n")).waits_for, "", "the pause holds that caller");
 }
 
 #[test]
@@ -148,6 +151,28 @@ fn a_firing_that_was_stopped_in_flight_is_drained() {
     set(&mut state, "timers/b/0", "\u{1}");
     set(&mut state, "suspend/lock", STOP);
     assert_eq!(run(&mut state), ["drains again for a deployment"]);
+}
+
+#[test]
+fn an_announced_caller_is_awaited_although_its_process_has_a_new_owner() {
+    let mut state = with_network("a>b");
+    set(&mut state, "status/caller/a/1", "");
+    submit(&mut state, &definition("a>x x>b"));
+    let owner = register_worker(&mut state, "w");
+    let grants = state
+        .all::<Partition>()
+        .map(|(partition, _)| Grant { partition, owner: owner.clone() })
+        .collect();
+    accept(&mut state, &Command::AssignPartitions { grants });
+    assert_eq!(run(&mut state), ["drains for a deployment"]);
+
+    // The announcement may also come after the drain has ended.
+    set(&mut state, "suspend/lock", STOP);
+    assert_eq!(run(&mut state), ["drains again for a deployment"]);
+
+    let arrived = delete(single("networks/n/status/caller/a/1".to_owned()));
+    accept(&mut state, &write(Vec::new(), vec![arrived]));
+    assert!(run(&mut state).contains(&"is deployed"));
 }
 
 #[test]
