@@ -111,8 +111,8 @@ impl World {
 
     /// Waits until work succeeds, or has been missing for so long that it counts as stopped.
     pub(crate) async fn observe(&self, observation: Observation) {
-        let waited = || self.recorder.now().since(observation.since);
-        while self.tracked(|it| it.awaits_work(observation) && waited() < it.patience()) {
+        let waited = |it: &Tracker| it.waited(observation, self.recorder.now());
+        while self.tracked(|it| it.awaits_work(observation) && waited(it) < it.patience()) {
             sleep(2 * LOOK_EVERY).await;
             self.look();
         }

@@ -45,6 +45,14 @@ impl Tracker {
         (2 * pauses.max().unwrap_or_default()).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 
+    /// How long the program has had to resume its work. A session that a fault has orphaned keeps
+    /// its shards until it expires, so the time counts from then.
+    pub(crate) fn waited(&self, observation: Observation, now: Nanos) -> Duration {
+        let aftermath = observation.since..observation.since.plus(PATIENCE_MIN);
+        let expiry = self.service.departures.iter().copied().rfind(|at| aftermath.contains(at));
+        now.since(expiry.unwrap_or(observation.since))
+    }
+
     /// The longest that a new owner has needed for its first act.
     pub(crate) fn load_time(&self) -> Duration {
         let times = self
@@ -97,7 +105,7 @@ impl Tracker {
     }
 
     pub(super) fn judge_stalls(&self, observation: Observation, now: Nanos) -> Vec<Finding> {
-        let waited = now.since(observation.since);
+        let waited = self.waited(observation, now);
         // Until the recovery, a stall can have other causes.
         let is_fair = self.service.recovered.is_some() || self.is_undisturbed(observation.since);
         if waited < self.patience() || !is_fair {

@@ -208,6 +208,30 @@ fn work_that_stops_for_good_is_invalid() {
 }
 
 #[test]
+fn the_wait_for_work_counts_from_the_expiry_of_an_orphaned_session() {
+    let fails: Work = |run| run.operate("add", "k", "fail");
+    let depart = |run: &mut Run| {
+        for is_active in [true, false] {
+            let (name, host) = ("test.host6".to_owned(), Some(HOSTS[2]));
+            run.add(What::Program(ProgramEvent::Worker { name, host, is_active }));
+        }
+    };
+    let mut run = Run::struck(SERVES, 4);
+    let observation = Observation { since: run.now, is_last: false };
+    run.pass(9, fails);
+    depart(&mut run);
+    run.pass(7, fails);
+    run.add(What::Observed(observation));
+    assert!(!Tracker::of(&run.lines).has_stopped());
+
+    // No fault explains this one.
+    depart(&mut run);
+    run.pass(9, fails);
+    run.add(What::Observed(observation));
+    assert!(Tracker::of(&run.lines).has_stopped());
+}
+
+#[test]
 fn rare_work_and_an_ended_client_accuse_nobody() {
     let mut rare = Run::struck(|run| run.act(0), 4);
     rare.act(1);

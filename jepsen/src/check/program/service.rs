@@ -42,6 +42,8 @@ pub(crate) struct Service {
     pub(crate) outages: Vec<Outage>,
     /// When the registry last reported a shard, or a new worker.
     pub(crate) changed: Nanos,
+    /// The times at which a worker ceased to be active.
+    pub(crate) departures: Vec<Nanos>,
     /// When the wait for the recovery ended.
     pub(crate) recovered: Option<Nanos>,
     /// What was still unserved then.
@@ -236,7 +238,9 @@ impl Service {
                     self.changed = point.time;
                 }
             }
-            ProgramEvent::Worker { name, .. } => drop(self.workers.remove(name)),
+            ProgramEvent::Worker { name, .. } => {
+                self.departures.extend(self.workers.remove(name).map(|_| point.time));
+            }
             ProgramEvent::Move { partitions } => {
                 for id in partitions {
                     self.moving.extend(self.owner(id).map(|it| (id.clone(), it.epoch)));
