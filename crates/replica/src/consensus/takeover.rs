@@ -11,7 +11,11 @@
 //!
 //! A voter whose large messages do not reach the leader asks for a transfer too (`black_hole`), with the same pauses.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use quorate_core::MemberId;
@@ -108,24 +112,37 @@ impl Takeover {
         let leader = self.members.contact.leader().filter(|it| *it != self.members.me)?;
         // A false alarm ends with the next heartbeat. A voter without a leader asks in each of two windows.
         sleep(limit / 4).await;
-        if self.next_window().await.is_empty() {
-            return None;
+        let mut cut_off = self.next_window().await;
+
+        // Voters notice one fault at different times, so each further window is judged too.
+        let has_same_leader = || self.members.contact.leader() == Some(leader);
+        while !cut_off.is_empty() && has_same_leader() {
+            let probes = reachable(&self.members, |_| true, Direction::Both);
+            let reached;
+            (reached, cut_off) = tokio::join!(probes, self.next_window());
+            if self.would_serve_more(&reached, &cut_off) {
+                sleep(limit / 4 * self.rivals_ahead(leader, &cut_off)).await;
+                return has_same_leader().then_some(cut_off);
+            }
         }
-        let (reached, cut_off) =
-            tokio::join!(reachable(&self.members, |_| true, Direction::Both), self.next_window());
+        None
+    }
+
+    fn would_serve_more(&self, reached: &BTreeSet<u64>, cut_off: &[MemberId]) -> bool {
         let voters: Vec<u64> = self.members.raft.voter_ids().collect();
         let gained = cut_off.iter().filter(|id| reached.contains(&id.get())).count();
         let is_lost = |id: &&u64| !reached.contains(id) && !cut_off.contains(&MemberId(**id));
         let lost = voters.iter().filter(is_lost).count();
+
         let is_quorum = gained + 1 > voters.len() / 2;
-        let is_better = gained > lost && (lost == 0 || is_quorum);
         let may_lead = voters.contains(&self.members.me.get());
-        // Several voters may reach all. They take turns, since concurrent transfers split the vote.
-        let is_rival =
-            |id: &MemberId| *id < self.members.me && *id != leader && !cut_off.contains(id);
-        let before: u32 = voters.iter().map(|id| u32::from(is_rival(&MemberId(*id)))).sum();
-        sleep(limit / 4 * before).await;
-        (is_better && may_lead && self.members.contact.leader() == Some(leader)).then_some(cut_off)
+        may_lead && gained > lost && (lost == 0 || is_quorum)
+    }
+
+    /// Several voters may reach all. They take turns, since concurrent transfers split the vote.
+    fn rivals_ahead(&self, leader: MemberId, cut_off: &[MemberId]) -> u32 {
+        let is_rival = |id| id < self.members.me && id != leader && !cut_off.contains(&id);
+        self.members.raft.voter_ids().map(|id| u32::from(is_rival(MemberId(id)))).sum()
     }
 
     /// Waits for longer than an election timeout, and returns the voters that requested a pre-vote

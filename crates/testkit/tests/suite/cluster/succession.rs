@@ -74,6 +74,32 @@ async fn a_link_that_fails_one_follower_moves_leadership_once_to_the_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_voter_that_is_cut_off_does_not_restart_the_wait_for_a_takeover() {
+    // The voter asks for votes within an election timeout, and a window lasts one and a half.
+    let limit = Duration::from_millis(Raft::default().election_ms_max) * 5 / 2;
+    for delay in 4..9 {
+        let options = SimOptions { seed: delay, members: 5, ..SimOptions::default() };
+        let cluster = SimCluster::start(options).await.unwrap();
+        let leader = cluster.leader(10 * SECOND).await.unwrap();
+        let others: Vec<MemberId> = cluster.members().filter(|id| *id != leader).collect();
+        cluster.converge(10 * SECOND).await.unwrap();
+        let before = term(&cluster, leader);
+
+        // No candidate would gain more voters than it loses.
+        cluster.network().partition(&[others[0]], &[others[1]]);
+        cluster.network().partition(&[leader, others[3]], &[others[2]]);
+        sleep(Duration::from_secs(delay)).await;
+        assert_eq!(term(&cluster, others[0]), before);
+
+        cluster.network().partition(&[leader], &[others[3]]);
+        sleep(limit).await;
+        assert!(term(&cluster, others[0]) > before, "no takeover with a delay of {delay} s");
+        write(&cluster, others[2]).await;
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_false_alarm_of_one_follower_changes_no_leader() {
     let (cluster, leader, others) = led(7).await;
     let before = term(&cluster, leader);
