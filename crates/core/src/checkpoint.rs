@@ -3,10 +3,9 @@
 //! Invariant: [`Builder::finish`] returns a state only if it equals the original: counts,
 //! revisions, hash and invariants are checked. Must not know how the pieces are stored or sent.
 
-use std::{borrow::Cow, iter, mem, ops::Bound, sync::Arc};
+use std::{borrow::Cow, iter, mem, sync::Arc};
 
 use bytes::Bytes;
-use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -85,7 +84,7 @@ impl Builder {
     /// Fails with [`Mismatch`] if the record is out of order or exceeds the summary's count.
     pub fn record(&mut self, key: Key, record: Arc<Versioned<Record>>) -> Result<(), Mismatch> {
         // No key is cloned: the first clone of `Bytes` allocates.
-        let last = self.last.as_ref().or_else(|| self.state.records.get_max().map(|(key, _)| key));
+        let last = self.last.as_ref().or_else(|| self.state.records.last_key());
         if let Some(last) = last.filter(|last| **last >= key) {
             return Err(Mismatch(format!("record {key} comes after {last}")));
         }
@@ -110,7 +109,7 @@ impl Builder {
         if key.kind == Kind::Setting {
             Arc::make_mut(&mut self.state.settings).set(&key.bytes, Some(&record.value));
         }
-        self.state.records.insert(key, record);
+        self.state.records.insert(Cow::Owned(key), record);
         Ok(())
     }
 
@@ -206,10 +205,9 @@ impl State {
         from: &'a Key,
         to: Option<&'a Key>,
     ) -> impl Iterator<Item = RecordRef<'a>> {
-        let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded));
-        let records = self.records.range::<_, Key>(bounds);
-        let internal = self.internal_from(from);
-        let internal = internal.take_while(move |(key, _)| to.is_none_or(|to| key < to));
+        let is_within = move |key: &Key| to.is_none_or(|to| key < to);
+        let records = self.records.iter_from(from).take_while(move |(key, _)| is_within(key));
+        let internal = self.internal_from(from).take_while(move |(key, _)| is_within(key));
         let internal = internal.map(|(key, record)| (Cow::Owned(key), Cow::Owned(record)));
         records.map(|(key, record)| (Cow::Borrowed(key), Cow::Borrowed(record))).chain(internal)
     }
@@ -227,7 +225,7 @@ impl State {
             let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
             rest.records_from(&lowest).collect::<Vec<_>>()
         });
-        records.into_iter().chain(last_write).chain(deadlines).chain(internal)
+        records.into_entries().chain(last_write).chain(deadlines).chain(internal)
     }
 
     /// Returns the keys whose records differ between `older` and this state, in key order. If one
@@ -235,11 +233,7 @@ impl State {
     /// the state.
     #[must_use]
     pub fn changed_since(&self, older: &State) -> Vec<Key> {
-        let key = |item| match item {
-            DiffItem::Add(key, _) | DiffItem::Update { new: (key, _), .. } => Key::clone(key),
-            DiffItem::Remove(key, _) => Key::clone(key),
-        };
-        let mut keys: Vec<_> = older.records.diff(&self.records).map(key).collect();
+        let mut keys = self.records.differences(&older.records);
         keys.extend((self.last_write != older.last_write).then(|| writes::KEY.clone()));
         keys.append(&mut self.deadlines.changed_since(&older.deadlines));
         keys.append(&mut self.deletions.changed_since(&older.deletions));

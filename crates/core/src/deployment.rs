@@ -122,7 +122,7 @@ pub fn find(state: &State, key: String) -> Option<Found<'_>> {
 /// Returns the entries below a prefix, each with the rest of its key.
 pub fn below(state: &State, prefix: String) -> impl Iterator<Item = (&[u8], Found<'_>)> {
     let start = Key::entry(prefix);
-    state.records.range(start.clone()..).map_while(move |(key, record)| {
+    state.records.iter_from(&start).map_while(move |(key, record)| {
         Some((key.bytes.strip_prefix(&start.bytes[..])?, Found::of(record)?))
     })
 }

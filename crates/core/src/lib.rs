@@ -69,6 +69,7 @@ mod internal_records;
 pub mod invariant;
 mod invisible;
 pub mod key;
+mod key_map;
 pub mod kind;
 pub mod label;
 mod lease;

@@ -4,7 +4,7 @@
 //! and the session index match the records, and the history ends at the state's revision;
 //! [`State::check`] verifies these and all others.
 
-use std::{ops::Bound, sync::Arc};
+use std::{borrow::Cow, ops::Bound, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,7 @@ use crate::{
     id::{ClusterId, RestoreEpoch, Revision, SessionId, StateHash},
     internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
+    key_map::KeyMap,
     level::{Level, WITH_ARCHIVE, WITH_DELETIONS, WITH_GAPS},
     name::Name,
     policy::PolicyRecord,
@@ -48,7 +49,7 @@ pub struct State {
     pub(crate) identity: Identity,
     /// The feature level in effect. Part of the hash once it is above the first release's level.
     pub(crate) level: Level,
-    pub(crate) records: imbl::OrdMap<Key, Arc<Versioned<Record>>>,
+    pub(crate) records: KeyMap<Arc<Versioned<Record>>>,
     pub(crate) revision: Revision,
     pub(crate) time_ms: u64,
     pub(crate) history: History,
@@ -95,7 +96,7 @@ impl State {
         Self {
             identity,
             level: Level::RELEASED,
-            records: imbl::OrdMap::new(),
+            records: KeyMap::default(),
             revision: Revision(0),
             time_ms: 0,
             history: History::starting_at(Revision(1)),
@@ -196,7 +197,7 @@ impl State {
     /// Whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.records.len() == 0
     }
 
     /// Returns the live sessions that were opened after `after`, in opening order. `None` returns
@@ -297,16 +298,13 @@ impl State {
         &'a self,
         range: &'a KeyRange,
     ) -> impl Iterator<Item = (&'a Key, &'a Arc<Versioned<Record>>)> {
-        self.records
-            .range((range.start(), Bound::Unbounded))
-            .take_while(|(key, _)| range.contains(key))
+        self.records.iter_from(&range.first()).take_while(|(key, _)| range.contains(key))
     }
 
     /// Returns the records of a kind, in key order. Empty for an internal kind.
     pub fn records_of(&self, kind: Kind) -> impl Iterator<Item = (&Key, &Arc<Versioned<Record>>)> {
         let start = Key { kind, bytes: bytes::Bytes::new() };
-        let range = self.records.range((Bound::Included(start), Bound::Unbounded));
-        range.take_while(move |(key, _)| key.kind == kind)
+        self.records.iter_from(&start).take_while(move |(key, _)| key.kind == kind)
     }
 
     /// All records, in key order, without those of internal kinds.
@@ -316,7 +314,7 @@ impl State {
 
     /// Returns the records at or after a key, in key order, including internal kinds.
     pub fn records_from(&self, start: &Key) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
-        let records = self.records.range::<_, Key>(start..);
+        let records = self.records.iter_from(start);
         let records = records.map(|(key, record)| (key.clone(), Arc::clone(record)));
         records.chain(self.internal_from(start))
     }
@@ -441,8 +439,8 @@ impl State {
             Arc::make_mut(&mut self.settings).set(&change.key.bytes, record);
         }
         match &change.current {
-            Some(record) => self.records.insert(change.key.clone(), Arc::clone(record)),
+            Some(record) => self.records.insert(Cow::Borrowed(&change.key), Arc::clone(record)),
             None => self.records.remove(&change.key),
-        };
+        }
     }
 }

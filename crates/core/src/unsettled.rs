@@ -3,11 +3,14 @@
 //! A partition is settled while it is assigned and has no target. A connection status is settled unless it has failed,
 //! or is broken and to be retried. Invariant: the index is derived from the records and updated with every change.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::{
     connection::ConnectionState,
     key::Key,
+    key_map::KeyMap,
     kind::RecordValue,
     name::Name,
     record::{Partition, PartitionState, Record, Versioned},
@@ -19,14 +22,14 @@ type Found<'a, T> = (&'a Key, &'a Versioned<Record>, &'a T);
 
 /// The keys of the unsettled records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Unsettled(imbl::OrdSet<Key>);
+pub(crate) struct Unsettled(KeyMap<()>);
 
 impl Unsettled {
     /// Updates the index when a record is created, changed or deleted.
     pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
         match (before.is_some_and(is_unsettled), after.is_some_and(is_unsettled)) {
-            (false, true) => _ = self.0.insert(key.clone()),
-            (true, false) => _ = self.0.remove(key),
+            (false, true) => self.0.insert(Cow::Borrowed(key), ()),
+            (true, false) => self.0.remove(key),
             _ => {}
         }
     }
@@ -35,8 +38,8 @@ impl Unsettled {
 /// Returns the partitions that are unowned, moving or deleted, or the connection statuses that have failed or
 /// are to be retried, in key order.
 pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
-    let keys = state.in_use.unsettled.0.range(Key { kind: T::KIND, bytes: Bytes::new() }..);
-    keys.take_while(|key| key.kind == T::KIND).filter_map(|key| find(state, key))
+    let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
+    keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
 }
 
 /// Returns the partitions that a worker owns, including those being released, in key order.

@@ -138,7 +138,7 @@ pub(super) fn carried<'a, 'b>(
         for (key, ..) in owned_by(state, sender) {
             let range =
                 KeyRange::Prefix(Kind::ConnectionStatus, [&key.bytes, &b"->"[..]].concat().into());
-            let records = state.records.range(range.first()..);
+            let records = state.records.iter_from(&range.first());
             found.extend(records.take_while(|(key, _)| range.contains(key)).filter_map(
                 |(key, record)| {
                     let status = ConnectionStatus::of(&record.value)?;

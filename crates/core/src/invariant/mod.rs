@@ -138,7 +138,7 @@ fn check_totals(state: &State, report: &mut Report) {
 
 fn check_records(state: &State, report: &mut Report) {
     let mut settings = SettingTable::default();
-    for (key, versioned) in &state.records {
+    for (key, versioned) in state.records() {
         let Versioned { created, modified, version, value } = versioned.as_ref();
         report.require(
             Revision(1) <= *created && created <= modified && *modified <= state.revision,

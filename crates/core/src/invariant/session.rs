@@ -26,7 +26,7 @@ pub(super) fn check(state: &State, report: &mut Report) {
     let mut bound: BTreeMap<SessionId, SessionRecords> = BTreeMap::new();
     let mut workers = 0;
     let connections = connections_of(state);
-    for (key, versioned) in &state.records {
+    for (key, versioned) in state.records() {
         workers += usize::from(key.kind == Kind::Worker);
         if let Some(id) = key.as_session() {
             bound.entry(id).or_default();

@@ -122,7 +122,7 @@ fn with_record(change: impl FnOnce(&mut Versioned<Record>)) -> String {
     state.sum = state.sum.wrapping_sub(hash::record(&at, &record));
     change(&mut record);
     state.sum = state.sum.wrapping_add(hash::record(&at, &record));
-    state.records.insert(at, Arc::new(record));
+    state.records.insert(std::borrow::Cow::Owned(at), Arc::new(record));
     // The usage is not adjusted.
     state.check_rules().unwrap_err()[0].to_string()
 }

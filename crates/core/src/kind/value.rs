@@ -5,8 +5,6 @@
 //! key.id::<Partition>()     -->  Option<PartitionId>
 //! ```
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 
 use super::Kind;
@@ -95,7 +93,7 @@ impl State {
         network: &Name,
     ) -> impl Iterator<Item = (T::Id, &T)> {
         let range = KeyRange::in_network(T::KIND, network);
-        let records = self.records.range((range.start(), Bound::Unbounded));
+        let records = self.records.iter_from(&range.first());
         let records = records.take_while(move |(key, _)| range.contains(key));
         records.filter_map(|(key, record)| Some((key.id::<T>()?, T::of(&record.value)?)))
     }

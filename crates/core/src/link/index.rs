@@ -74,7 +74,7 @@ pub fn outgoing<'a>(
 ) -> impl Iterator<Item = (LinkId, &'a Link)> + use<'a> {
     let range = KeyRange::Prefix(Kind::Link, format!("{worker}/").into());
     let records =
-        state.records.range(range.first()..).take_while(move |(key, _)| range.contains(key));
+        state.records.iter_from(&range.first()).take_while(move |(key, _)| range.contains(key));
     records.filter_map(|(key, record)| Some((key.id::<Link>()?, Link::of(&record.value)?)))
 }
 
