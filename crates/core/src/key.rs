@@ -192,29 +192,46 @@ impl PartitionId {
     /// Parses `net/0`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let (network, index) = text.split_once('/')?;
-        Some(Self { index: parse_index(index)?, network: Name::new(network).ok()? })
+        Self::from_bytes(text.as_bytes())
+    }
+
+    fn from_bytes(text: &[u8]) -> Option<Self> {
+        let (network, index) = split_at_last(text, b'/')?;
+        Some(Self { index: parse_index(index)?, network: Name::from_bytes(network)? })
     }
 
     /// Returns `prefix`, followed by the id's text.
     pub(crate) fn key_after(&self, prefix: &str) -> Bytes {
-        concat(&[prefix, self.network.as_str(), "/", itoa::Buffer::new().format(self.index)])
+        let mut digits = itoa::Buffer::new();
+        let index = digits.format(self.index).as_bytes();
+        concat(&[prefix.as_bytes(), self.network.as_bytes(), b"/", index])
     }
 }
 
 /// Parses a partition's number, which has no sign and no leading zero.
-fn parse_index(text: &str) -> Option<u32> {
-    (text == "0" || !text.starts_with(['0', '+'])).then(|| text.parse().ok())?
+fn parse_index(text: &[u8]) -> Option<u32> {
+    if matches!(text, [] | [b'0', _, ..]) {
+        return None;
+    }
+    text.iter().try_fold(0_u32, |number, digit| {
+        number.checked_mul(10)?.checked_add(char::from(*digit).to_digit(10)?)
+    })
+}
+
+/// Returns the bytes before and after the last separator.
+pub(crate) fn split_at_last(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
+    let at = text.iter().rposition(|byte| *byte == separator)?;
+    Some((&text[..at], &text[at + 1..]))
 }
 
 /// Builds the bytes of a key with one allocation and no formatter, since every lookup by id does it.
-pub(crate) fn concat(parts: &[&str]) -> Bytes {
+pub(crate) fn concat(parts: &[&[u8]]) -> Bytes {
     parts.concat().into()
 }
 
 impl RecordId for PartitionId {
     fn from_key(bytes: &Bytes) -> Option<Self> {
-        Self::parse(str::from_utf8(bytes).ok()?)
+        Self::from_bytes(bytes)
     }
 
     fn to_key(&self) -> Bytes {
@@ -224,13 +241,15 @@ impl RecordId for PartitionId {
 
 impl RecordId for ConnectionId {
     fn from_key(bytes: &Bytes) -> Option<Self> {
-        Self::parse(str::from_utf8(bytes).ok()?)
+        Self::from_bytes(bytes)
     }
 
     fn to_key(&self) -> Bytes {
-        let network = self.network.as_str();
+        let network = self.network.as_bytes();
         let [from, to] = &mut [itoa::Buffer::new(); 2];
-        concat(&[network, "/", from.format(self.from), "->", network, "/", to.format(self.to)])
+        let from = from.format(self.from).as_bytes();
+        let to = to.format(self.to).as_bytes();
+        concat(&[network, b"/", from, b"->", network, b"/", to])
     }
 }
 
@@ -241,7 +260,8 @@ impl RecordId for SessionId {
 
     fn to_key(&self) -> Bytes {
         let [restore, revision] = &mut [itoa::Buffer::new(); 2];
-        concat(&[restore.format(self.restore.0), ".", revision.format(self.revision.0)])
+        let restore = restore.format(self.restore.0).as_bytes();
+        concat(&[restore, b".", revision.format(self.revision.0).as_bytes()])
     }
 }
 
@@ -367,9 +387,14 @@ impl ConnectionId {
     /// Parses `net/0->net/1`. Returns `None` if `text` is invalid or not in canonical form.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let (from, to) = text.split_once('>')?;
-        let PartitionId { network, index: from } = PartitionId::parse(from.strip_suffix('-')?)?;
-        let to = parse_index(to.strip_prefix(network.as_str())?.strip_prefix('/')?)?;
+        Self::from_bytes(text.as_bytes())
+    }
+
+    fn from_bytes(text: &[u8]) -> Option<Self> {
+        let (from, to) = split_at_last(text, b'>')?;
+        let PartitionId { network, index: from } =
+            PartitionId::from_bytes(from.strip_suffix(b"-")?)?;
+        let to = parse_index(to.strip_prefix(network.as_bytes())?.strip_prefix(b"/")?)?;
         Some(Self { network, from, to })
     }
 }
@@ -503,5 +528,8 @@ fn keys_of_partitions_and_connections_are_their_canonical_text() {
     }
     for text in ["a/01->a/1", "a/1->a/+1", "a/1>a/2", "a/1->ab/2", "a/->a/1", "a/1->a/00"] {
         assert_eq!(ConnectionId::parse(text), None, "{text}");
+    }
+    for text in ["a/4294967296", "a/-1", "a/1 ", "a/b/1", "/1", "a/", "\u{e9}/1", "a/\u{661}"] {
+        assert_eq!(PartitionId::parse(text), None, "{text}");
     }
 }

@@ -11,6 +11,17 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use self::text::Text;
 
+/// Whether a name may contain each byte. Ids are parsed from keys all the time, and a table needs no branches.
+const IS_ALLOWED: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] = byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+        byte += 1;
+    }
+    table
+};
+
 /// A valid name. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Text);
@@ -34,14 +45,16 @@ impl Name {
     /// # Errors
     /// Fails with [`InvalidName`] if `text` does not match [`Name::PATTERN`].
     pub fn new(text: &str) -> Result<Self, InvalidName> {
-        let valid = text.len() <= Self::LEN_MAX
-            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'));
-        if valid {
-            Ok(Self(Text::new(text)))
-        } else {
-            Err(InvalidName { text: text.chars().take(64).collect() })
-        }
+        let invalid = || InvalidName { text: text.chars().take(64).collect() };
+        Self::from_bytes(text.as_bytes()).ok_or_else(invalid)
+    }
+
+    /// Like [`Name::new`], for a part of a key. Valid bytes are ASCII, so they need no check for UTF-8.
+    pub(crate) fn from_bytes(text: &[u8]) -> Option<Self> {
+        let is_valid = text.len() <= Self::LEN_MAX
+            && text.first().is_some_and(u8::is_ascii_alphanumeric)
+            && text.iter().all(|byte| IS_ALLOWED[usize::from(*byte)]);
+        is_valid.then(|| Self(Text::new(text)))
     }
 
     /// Returns the name as a string.

@@ -29,7 +29,7 @@ pub(crate) enum Place {
 impl Place {
     /// Returns whether a key belongs to `network`.
     pub(crate) fn is_in(self, key: &[u8], network: &Name) -> bool {
-        let Some(rest) = key.strip_prefix(network.as_str().as_bytes()) else { return false };
+        let Some(rest) = key.strip_prefix(network.as_bytes()) else { return false };
         match self {
             Self::Network => rest.is_empty(),
             Self::Partition | Self::Connection => rest.first() == Some(&b'/'),
@@ -62,7 +62,7 @@ impl Place {
 /// Whether the text is this partition's id.
 fn names(text: &[u8], partition: &PartitionId) -> bool {
     let index = text
-        .strip_prefix(partition.network.as_str().as_bytes())
+        .strip_prefix(partition.network.as_bytes())
         .and_then(|rest| rest.strip_prefix(b"/"))
         .and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
     index == Some(partition.index)

@@ -67,7 +67,7 @@ text_ids! { AccountName AlertId AllocationId MemberId }
 
 impl RecordId for Name {
     fn from_key(bytes: &Bytes) -> Option<Self> {
-        Self::new(std::str::from_utf8(bytes).ok()?).ok()
+        Self::from_bytes(bytes)
     }
 
     fn to_key(&self) -> Bytes {

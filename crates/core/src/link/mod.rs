@@ -66,12 +66,12 @@ impl fmt::Display for LinkId {
 
 impl RecordId for LinkId {
     fn from_key(bytes: &Bytes) -> Option<Self> {
-        let (from, to) = str::from_utf8(bytes).ok()?.split_once('/')?;
-        Some(Self { from: Name::new(from).ok()?, to: Name::new(to).ok()? })
+        let (from, to) = key::split_at_last(bytes, b'/')?;
+        Some(Self { from: Name::from_bytes(from)?, to: Name::from_bytes(to)? })
     }
 
     fn to_key(&self) -> Bytes {
-        key::concat(&[self.from.as_str(), "/", self.to.as_str()])
+        key::concat(&[self.from.as_bytes(), b"/", self.to.as_bytes()])
     }
 }
 

@@ -21,14 +21,15 @@ pub(super) enum Text {
 }
 
 impl Text {
-    pub(super) fn new(text: &str) -> Self {
+    /// Copies a text, which must be ASCII.
+    pub(super) fn new(text: &[u8]) -> Self {
         match u8::try_from(text.len()) {
             Ok(len) if text.len() <= INLINE_BYTES_MAX => {
                 let mut bytes = [0; INLINE_BYTES_MAX];
-                bytes[..text.len()].copy_from_slice(text.as_bytes());
+                bytes[..text.len()].copy_from_slice(text);
                 Self::Inline { bytes, len }
             }
-            _ => Self::Shared(text.into()),
+            _ => Self::Shared(ascii(text).into()),
         }
     }
 
@@ -41,9 +42,7 @@ impl Text {
 
     pub(super) fn as_str(&self) -> &str {
         match self {
-            Self::Inline { .. } => {
-                str::from_utf8(self.as_bytes()).expect("it was copied from a str")
-            }
+            Self::Inline { .. } => ascii(self.as_bytes()),
             Self::Shared(text) => text,
         }
     }
@@ -73,6 +72,10 @@ impl fmt::Debug for Text {
     }
 }
 
+fn ascii(text: &[u8]) -> &str {
+    str::from_utf8(text).expect("a name is ASCII")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,11 +85,12 @@ mod tests {
         let lengths = (0..2 * INLINE_BYTES_MAX).chain([255, 256]);
         let texts: Vec<_> =
             lengths.flat_map(|len| ["-", "a", "z"].map(|end| "a".repeat(len) + end)).collect();
+        let text = |it: &String| Text::new(it.as_bytes());
         for one in &texts {
-            assert_eq!(format!("{:?}", Text::new(one)), format!("{one:?}"));
+            assert_eq!(format!("{:?}", text(one)), format!("{one:?}"));
             for other in &texts {
-                assert_eq!(Text::new(one).cmp(&Text::new(other)), one.cmp(other));
-                assert_eq!(Text::new(one) == Text::new(other), one == other);
+                assert_eq!(text(one).cmp(&text(other)), one.cmp(other));
+                assert_eq!(text(one) == text(other), one == other);
             }
         }
     }

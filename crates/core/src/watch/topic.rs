@@ -8,14 +8,15 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{family::partitions_of, past::record_at};
 use crate::{
     event::{Change, Event},
     filter::Filter,
-    hash,
     history::gaps::is_gap,
     id::Revision,
-    key::{Key, KeyRange, Kind, PartitionId},
+    key::{Key, KeyRange, Kind, PartitionId, split_at_last},
     kind::RecordValue as _,
     record::{Partition, Record, Versioned},
     state::State,
@@ -155,7 +156,7 @@ impl EventIndex {
             let mut all = Vec::new();
             let changed = changed_partitions(event);
             for (at, change) in event.changes.iter().enumerate() {
-                let mut add = |subject: &str| all.push((subject_hash(subject), at));
+                let mut add = |subject| all.push((subject, at));
                 for_each_subject(state, event.revision, &changed, change, &mut add);
             }
             all.sort_unstable();
@@ -172,7 +173,11 @@ fn key(event: &Event, at: usize) -> &Key {
 /// Returns the hash by which a subject is looked up. A collision only adds candidates.
 #[must_use]
 pub fn subject_hash(subject: &str) -> u64 {
-    hash::text(0, subject)
+    hash_of(subject.as_bytes())
+}
+
+fn hash_of(subject: &[u8]) -> u64 {
+    xxh3_64(subject)
 }
 
 /// Visits the hashes of an event's subjects, some of them repeatedly. The event must be in the state's history.
@@ -183,9 +188,7 @@ pub fn for_each_subject_hash(state: &State, event: &Event, visit: &mut dyn FnMut
     }
     let changed = changed_partitions(event);
     for change in &event.changes {
-        for_each_subject(state, event.revision, &changed, change, &mut |it| {
-            visit(subject_hash(it))
-        });
+        for_each_subject(state, event.revision, &changed, change, visit);
     }
 }
 
@@ -193,30 +196,36 @@ fn changed_partitions(event: &Event) -> BTreeMap<PartitionId, &Change> {
     event.changes.iter().filter_map(|it| Some((it.key.as_partition()?, it))).collect()
 }
 
-/// Visits the workers and partitions that a change is about, some of them repeatedly. `revision` is
+/// Visits the hashes of the workers and partitions that a change is about, some of them repeatedly. `revision` is
 /// that of the change, and must be in the state's history. `changed` has its changes of partitions.
 fn for_each_subject(
     state: &State,
     revision: Revision,
     changed: &BTreeMap<PartitionId, &Change>,
     change: &Change,
-    visit: &mut dyn FnMut(&str),
+    visit_hash: &mut dyn FnMut(u64),
 ) {
+    let mut visit = |subject: &[u8]| visit_hash(hash_of(subject));
     let Change { key, current, previous, .. } = change;
     if key.kind == Kind::Worker || key.kind.place().is_some() {
-        key.text().split("->").for_each(&mut *visit);
+        match split_at_last(&key.bytes, b'>') {
+            Some((from, to)) => {
+                [from.strip_suffix(b"-").unwrap_or(from), to].into_iter().for_each(&mut visit)
+            }
+            None => visit(&key.bytes),
+        }
     } else if key.kind == Kind::Link {
-        key.text().split('/').for_each(&mut *visit);
+        key.bytes.split(|byte| *byte == b'/').for_each(&mut visit);
     }
     for record in current.iter().chain(previous) {
         if let Record::Replicas(replicas) = &record.value {
-            replicas.workers().for_each(|worker| visit(worker.as_str()));
+            replicas.workers().for_each(|worker| visit(worker.as_bytes()));
         }
     }
     let mut visit_workers = |record: &Arc<Versioned<Record>>| {
         let Some(partition) = Partition::of(&record.value) else { return };
         let owner = partition.owner.iter().map(|owner| &owner.worker);
-        owner.chain(&partition.target).for_each(|worker| visit(worker.as_str()));
+        owner.chain(&partition.target).for_each(|worker| visit(worker.as_bytes()));
     };
     current.iter().chain(previous).for_each(&mut visit_workers);
     if !Topic::BY_OWNER.contains(&key.kind) {
