@@ -25,6 +25,7 @@ use crate::{
     hash,
     id::{Revision, SessionId},
     key::{Key, Kind},
+    level::{Level, WITH_ARCHIVE},
     record::{Record, Versioned},
     size,
     watch::EventIndex,
@@ -212,14 +213,23 @@ impl History {
         self.events.push_back(kept);
     }
 
-    /// Removes the oldest event if it exceeds the age or size limit, unless it is the newest.
-    pub(crate) fn pop_expired(&mut self, born_ms: u64, bytes_max: u64) -> Option<Arc<Event>> {
+    /// Removes the oldest event if it exceeds the age or size limit, unless it is the newest. Archives it if the
+    /// feature level has an archive.
+    pub(crate) fn pop_expired(
+        &mut self,
+        born_ms: u64,
+        bytes_max: u64,
+        level: Level,
+    ) -> Option<Arc<Event>> {
         let is_expired = self.events.len() > 1
             && (self.bytes > bytes_max
                 || self.events.front().is_some_and(|kept| kept.event.time_ms < born_ms)
                 || self.clock_regressions.iter().any(|(_, time_ms)| *time_ms < born_ms));
         let dropped = is_expired.then(|| self.events.pop_front())??;
-        self.forget(&dropped);
+        match level >= WITH_ARCHIVE {
+            true => self.archive(&dropped),
+            false => self.forget(&dropped),
+        }
         if self.slow.front().is_some_and(|(revision, ..)| *revision == self.first) {
             self.slow.pop_front();
         }

@@ -21,7 +21,7 @@ use crate::{
     internal_records::InternalRecords,
     key::{AllocationId, ConnectionId, Key, KeyRange, Kind, PartitionId},
     key_map::KeyMap,
-    level::{Level, WITH_ARCHIVE, WITH_DELETIONS, WITH_GAPS},
+    level::{Level, WITH_DELETIONS, WITH_GAPS},
     name::Name,
     policy::PolicyRecord,
     pool::{Allocation, Pool},
@@ -395,12 +395,9 @@ impl State {
         loop {
             self.history.trim_archive(self.time_ms, self.settings.history_age_ms_max, bytes_max);
             let limit = self.bound_large_events(bytes_max);
-            let Some(event) = self.history.pop_expired(born_ms, limit) else { return };
+            let Some(event) = self.history.pop_expired(born_ms, limit, self.level) else { return };
             if self.level >= WITH_DELETIONS {
                 self.summarize(&event);
-            }
-            if self.level >= WITH_ARCHIVE {
-                self.history.archive(&event);
             }
         }
     }

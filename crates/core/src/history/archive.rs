@@ -48,11 +48,21 @@ impl History {
         (self.archive.len() + self.events.len()) as u64
     }
 
-    /// Archives what must be kept of the event that has just left the contiguous history.
-    pub(crate) fn archive(&mut self, event: &Arc<Event>) {
+    /// Archives what must be kept of an event that leaves the contiguous history, and forgets the rest.
+    pub(super) fn archive(&mut self, left: &RetainedEvent) {
+        let RetainedEvent { event, bytes, hash, .. } = left;
         let start = || self.archive.is_empty().then(|| start_marker(event.revision));
-        if let Some(part) = archived_part(event).or_else(start) {
-            self.push_archived(part);
+        match archived_part(event).or_else(start) {
+            // The totals and indexes stay as they are, except that an archived event cannot become a gap.
+            Some(whole) if Arc::ptr_eq(&whole, event) => {
+                self.by_size.remove(&(*bytes, event.revision));
+                self.archive_bytes += bytes;
+                self.archive.push_back(RetainedEvent::new(whole, *hash));
+            }
+            part => {
+                self.forget(left);
+                part.into_iter().for_each(|part| self.push_archived(part));
+            }
         }
     }
 
