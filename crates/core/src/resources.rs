@@ -2,12 +2,15 @@
 //!
 //! Invariant: an amount of 0 is not stored, so that equal resources are equal values.
 //!
-//! Clones share their map, since each version of a partition and each planner's view has the same demand.
+//! Clones share their amounts, since each version of a partition and each planner's view has the same demand.
+
+mod amounts;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use self::amounts::Amounts;
 use crate::name::Name;
 
 /// An amount per resource name, such as `cpu_millis` and `memory_bytes`. Absent means 0.
@@ -15,7 +18,7 @@ use crate::name::Name;
 #[serde(from = "BTreeMap<Name, u64>")]
 pub struct Resources(
     /// `None` if it would be empty.
-    Option<Arc<BTreeMap<Name, u64>>>,
+    Option<Arc<Amounts>>,
 );
 
 impl Resources {
@@ -26,24 +29,19 @@ impl Resources {
 
     /// Sets the amount of one resource.
     pub fn set(&mut self, name: Name, amount: u64) {
-        let amounts = Arc::make_mut(self.0.get_or_insert_default());
-        if amount == 0 {
-            amounts.remove(&name);
-        } else {
-            amounts.insert(name, amount);
-        }
-        self.0.take_if(|it| it.is_empty());
+        Arc::make_mut(self.0.get_or_insert_default()).set(name, amount);
+        self.0.take_if(|it| it.len() == 0);
     }
 
     /// The amount of one resource.
     #[must_use]
     pub fn get(&self, name: &Name) -> u64 {
-        self.amounts().get(name).copied().unwrap_or(0)
+        self.amounts().get(name)
     }
 
     /// The amounts that are not 0, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, u64)> {
-        self.amounts().iter().map(|(name, amount)| (name, *amount))
+        self.amounts().iter()
     }
 
     /// Returns the number of resources with a non-zero amount.
@@ -82,8 +80,8 @@ impl Resources {
         self.iter().map(share).max().unwrap_or(0)
     }
 
-    fn amounts(&self) -> &BTreeMap<Name, u64> {
-        static NONE: BTreeMap<Name, u64> = BTreeMap::new();
+    fn amounts(&self) -> &Amounts {
+        static NONE: Amounts = Amounts::List(Vec::new());
         self.0.as_deref().unwrap_or(&NONE)
     }
 }
@@ -113,6 +111,6 @@ impl FromIterator<(Name, u64)> for Resources {
 impl From<BTreeMap<Name, u64>> for Resources {
     fn from(mut amounts: BTreeMap<Name, u64>) -> Self {
         amounts.retain(|_, amount| *amount != 0);
-        Self((!amounts.is_empty()).then(|| Arc::new(amounts)))
+        Self((!amounts.is_empty()).then(|| Arc::new(amounts.into())))
     }
 }

@@ -4,7 +4,7 @@
 //! check is a lookup and not a scan of all grants. Sums are exact: a u128 holds more u64 amounts
 //! than there can be records.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     key::{AllocationId, Key, PartitionId},
@@ -56,11 +56,10 @@ impl Sums {
 
     pub(crate) fn remove(&mut self, amount: &Resources) {
         for (name, amount) in amount.iter() {
-            let left = self.get(name).saturating_sub(u128::from(amount));
-            if left == 0 {
+            let Some(sum) = self.0.get_mut(name) else { continue };
+            *sum = sum.saturating_sub(u128::from(amount));
+            if *sum == 0 {
                 self.0.remove(name);
-            } else {
-                self.0.insert(name.clone(), left);
             }
         }
     }
@@ -134,8 +133,8 @@ impl PoolUse {
 pub(crate) struct Usage {
     /// The usage of each pool that has allocations.
     pools: imbl::OrdMap<Name, PoolUse>,
-    /// The total demand of each worker's partitions, if it is not zero.
-    workers: imbl::OrdMap<Name, Sums>,
+    /// The total demand of each worker's partitions, if it is not zero. Shared, since a change copies its neighbors.
+    workers: imbl::OrdMap<Name, Arc<Sums>>,
     /// The allocations of each partition that has any.
     partitions: imbl::OrdMap<PartitionId, imbl::OrdSet<AllocationId>>,
     /// The number of pools.
@@ -222,12 +221,12 @@ impl Usage {
         let Some(owner) = partition.owner.as_ref().filter(|_| !partition.demand.is_empty()) else {
             return;
         };
-        self.workers.entry(owner.worker.clone()).or_default().add(&partition.demand);
+        Arc::make_mut(self.workers.entry(owner.worker.clone()).or_default()).add(&partition.demand);
     }
 
     fn remove_partition(&mut self, partition: &Partition) {
         let Some(owner) = &partition.owner else { return };
-        if let Some(sums) = self.workers.get_mut(&owner.worker) {
+        if let Some(sums) = self.workers.get_mut(&owner.worker).map(Arc::make_mut) {
             sums.remove(&partition.demand);
             if *sums == Sums::default() {
                 self.workers.remove(&owner.worker);
@@ -252,7 +251,7 @@ impl State {
     /// Returns the total demand of a worker's partitions, including those it is releasing.
     #[must_use]
     pub fn worker_use(&self, worker: &Name) -> Option<&Sums> {
-        self.in_use.workers.get(worker)
+        self.in_use.workers.get(worker).map(Arc::as_ref)
     }
 
     /// The allocations that a partition holds, or waits for.

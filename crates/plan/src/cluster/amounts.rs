@@ -13,7 +13,10 @@ impl Amounts {
     pub(super) fn of(resources: &Resources, names: &[Name]) -> Self {
         let numbered =
             |(name, amount): (&Name, u64)| Some((names.binary_search(name).ok()?, amount));
-        resources.iter().filter_map(numbered).collect()
+        // Each partition has one, and `collect` would allocate at least four places.
+        let mut pairs = Vec::with_capacity(resources.len());
+        pairs.extend(resources.iter().filter_map(numbered));
+        Self(pairs)
     }
 
     pub(super) fn get(&self, resource: usize) -> u64 {
