@@ -183,7 +183,9 @@ impl<'a> Draft<'a> {
 
     /// Deletes the policy record of a subject.
     pub(super) fn forget(&mut self, subject: &impl Subject) {
-        self.remember(subject, |facts| *facts = Default::default());
+        if self.policy_record(&subject.id()).is_some() {
+            self.remember(subject, |facts| *facts = Default::default());
+        }
     }
 
     /// Returns what is remembered of a subject, including uncommitted changes.
@@ -206,6 +208,23 @@ impl<'a> Draft<'a> {
         self.write(key, |_, _| None);
     }
 
+    /// Makes room for this many more changes, so that a large command does not move them repeatedly.
+    pub(super) fn reserve(&mut self, changes: usize) {
+        // Most commands change one record, and the history retains this vector with its spare capacity.
+        match self.changes.is_empty() {
+            true => self.changes.reserve_exact(changes),
+            false => self.changes.reserve(changes),
+        }
+    }
+
+    /// Returns the stored key that equals this one, if there is one. Its bytes can be shared.
+    pub(super) fn stored_key(&self, key: &Key) -> Option<&Key> {
+        match self.positions.get(&self.changes, key).map(|at| &self.changes[at]) {
+            Some(change) => change.current.is_some().then_some(&change.key),
+            None => self.state.records.get_key_value(key).map(|(key, _)| key),
+        }
+    }
+
     /// Like `delete`, but cheaper for an absent record: its key takes no place in the order of the changes.
     pub(super) fn delete_if_present(&mut self, key: &Key) {
         if self.get(key).is_some() {
@@ -218,6 +237,7 @@ impl<'a> Draft<'a> {
         let found = self.range(range);
         let found: Vec<KeyedRecord> =
             found.map(|(key, record)| (key.clone(), Arc::clone(record))).collect();
+        self.reserve(found.len());
         for (key, _) in &found {
             self.delete(key);
         }
@@ -259,11 +279,7 @@ impl<'a> Draft<'a> {
         let previous = stored.map(|(_, record)| Arc::clone(record));
         let current = current(self.revision, previous.as_deref());
         self.positions.insert(key, self.changes.len());
-        // Most commands change one record, and the history retains this vector with its spare
-        // capacity.
-        if self.changes.is_empty() {
-            self.changes.reserve_exact(1);
-        }
+        self.reserve(1);
         self.changes.push(Change::new(key.clone(), current, previous));
     }
 

@@ -28,13 +28,15 @@ pub(super) struct Links {
 }
 
 /// The new link end of each worker that was looked up, if it is alive. No worker changes while links do.
-type Ends = BTreeMap<Name, Option<LinkEnd>>;
+#[derive(Default)]
+struct Ends(BTreeMap<Name, Option<LinkEnd>>);
 
 impl Links {
     /// Returns a link, which is new if the draft has none.
     pub(super) fn get(&mut self, draft: &Draft<'_>, id: &LinkId) -> &mut Link {
         self.touched.entry(id.clone()).or_insert_with(|| {
-            let link = stored(draft, id).cloned().or_else(|| fresh(draft, &mut self.ends, id));
+            let new = || self.ends.of(draft, id).map(|ends| fresh(draft, ends));
+            let link = stored(draft, id).cloned().or_else(new);
             Box::new(link.unwrap_or_default())
         })
     }
@@ -54,15 +56,15 @@ impl Links {
         let mut readdressed = BTreeMap::new();
         for (id, mut link) in self.touched {
             let key = Key::of::<Link>(&id);
-            let sessions = |it: &Link| (it.from.session, it.to.session);
-            let Some(fresh) =
-                fresh(draft, &mut self.ends, &id).filter(|it| sessions(it) == sessions(&link))
-            else {
+            let has_session = |[from, to]: &[&LinkEnd; 2]| {
+                from.session == link.from.session && to.session == link.to.session
+            };
+            let Some([from, to]) = self.ends.of(draft, &id).filter(has_session) else {
                 draft.delete(&key);
                 continue;
             };
-            if (&fresh.from.address, &fresh.to.address) != (&link.from.address, &link.to.address) {
-                *link = Link { connections: link.connections, ..fresh };
+            if from.address != link.from.address || to.address != link.to.address {
+                *link = Link { connections: link.connections, ..fresh(draft, [from, to]) };
                 readdressed.insert(id.clone(), Link::clone(&link));
             }
             settle(draft, &id, &mut link);
@@ -79,23 +81,33 @@ impl Links {
     }
 }
 
+impl Ends {
+    /// Returns the sending and the receiving end of a new link, if both workers are alive.
+    fn of(&mut self, draft: &Draft<'_>, id: &LinkId) -> Option<[&LinkEnd; 2]> {
+        let find = |name: &Name| {
+            let worker = worker(draft, name)?;
+            Some(LinkEnd {
+                session: worker.session?,
+                address: worker.address.clone(),
+                ..LinkEnd::default()
+            })
+        };
+        for name in [&id.from, &id.to] {
+            self.0.entry(name.clone()).or_insert_with_key(find);
+        }
+        Some([self.0[&id.from].as_ref()?, self.0[&id.to].as_ref()?])
+    }
+}
+
 fn stored<'a>(draft: &'a Draft<'_>, id: &LinkId) -> Option<&'a Link> {
     Link::of(&draft.get(&Key::of::<Link>(id))?.value)
 }
 
-/// Returns a link without connections or observations, if both workers are alive.
-fn fresh(draft: &Draft<'_>, ends: &mut Ends, id: &LinkId) -> Option<Link> {
-    let find = |name: &Name| {
-        let worker = worker(draft, name)?;
-        Some(LinkEnd {
-            session: worker.session?,
-            address: worker.address.clone(),
-            ..LinkEnd::default()
-        })
-    };
-    let mut end = |name: &Name| ends.entry(name.clone()).or_insert_with_key(find).clone();
-    let (epoch, since_ms) = (draft.epoch(), draft.state().time_ms());
-    Some(Link { from: end(&id.from)?, to: end(&id.to)?, epoch, since_ms, ..Link::default() })
+/// Returns a link without connections or observations.
+fn fresh(draft: &Draft<'_>, [from, to]: [&LinkEnd; 2]) -> Link {
+    let epoch = draft.epoch();
+    let since_ms = draft.state().time_ms();
+    Link { from: from.clone(), to: to.clone(), epoch, since_ms, ..Link::default() }
 }
 
 /// Drops the observations that nothing supports any more.

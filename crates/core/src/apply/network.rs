@@ -240,7 +240,8 @@ fn tombstones_for_moved_processes(
     network: &Name,
     partitions: &BTreeMap<Key, Record>,
 ) -> BTreeMap<Key, Record> {
-    if draft.state().level() < WITH_LEAVING {
+    let range = KeyRange::in_network(Kind::Partition, network);
+    if draft.state().level() < WITH_LEAVING || draft.range(&range).next().is_none() {
         return BTreeMap::new();
     }
     let of = |record: &Record| match record {
@@ -250,7 +251,6 @@ fn tombstones_for_moved_processes(
     let all = partitions.values().filter_map(of);
     let all: BTreeSet<Name> =
         all.flat_map(|it| it.processes.clone()).map(|it| logical(draft, &it.id)).collect();
-    let range = KeyRange::in_network(Kind::Partition, network);
     let known = draft.range(&range).filter_map(|(key, record)| Some((key, of(&record.value)?)));
     let known: Vec<(&Key, Arc<Partition>)> = known.collect();
     let keys = known.iter().map(|(key, _)| *key).chain(partitions.keys());
@@ -386,6 +386,7 @@ fn replace(draft: &mut Draft<'_>, range: &KeyRange, records: BTreeMap<Key, Recor
             _ => draft.delete(key),
         }
     }
+    draft.reserve(records.len());
     for (key, record) in records {
         if draft.get(&key).is_none_or(|existing| existing.value != record) {
             draft.put(&key, record);

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     connection::{Connection, ConnectionEnd, ConnectionState, ConnectionStatus},
     event::Change,
-    key::{ConnectionId, Key, Kind, LoadId},
+    key::{ConnectionId, Key, Kind},
     kind::RecordValue as _,
     level::WITH_LINKS,
     link::{ConnectionFaults, Link, LinkId, LinkState, Side, incoming, outgoing},
@@ -61,11 +61,10 @@ pub(super) fn update_statuses(draft: &mut Draft<'_>) {
     for of_network in touched.chunk_by(|a, b| a.network == b.network) {
         let mut versions = BTreeMap::new();
         for id in of_network {
-            let ends = id.ends().map(|end| {
-                let find = || draft.versions(&Key::partition(&end));
-                versions.entry(end.index).or_insert_with(find).clone()
-            });
-            reconcile_status(draft, &mut links, id, &ends);
+            for end in id.ends() {
+                versions.entry(end.index).or_insert_with(|| draft.versions(&Key::partition(&end)));
+            }
+            reconcile_status(draft, &mut links, id, [&versions[&id.from], &versions[&id.to]]);
         }
     }
     links.write(draft);
@@ -88,7 +87,7 @@ fn reconcile_status(
     draft: &mut Draft<'_>,
     links: &mut Links,
     id: &ConnectionId,
-    [from, to]: &[Versions; 2],
+    [from, to]: [&Versions; 2],
 ) {
     let ends = grant(from.current.as_deref()).zip(grant(to.current.as_deref()));
     let former = grant(from.previous.as_deref()).zip(grant(to.previous.as_deref()));
@@ -97,14 +96,20 @@ fn reconcile_status(
         return;
     }
 
-    let ends = ends.filter(|_| draft.get(&Key::connection(id)).is_some());
+    // The status and the load have the connection's id, and share its bytes.
+    let key = Key::connection(id);
+    let stored = ends.and_then(|_| draft.stored_key(&key)).cloned();
+    let ends = ends.filter(|_| stored.is_some());
+    let key = Key { kind: Kind::ConnectionStatus, ..stored.unwrap_or(key) };
+
     let ends = ends.map(|(from, to)| ((from.0, to.0), LinkId::new(from.1.clone(), to.1.clone())));
-    let known = status(draft, id).map(|status| (status.from, status.to));
+    let known = draft.get(&key).and_then(|it| ConnectionStatus::of(&it.value));
+    let known = known.map(|status| (status.from, status.to));
     if known == ends.as_ref().map(|it| it.0) {
         return;
     }
     // The load was measured between the previous owners.
-    draft.delete_if_present(&Key::load(&LoadId::Connection(id.clone())));
+    draft.delete_if_present(&Key { kind: Kind::Load, ..key.clone() });
     let has_links = draft.state().level() >= WITH_LINKS;
     if has_links
         && known.is_some()
@@ -114,11 +119,11 @@ fn reconcile_status(
         link.connections = link.connections.saturating_sub(1);
         forget_faults(draft, id, link);
     }
-    let Some(((from, to), link)) = ends else { return draft.delete(&Key::connection_status(id)) };
+    let Some(((from, to), link)) = ends else { return draft.delete(&key) };
     let new = connecting(draft, from, to);
     let derived =
         has_links.then(|| links.connect(draft, &link)).and_then(|it| derive(draft, id, &new, it));
-    put(draft, id, derived.unwrap_or(new));
+    draft.put(&key, Record::ConnectionStatus(Arc::new(derived.unwrap_or(new))));
 }
 
 /// Starts a connection anew, because an address has changed.
@@ -173,7 +178,15 @@ fn derive(
 
 fn connecting(draft: &Draft<'_>, from: ConnectionEnd, to: ConnectionEnd) -> ConnectionStatus {
     let (state, since_ms) = (ConnectionState::Connecting, draft.state().time_ms());
-    ConnectionStatus { from, to, state, attempts: 0, since_ms, retry_at_ms: 0, error: "".into() }
+    ConnectionStatus {
+        from,
+        to,
+        state,
+        attempts: 0,
+        since_ms,
+        retry_at_ms: 0,
+        error: Arc::default(),
+    }
 }
 
 fn up(draft: &Draft<'_>, known: &ConnectionStatus) -> ConnectionStatus {
