@@ -32,12 +32,16 @@ mod txn;
 use std::{env, io, process::ExitCode, thread, time::Duration};
 
 use anyhow::{Context as _, Result};
+use quorate_platform::heap;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::args::{Cli, Command};
 
 /// How long the runtime's remaining tasks may delay the exit.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a coordinator's allocator keeps freed pages. It purges only while it works, so with its default of
+/// a second, what a burst has freed stays resident for as long as the coordinator is idle afterwards.
+const PURGE_DELAY_MS: u16 = 25;
 
 /// Runs the command line of this process. Only for the `quorate` binary.
 #[must_use]
@@ -59,8 +63,12 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    let runtime =
-        runtime(matches!(cli.command, Command::Serve(_))).context("cannot start the runtime")?;
+    let is_coordinator = matches!(cli.command, Command::Serve(_));
+    if is_coordinator {
+        heap::set_purge_delay(PURGE_DELAY_MS);
+    }
+
+    let runtime = runtime(is_coordinator).context("cannot start the runtime")?;
     let result = runtime.block_on(commands::run(cli));
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result

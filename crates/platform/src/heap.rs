@@ -1,6 +1,6 @@
-//! Returns freed heap memory to the system where the allocator is glibc's, which keeps it otherwise.
+//! Returns freed heap memory to the system, where the allocator would keep it.
 //!
-//! It changes no setting of the allocator.
+//! Only the `quorate` command changes a setting of its allocator. An embedded node leaves its host's alone.
 
 /// Size of a temporary allocation. It is smaller than the blocks that sled frees, so glibc takes it
 /// from the arena instead of using mmap.
@@ -26,5 +26,19 @@ pub fn trim() {
         if crate::linux::is_selected() {
             malloc_trim(0);
         }
+    }
+}
+
+/// Sets how long mimalloc keeps freed pages for reuse, unless `MIMALLOC_PURGE_DELAY` does. Call it before the
+/// process starts a thread.
+#[cfg(feature = "mimalloc")]
+pub fn set_purge_delay(delay_ms: u16) {
+    // `mi_option_purge_delay` in mimalloc.h, for which the bindings have no constant.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+    #[expect(unsafe_code, reason = "no safe binding exists")]
+    // SAFETY: the call takes no pointer. It stores one word without a lock, which no other thread reads yet.
+    unsafe {
+        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, delay_ms.into());
     }
 }
