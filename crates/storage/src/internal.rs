@@ -30,6 +30,19 @@ pub fn fsync_wait(checkpoints: &Checkpoints) -> Duration {
     checkpoints.log().view().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
 }
 
+/// Lets the log evict the entries before `index` from memory, with its next write. They stay readable from disk.
+pub fn release_entries(storage: &Storage, index: u64) {
+    if let Some(log) = storage.log_reader() {
+        log.shared.view().needed_from = index;
+    }
+}
+
+/// Returns whether the log has neither evicted nor purged the entry at `index`.
+#[must_use]
+pub fn is_in_memory(storage: &Storage, index: u64) -> bool {
+    storage.log_reader().is_some_and(|log| log.shared.view().tail.first() <= index)
+}
+
 /// Returns whether a read of one of the checkpoint's files has failed.
 #[must_use]
 pub fn is_corrupt(checkpoint: &Checkpoint) -> bool {

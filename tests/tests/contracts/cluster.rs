@@ -1,11 +1,13 @@
 //! A cluster through its coordinators' Rust API: writes, reads, leadership transfers and restarts.
 
+use std::time::Duration;
+
 use quorate_core::{Key, Kind, MemberId, Record};
 use quorate_node::coordinator::{Fate, Freshness, Unanswered};
 use quorate_testkit::{SimCluster, internal::simulated, put};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::common::{assert_failed_in_time, deadline, restart};
+use crate::common::{assert_failed_in_time, deadline, metric, restart};
 
 /// Guarantee 1.
 #[tokio::test(crate = "simulated")]
@@ -38,6 +40,44 @@ async fn any_member_can_transfer_leadership_to_any_other() {
         let node = cluster.nodes().next().unwrap();
         node.coordinator().propose(put("k", "v"), deadline()).await.unwrap();
     }
+    cluster.shutdown().await;
+}
+
+#[tokio::test(crate = "simulated")]
+async fn log_entries_stay_in_memory_only_while_a_member_lacks_them() {
+    const VALUE_BYTES: usize = 10_000;
+
+    /// Writes `count` large values. Returns how many each running member keeps in memory afterwards.
+    async fn cached_after(cluster: &SimCluster, count: usize) -> Vec<usize> {
+        let writer = cluster.nodes().next().unwrap().coordinator();
+        for _ in 0..count {
+            writer.propose(put("large", vec![7; VALUE_BYTES]), deadline()).await.unwrap();
+        }
+        for _ in 0..5 {
+            sleep(Duration::from_secs(1)).await;
+            writer.propose(put("small", "v"), deadline()).await.unwrap();
+        }
+
+        let bytes = cluster.nodes().map(|node| metric(node, "quorate_storage_tail_bytes", &[]));
+        bytes.map(|bytes| bytes as usize / VALUE_BYTES).collect()
+    }
+
+    let mut cluster = SimCluster::serving(3).await;
+    let first = cluster.node(1).coordinator().clone();
+    first.transfer_leader(Some(MemberId(1)), deadline()).await.unwrap();
+    assert_eq!(cached_after(&cluster, 100).await, [0, 0, 0]);
+
+    cluster.network().partition(&[MemberId(1), MemberId(2)], &[MemberId(3)]);
+    assert_eq!(cached_after(&cluster, 20).await, [20, 20, 0]);
+
+    // The next leader needs member 3 for its quorum, and must find the end of that member's log.
+    cluster.crash(MemberId(1));
+    cluster.network().heal();
+    cluster.converge(Duration::from_secs(30)).await.unwrap();
+    assert_eq!(metric(cluster.node(2), "quorate_storage_tail_misses_total", &[]), 0.0);
+
+    restart(&mut cluster, 1).await;
+    assert_eq!(cached_after(&cluster, 0).await, [0, 0, 0]);
     cluster.shutdown().await;
 }
 

@@ -1,5 +1,5 @@
 //! Tracks how far each member has acknowledged the log, so that a member whose data was restored
-//! from an older copy is detected and stops.
+//! from an older copy is detected and stops. The positions also tell which entries can leave the memory.
 //!
 //! ```text
 //! leader: what each member confirmed, as far as it is committed --> with every heartbeat --> kept by all
@@ -16,7 +16,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
-use quorate_storage::{Confirmations, LogId, Published, Storage};
+use quorate_storage::{
+    Confirmations, LogId, Published, Storage,
+    internal::{is_in_memory, release_entries},
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -48,6 +51,12 @@ impl Confirmed {
     /// Returns the position that member `id` is known to have acknowledged.
     pub(crate) fn of(&self, id: MemberId) -> Option<v1::LogId> {
         self.known.lock().get(&id).copied().map(wire::to_log_id)
+    }
+
+    /// Returns the position of member `id`, if the entries after it are still in memory.
+    pub(super) fn recent_of(&self, id: MemberId) -> Option<LogId> {
+        let last = self.known.lock().get(&id).copied()?;
+        is_in_memory(&self.storage, last.index + 1).then_some(last)
     }
 
     /// Returns the last entry that any member is known to have acknowledged. It is committed.
@@ -151,6 +160,21 @@ impl Confirmed {
                 log::debug!(%error, "cannot persist the log positions that members acknowledged")
             }
         }
+    }
+
+    /// Frees the memory of the log entries that this member has applied and all others have acknowledged.
+    pub(super) fn release_entries(&self, raft: &Raft) {
+        let needed_from = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let known = self.known.lock();
+
+            let members = metrics.membership_config.nodes().map(|(id, _)| MemberId(*id));
+            let others = members.filter(|id| *id != self.me);
+            let positions = others.map(|id| known.get(&id).copied());
+            positions.fold(metrics.last_applied, Ord::min)
+        };
+        release_entries(&self.storage, needed_from.map_or(0, |entry| entry.index));
     }
 
     /// Forgets removed members and, on the leader, updates the positions from replication progress.

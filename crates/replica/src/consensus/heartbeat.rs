@@ -22,6 +22,7 @@ pub(crate) async fn keep(
         while roles.next().await {
             while raft.is_leader() {
                 confirmed.learn(&raft);
+                confirmed.release_entries(&raft);
                 if raft.trigger().heartbeat().await.is_err() {
                     return;
                 }

@@ -6,14 +6,15 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
+        TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+        VoteResponse,
     },
 };
 use quorate_core::{ClusterId, MemberId, Term};
@@ -110,6 +111,18 @@ impl Network {
         }
         rpc_error(error)
     }
+
+    /// Lets replication resume at the follower's acknowledged position after a conflict. Without a hint, openraft
+    /// bisects the whole log, and reads entries from disk for each probe.
+    ///
+    /// The follower's log may have grown since. It then skips the entries that it already has.
+    fn with_hint(&self, mut result: AppendResult<TypeConfig>) -> AppendResult<TypeConfig> {
+        if let Err(AppendError::Conflict { hint, .. }) = &mut result {
+            let last = self.parts.confirmed.recent_of(MemberId(self.header.to));
+            *hint = last.map(|last| ConflictHint::new(vec![last]));
+        }
+        result
+    }
 }
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -169,7 +182,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let opened = within(self.parts.idle_max, self.peer.append(requests.boxed())).await;
             let responses = guard.responses(opened.map_err(|error| self.stream_error(error))?);
             let stream: AppendStream<'s> = responses
-                .map(|response| response.map_err(|error| self.stream_error(error)))
+                .map_ok(|result| self.with_hint(result))
+                .map_err(|error| self.stream_error(error))
                 .boxed();
             Ok(stream)
         })

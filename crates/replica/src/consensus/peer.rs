@@ -250,6 +250,7 @@ impl Peer for PeerService {
     async fn heartbeat(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, PeerError> {
         let serving = self.admitted(request.header)?;
         self.learned.confirmed.take(&request, &serving.members.published)?;
+        self.learned.confirmed.release_entries(&serving.raft);
         let request = wire::append_request(request)?;
 
         let result = serving.raft.append_entries(request).await.map_err(stopped)?;

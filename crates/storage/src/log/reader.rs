@@ -30,7 +30,7 @@ const SPACE_WAIT: Duration = Duration::from_millis(200);
 /// Reads the log. A clone is another reader of the same log.
 #[derive(Clone)]
 pub struct LogReader {
-    pub(super) shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
     executor: Executor,
     payload_bytes_max: usize,
 }

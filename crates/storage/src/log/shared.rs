@@ -72,6 +72,8 @@ pub(crate) struct LogView {
     pub(crate) purged: Option<LogId>,
     pub(crate) last: Option<LogId>,
     pub(crate) committed: Option<LogId>,
+    /// Entries before this index are applied here, and every member has them.
+    pub(crate) needed_from: u64,
     queue: Vec<Op>,
     /// Bytes of entries in the queue.
     queued_bytes: usize,
@@ -90,6 +92,7 @@ impl LogView {
             purged: None,
             last: None,
             committed: None,
+            needed_from: 0,
             queue: Vec::new(),
             queued_bytes: 0,
             busy_since: None,
@@ -107,6 +110,7 @@ impl LogView {
             // Only a lagging member needs committed entries again.
             let committed = self.committed.map_or(0, |committed| committed.index());
             self.tail.evict(durable.min(committed), bytes_max / 4);
+            self.tail.evict(durable.min(self.needed_from), 0);
         }
     }
 
@@ -411,6 +415,16 @@ mod tests {
         assert_eq!(log(&[1, 1, 2], id(1, 2)).committed_in_log(), Some(id(1, 2)));
         assert_eq!(log(&[1, 2, 2], id(2, 9)).committed_in_log(), Some(id(2, 3)));
         assert_eq!(log(&[1, 2, 2], id(2, 2)).committed_in_log(), Some(id(2, 2)));
+    }
+
+    #[test]
+    fn entries_that_no_member_needs_are_evicted_once_they_are_durable() {
+        let mut view = log(&[1, 1, 1, 1], id(1, 4));
+        view.needed_from = 4;
+        view.evict(3, usize::MAX);
+        assert_eq!(view.tail.first(), 3);
+        view.evict(5, usize::MAX);
+        assert_eq!(view.tail.first(), 4);
     }
 
     #[test]
