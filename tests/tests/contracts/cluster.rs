@@ -48,7 +48,7 @@ async fn log_entries_stay_in_memory_only_while_a_member_lacks_them() {
     const VALUE_BYTES: usize = 10_000;
 
     /// Writes `count` large values. Returns how many each running member keeps in memory afterwards.
-    async fn cached_after(cluster: &SimCluster, count: usize) -> Vec<usize> {
+    async fn cached_after(cluster: &SimCluster, count: usize) -> Vec<f64> {
         let writer = cluster.nodes().next().unwrap().coordinator();
         for _ in 0..count {
             writer.propose(put("large", vec![7; VALUE_BYTES]), deadline()).await.unwrap();
@@ -59,16 +59,16 @@ async fn log_entries_stay_in_memory_only_while_a_member_lacks_them() {
         }
 
         let bytes = cluster.nodes().map(|node| metric(node, "quorate_storage_tail_bytes", &[]));
-        bytes.map(|bytes| bytes as usize / VALUE_BYTES).collect()
+        bytes.map(|bytes| (bytes / VALUE_BYTES as f64).floor()).collect()
     }
 
     let mut cluster = SimCluster::serving(3).await;
     let first = cluster.node(1).coordinator().clone();
     first.transfer_leader(Some(MemberId(1)), deadline()).await.unwrap();
-    assert_eq!(cached_after(&cluster, 100).await, [0, 0, 0]);
+    assert_eq!(cached_after(&cluster, 100).await, [0.0; 3]);
 
     cluster.network().partition(&[MemberId(1), MemberId(2)], &[MemberId(3)]);
-    assert_eq!(cached_after(&cluster, 20).await, [20, 20, 0]);
+    assert_eq!(cached_after(&cluster, 20).await, [20.0, 20.0, 0.0]);
 
     // The next leader needs member 3 for its quorum, and must find the end of that member's log.
     cluster.crash(MemberId(1));
@@ -77,7 +77,7 @@ async fn log_entries_stay_in_memory_only_while_a_member_lacks_them() {
     assert_eq!(metric(cluster.node(2), "quorate_storage_tail_misses_total", &[]), 0.0);
 
     restart(&mut cluster, 1).await;
-    assert_eq!(cached_after(&cluster, 0).await, [0, 0, 0]);
+    assert_eq!(cached_after(&cluster, 0).await, [0.0; 3]);
     cluster.shutdown().await;
 }
 
