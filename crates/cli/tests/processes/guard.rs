@@ -160,6 +160,17 @@ fn shown(terminal: &Running, text: &str) {
 #[test]
 #[ignore = "slow"]
 fn a_command_under_a_lock_can_use_the_terminal() {
+    uses_the_terminal("");
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_child_can_use_the_terminal_although_the_command_itself_never_stops() {
+    uses_the_terminal(r#"sh -c 'trap : TTIN TSTP INT; "$@"; exit' launcher"#);
+}
+
+/// Types a line, Ctrl-Z and Ctrl-C at a script that `launcher` starts under a lock.
+fn uses_the_terminal(launcher: &str) {
     if quorate_skip::missing_programs(&["script"]) {
         return;
     }
@@ -168,8 +179,9 @@ fn a_command_under_a_lock_can_use_the_terminal() {
         echo waits; while :; do sleep 0.05; done";
     let quorate = format!("{} --endpoints {}", env!("CARGO_BIN_EXE_quorate"), cluster.endpoints);
     // The last line is read by the shell: the terminal was given back.
-    let session =
-        format!("{quorate} lock a -- sh -c '{reads}'; echo code $?; read line; echo at last $line");
+    let session = format!(
+        "{quorate} lock a -- {launcher} sh -c '{reads}'; echo code $?; read line; echo at last $line"
+    );
     let mut script = Command::new("script");
     script
         .args(["--quiet", "--return", "--command", &session, "/dev/null"])

@@ -1,4 +1,4 @@
-//! Finds processes in `/proc`: the descendants of a process, and those that carry a mark in their environment.
+//! Finds processes in `/proc`: the descendants of a process, the stopped ones, and those that carry a mark in their environment.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +23,8 @@ pub struct Descendant {
     pub(super) group: i32,
     /// Bit N - 1 is set if it ignores signal N.
     ignored: u64,
+    /// The signal that has stopped it. Linux shows it since 5.17, until the parent waits for the stop.
+    stopped_by: Option<Signal>,
 }
 
 impl Descendant {
@@ -49,6 +51,7 @@ impl Descendant {
         let fields: Vec<&str> = rest.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3).copied();
         let times = (14..=17).map(|number| field(number)?.parse::<u64>().ok());
+        let stop_code = field(52).filter(|_| field(3) == Some("T"));
         Some(Self {
             pid,
             name: name.to_owned(),
@@ -56,6 +59,7 @@ impl Descendant {
             parent: field(4)?.parse().ok()?,
             group: field(5)?.parse().ok()?,
             ignored: field(33)?.parse().ok()?,
+            stopped_by: stop_code.and_then(|code| Signal::from_named_raw(code.parse().ok()?)),
         })
     }
 }
@@ -94,6 +98,12 @@ pub(super) fn extract_subtrees(
 #[must_use]
 pub fn is_ignored(signal: Signal) -> bool {
     Descendant::read(getpid()).is_some_and(|it| it.ignores(signal))
+}
+
+/// Returns the signals that have stopped the selected processes, unless their parents have waited for those stops.
+pub fn stop_signals(is_selected: impl Fn(Pid) -> bool) -> Vec<Signal> {
+    let selected = pids().into_iter().flatten().filter(|pid| is_selected(*pid));
+    selected.filter_map(|pid| Descendant::read(pid)?.stopped_by).collect()
 }
 
 /// Returns the live processes that were started with this `NAME=VALUE` in their environment.

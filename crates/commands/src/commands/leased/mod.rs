@@ -154,7 +154,7 @@ impl Leased<'_> {
                 }
                 _ = tick.tick(), if course.loss.is_none() => {
                     guard.extend(valid_until(self.session));
-                    terminal.offer(&guard);
+                    terminal.poll(&guard);
                     self.check_lingering(&guard, &mut course);
                 }
             }

@@ -15,10 +15,16 @@
 use std::fs::File;
 
 use anyhow::{Context as _, Result};
-use nix::sys::signal::{SigSet, SigmaskHow, Signal as Masked};
-use quorate_worker::guard::{Guard, How};
+use nix::{
+    sys::signal::{SigSet, SigmaskHow, Signal as Masked},
+    unistd,
+};
+use quorate_worker::{
+    guard::{Guard, How},
+    internal::stop_signals,
+};
 use rustix::{
-    process::{Pid, Signal, getpgrp, kill_current_process_group},
+    process::{Pid, Signal, getpgrp, kill_current_process_group, kill_process_group},
     termios::{tcgetpgrp, tcsetpgrp},
 };
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
@@ -60,7 +66,7 @@ impl Terminal {
             }
         } else if by == Signal::TSTP && self.foreground_group() == guard.group() {
             note(NOT_SUSPENDED);
-            guard.signal(Signal::CONT);
+            resume(guard);
         }
         // Otherwise another process stopped the command, and is left to resume it.
     }
@@ -71,12 +77,30 @@ impl Terminal {
         note(NOT_SUSPENDED);
     }
 
+    /// Handles what no signal reports: this job's return to the foreground, and stops of the command's descendants.
+    ///
+    /// The terminal signals the whole group, but the guard learns only of the command's own stop. There is none if the
+    /// command handles the signal, or waits in `vfork` for a child that has stopped.
+    pub(super) fn poll(&mut self, guard: &Guard) {
+        let Some(group) = guard.group().filter(|_| self.device.is_some()) else { return };
+        if self.is_wanted {
+            self.offer(guard);
+            return;
+        }
+
+        // The guard reports the command itself. A second SIGCONT could cancel a Ctrl-Z without the note.
+        let stops = stop_signals(|pid| pid != group && is_in_group(pid, group));
+        if let Some(by) = stops.into_iter().find(|by| *by != Signal::STOP) {
+            self.command_stopped(guard, by);
+        }
+    }
+
     /// Resumes a command that waits for the terminal, if this job has it now. A shell's `fg` sends no signal to a job that runs.
-    pub(super) fn offer(&mut self, guard: &Guard) {
+    fn offer(&mut self, guard: &Guard) {
         let Some(group) = guard.group().filter(|_| self.is_wanted) else { return };
         if self.foreground_group() == Some(group) || self.give(group) {
             self.is_wanted = false;
-            guard.signal(Signal::CONT);
+            resume(guard);
         }
     }
 
@@ -116,4 +140,18 @@ impl Terminal {
         }
         taken
     }
+}
+
+/// Signals the group directly, so that the next poll cannot find the same stop again.
+fn resume(guard: &Guard) {
+    if let Some(group) = guard.group() {
+        // It may have exited just now.
+        let _ = kill_process_group(group, Signal::CONT);
+    }
+}
+
+/// Uses nix, because rustix's `getpgid` assumes a positive result, and kernel threads are in group 0.
+fn is_in_group(pid: Pid, group: Pid) -> bool {
+    let pid = unistd::Pid::from_raw(pid.as_raw_nonzero().get());
+    unistd::getpgid(Some(pid)).is_ok_and(|found| found.as_raw() == group.as_raw_nonzero().get())
 }
