@@ -1,6 +1,11 @@
 //! What is left of a command when `lock` loses its lock, or its life.
 
-use std::{fs, io::Write as _, process::Command, time::Duration};
+use std::{
+    fs,
+    io::Write as _,
+    process::{ChildStdin, Command},
+    time::Duration,
+};
 
 use quorate_testkit::internal::until_blocking;
 use rustix::{
@@ -160,16 +165,56 @@ fn shown(terminal: &Running, text: &str) {
 #[test]
 #[ignore = "slow"]
 fn a_command_under_a_lock_can_use_the_terminal() {
-    uses_the_terminal("");
+    uses_the_terminal("lock");
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_child_can_use_the_terminal_although_the_command_itself_never_stops() {
-    uses_the_terminal(r#"sh -c 'trap : TTIN TSTP INT; "$@"; exit' launcher"#);
+    uses_the_terminal(r#"lock sh -c 'trap : TTIN TSTP INT; "$@"; exit' launcher"#);
 }
 
-/// Types a line, Ctrl-Z and Ctrl-C at a script that `launcher` starts under a lock.
+#[test]
+#[ignore = "slow"]
+fn a_terminal_that_stops_background_writers_does_not_stop_quorate_lock() {
+    uses_the_terminal("set -m; stty tostop; lock");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_rest_of_a_pipeline_survives_ctrl_z_and_gets_the_terminal_back() {
+    if quorate_skip::missing_programs(&["script"]) {
+        return;
+    }
+    let cluster = Cluster::start();
+    let command =
+        "trap \"read line; echo got \\$line\" USR1; echo $$; while :; do sleep 0.05; done";
+    // The pager lets the command read a line between two of its own.
+    let pager = "read pid; echo waits; read key </dev/tty; kill -USR1 $pid; \
+        read line; echo $line; read key </dev/tty; echo pager has $key; kill $pid";
+    let session = format!("set -m; lock sh -c '{command}' | sh -c '{pager}'; echo ended");
+    let (mut terminal, mut keys) = open_terminal(&cluster, &session);
+
+    shown(&terminal, "waits");
+    keys.write_all(b"\x1a").unwrap();
+    shown(&terminal, "not suspended");
+    keys.write_all(b"first\nsecond\nthird\n").unwrap();
+    shown(&terminal, "got second");
+    shown(&terminal, "pager has third");
+    shown(&terminal, "ended");
+    assert!(terminal.ended().success());
+}
+
+/// Runs shell commands in a new terminal, with the word `lock` replaced by the start of a `quorate lock` command.
+fn open_terminal(cluster: &Cluster, session: &str) -> (Running, ChildStdin) {
+    let quorate = format!("{} --endpoints {}", env!("CARGO_BIN_EXE_quorate"), cluster.endpoints);
+    let session = session.replace("lock", &format!("{quorate} lock a --"));
+    let mut script = Command::new("script");
+    script.args(["--quiet", "--return", "--command", &session, "/dev/null"]);
+    Running::with_input(script.env("SHELL", "/bin/sh"))
+}
+
+/// Types a line, Ctrl-Z and Ctrl-C at a script that `launcher` starts.
 fn uses_the_terminal(launcher: &str) {
     if quorate_skip::missing_programs(&["script"]) {
         return;
@@ -177,16 +222,11 @@ fn uses_the_terminal(launcher: &str) {
     let cluster = Cluster::start();
     let reads = "read line; echo got $line; trap \"echo interrupted; exit 9\" INT; \
         echo waits; while :; do sleep 0.05; done";
-    let quorate = format!("{} --endpoints {}", env!("CARGO_BIN_EXE_quorate"), cluster.endpoints);
     // The last line is read by the shell: the terminal was given back.
-    let session = format!(
-        "{quorate} lock a -- {launcher} sh -c '{reads}'; echo code $?; read line; echo at last $line"
-    );
-    let mut script = Command::new("script");
-    script
-        .args(["--quiet", "--return", "--command", &session, "/dev/null"])
-        .env("SHELL", "/bin/sh");
-    let (mut terminal, mut keys) = Running::with_input(&mut script);
+    let session =
+        format!("{launcher} sh -c '{reads}'; echo code $?; read line; echo at last $line");
+    let (mut terminal, mut keys) = open_terminal(&cluster, &session);
+
     keys.write_all(b"typed\n").unwrap();
     shown(&terminal, "got typed");
     shown(&terminal, "waits");

@@ -38,6 +38,7 @@ pub(crate) mod workers;
 use std::io::{self, IsTerminal as _, Write};
 
 use clap::ValueEnum;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal};
 use serde::Serialize;
 
 pub(crate) use self::table::Table;
@@ -148,7 +149,18 @@ impl Output {
 pub(crate) fn note(text: &str) {
     let text = escape::lines(text.trim_end()).replace('\n', "\n  ");
     // A closed standard error must not fail the command.
-    let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
+    let _ = without_terminal_stop(|| io::stderr().lock().write_all(format!("{text}\n").as_bytes()));
+}
+
+/// Lets `action` write to the terminal or configure it from the background, by blocking SIGTTOU. That signal would stop
+/// this process or, if it has a handler, restart the system call forever.
+pub(crate) fn without_terminal_stop<T>(action: impl FnOnce() -> T) -> T {
+    let mask = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
+    let result = action();
+    if let Ok(before) = mask {
+        let _ = before.thread_set_mask();
+    }
+    result
 }
 
 /// A result that is printed as a table row or as a JSON object.

@@ -95,10 +95,10 @@ impl Leased<'_> {
         lost: impl Future<Output = LockLoss>,
         signals: &mut Signals,
     ) -> Result<ExitCode> {
+        let mut terminal = Terminal::open()?;
         let mut guard =
             self.start().context("cannot start the supervisor process for the command")?;
         self.supervisor.send_replace(supervisor_of(&guard));
-        let mut terminal = Terminal::open()?;
         let mut lost = pin!(lost);
         let pace = Pace::of(self.session.ttl());
         let mut tick = interval(pace.told_every);

@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   command reads -> is stopped by the terminal -> gets the terminal, resumes
-//!   Ctrl-Z        -> is stopped                 -> resumes
+//!   pager reads   -> is stopped by the terminal -> gets the terminal back, resumes
+//!   Ctrl-Z        -> either is stopped          -> resumes
 //! ```
 //!
 //! A shell regains the terminal only when this process stops, and a stopped process cannot renew its lease. So Ctrl-Z is refused.
@@ -15,10 +16,7 @@
 use std::fs::File;
 
 use anyhow::{Context as _, Result};
-use nix::{
-    sys::signal::{SigSet, SigmaskHow, Signal as Masked},
-    unistd,
-};
+use nix::unistd;
 use quorate_worker::{
     guard::{Guard, How},
     internal::stop_signals,
@@ -29,7 +27,7 @@ use rustix::{
 };
 use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 
-use crate::output::note;
+use crate::output::{note, without_terminal_stop};
 
 const NOT_SUSPENDED: &str =
     "not suspended, since its lease would expire: stop the command with Ctrl-C, or start it with &";
@@ -40,6 +38,10 @@ pub(super) struct Terminal {
     /// `None` if this process has no controlling terminal.
     device: Option<File>,
     suspensions: Signals,
+    background_reads: Signals,
+    background_writes: Signals,
+    /// Whether a signal has stopped the other processes of this job, such as the rest of a pipeline.
+    is_job_stopped: bool,
     /// Whether the command is stopped until it gets the terminal.
     is_wanted: bool,
 }
@@ -48,12 +50,19 @@ impl Terminal {
     /// Opens this process's controlling terminal, if it has one.
     ///
     /// # Errors
-    /// Fails if the SIGTSTP handler cannot be installed.
+    /// Fails if a signal handler cannot be installed.
     pub(super) fn open() -> Result<Self> {
         let device = File::options().read(true).write(true).open("/dev/tty").ok();
-        let suspensions = SignalKind::from_raw(Signal::TSTP.as_raw());
-        let suspensions = signal(suspensions).context("cannot handle signals")?;
-        Ok(Self { device, suspensions, is_wanted: false })
+        let listen =
+            |it: Signal| signal(SignalKind::from_raw(it.as_raw())).context("cannot handle signals");
+        Ok(Self {
+            device,
+            suspensions: listen(Signal::TSTP)?,
+            background_reads: listen(Signal::TTIN)?,
+            background_writes: listen(Signal::TTOU)?,
+            is_job_stopped: false,
+            is_wanted: false,
+        })
     }
 
     /// Handles a stop of the command by the signal `by`.
@@ -71,10 +80,15 @@ impl Terminal {
         // Otherwise another process stopped the command, and is left to resume it.
     }
 
-    /// Refuses the next request to suspend this job.
+    /// Refuses the next signal that would suspend this job. The next poll resumes its other processes. Cancel safe.
     pub(super) async fn refuse_suspension(&mut self) {
-        self.suspensions.recv().await;
-        note(NOT_SUSPENDED);
+        tokio::select! {
+            biased;
+            _ = self.suspensions.recv() => note(NOT_SUSPENDED),
+            _ = self.background_reads.recv() => {}
+            _ = self.background_writes.recv() => {}
+        }
+        self.is_job_stopped = true;
     }
 
     /// Handles what no signal reports: this job's return to the foreground, and stops of the command's descendants.
@@ -83,6 +97,11 @@ impl Terminal {
     /// command handles the signal, or waits in `vfork` for a child that has stopped.
     pub(super) fn poll(&mut self, guard: &Guard) {
         let Some(group) = guard.group().filter(|_| self.device.is_some()) else { return };
+        if self.is_job_stopped {
+            self.take_from(group);
+            self.resume_job();
+            return;
+        }
         if self.is_wanted {
             self.offer(guard);
             return;
@@ -92,6 +111,14 @@ impl Terminal {
         let stops = stop_signals(|pid| pid != group && is_in_group(pid, group));
         if let Some(by) = stops.into_iter().find(|by| *by != Signal::STOP) {
             self.command_stopped(guard, by);
+        }
+    }
+
+    /// Resumes the other processes of this job, if it is in the foreground. Otherwise they would only stop again.
+    fn resume_job(&mut self) {
+        if self.is_job_stopped && self.foreground_group() == Some(getpgrp()) {
+            self.is_job_stopped = false;
+            let _ = kill_current_process_group(Signal::CONT);
         }
     }
 
@@ -106,8 +133,9 @@ impl Terminal {
 
     /// Reclaims the terminal after the command in `group` has exited. `how` is `None` if the exit
     /// status is unknown.
-    pub(super) fn command_ended(&self, group: Option<Pid>, how: Option<How>) {
+    pub(super) fn command_ended(&mut self, group: Option<Pid>, how: Option<How>) {
         let had = group.is_some_and(|group| self.take_from(group));
+        self.resume_job();
         if had && how == Some(How::Signal(Signal::INT.as_raw())) {
             // The Ctrl-C was meant for the whole job.
             let _ = kill_current_process_group(Signal::INT);
@@ -131,14 +159,7 @@ impl Terminal {
         else {
             return false;
         };
-        // A background process that calls `tcsetpgrp` is stopped by SIGTTOU unless it blocks that
-        // signal.
-        let mask = SigSet::from(Masked::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
-        let taken = tcsetpgrp(device, getpgrp()).is_ok();
-        if let Ok(before) = mask {
-            let _ = before.thread_set_mask();
-        }
-        taken
+        without_terminal_stop(|| tcsetpgrp(device, getpgrp()).is_ok())
     }
 }
 
