@@ -20,17 +20,12 @@ use serde_json::{Value, json};
 
 use crate::released::{
     Release,
-    answers::{self, Compare, replay},
-    exceptions::check,
+    dataset::Dataset,
     job::rows,
-    member::{CONFIG, Member, words},
-    store::{self, BACKUP, DATA, REMEDY},
+    member::{Member, words},
 };
 
-const HOLDERS_DATA: &str = "holders-data";
-const HOLDERS_BACKUP: &str = "holders-backup.quorate";
-/// What the released binary showed of the data. A restore keeps what precedes `status`.
-const STORED: &str = "holders.txt";
+const HOLDERS: Dataset = Dataset("holders");
 
 /// The name of each sidecar, and what it serves.
 const SIDECARS: [(&str, &str); 5] = [
@@ -56,13 +51,9 @@ impl Drop for Sidecar {
 #[ignore = "slow"]
 fn a_data_directory_with_leases_links_and_standbys_opens_whole() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
-        let stored = release.read(STORED)?;
-        let member = open(release)?;
+        let member = HOLDERS.open(release)?;
         check_as_recorded(&member)?;
-
-        let mut broken = replay(&member, &stored, Compare::Values)?;
-        broken.extend(store::compare_state(&unpack(release)?, &stored)?);
-        check(release, "data directories with holders", REMEDY, broken);
+        HOLDERS.compare(release, &member)?;
     }
     Ok(())
 }
@@ -71,7 +62,7 @@ fn a_data_directory_with_leases_links_and_standbys_opens_whole() -> Result<()> {
 #[ignore = "slow"]
 fn released_units_stay_leased_and_a_released_resize_finishes() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
-        let member = open(release)?;
+        let member = HOLDERS.open(release)?;
         member.succeed("pool set gpus --capacity gpu=[0,1,2,3]")?;
         until_ok(|| {
             expect(&member, "allocation list", "/units/gpu", json!([["0", "1"], ["2", "3"]]))
@@ -89,16 +80,7 @@ fn released_units_stay_leased_and_a_released_resize_finishes() -> Result<()> {
 #[ignore = "slow"]
 fn a_backup_keeps_units_and_the_resize() -> Result<()> {
     for &release in Release::WITH_HOLDERS {
-        let mut member = prepare()?;
-        store::unpack(&release.path(HOLDERS_BACKUP), &member.folder().join(BACKUP))?;
-        member.succeed(&format!(
-            "snapshot restore {BACKUP} --config {CONFIG} --data-dir {DATA} --lease-wait 0s"
-        ))?;
-        member.start()?;
-
-        let stored = release.read(STORED)?;
-        let (kept, _) = stored.split_once("$ status").context("the list has a status")?;
-        check(release, "backups with holders", REMEDY, replay(&member, kept, Compare::Values)?);
+        let member = HOLDERS.restore(release)?;
         expect(&member, "pool list", "/units/gpu", json!([["0", "1", "2"]]))?;
         finish(&member)?;
     }
@@ -107,7 +89,7 @@ fn a_backup_keeps_units_and_the_resize() -> Result<()> {
 
 /// Fills a new cluster, kills it, and stores what it left and what the release shows of that.
 pub(crate) fn record(release: Release) -> Result<()> {
-    let mut member = prepare()?;
+    let mut member = HOLDERS.prepare()?;
     member.start()?;
     member.wait_newest_level()?;
 
@@ -122,24 +104,15 @@ pub(crate) fn record(release: Release) -> Result<()> {
 
     member.succeed("pool create gpus --capacity gpu=[0,1,2]")?;
     for _ in 0..2 {
-        let opened = member.call(r#"POST /v1/session/open {"ttl_ms": 3600000}"#)?;
+        let session = open_session(&member)?;
         let request = json!({ "pool": "gpus", "amount": { "gpu": 2 } });
-        post(
-            &member,
-            "pool/enqueue",
-            &json!({ "session": opened["session"], "request": request }),
-        )?;
+        post(&member, "pool/enqueue", &json!({ "session": session, "request": request }))?;
     }
     until_ok(|| check_as_recorded(&member))?;
 
-    member.succeed(&format!("snapshot save {BACKUP}"))?;
-    member.kill();
+    HOLDERS.store(release, &mut member)?;
     drop(sidecars);
-    store::pack(&member.folder().join(BACKUP), &release.path(HOLDERS_BACKUP))?;
-    store::pack(&member.folder().join(DATA), &release.path(HOLDERS_DATA))?;
-
-    member.start()?;
-    Ok(fs::write(release.path(STORED), answers::record(&member, &release.read(STORED)?)?)?)
+    HOLDERS.record_answers(release, &mut member)
 }
 
 /// Checks what the tests rely on.
@@ -172,14 +145,21 @@ fn expect_ready_standbys(member: &Member, count: usize) -> Result<()> {
 }
 
 /// Compares the value at a JSON pointer in each row of a command that has one.
-fn expect(member: &Member, line: &str, pointer: &str, expected: Value) -> Result<()> {
+pub(crate) fn expect(member: &Member, line: &str, pointer: &str, expected: Value) -> Result<()> {
     let rows = member.succeed(line)?.json()?;
     let found: Value = rows.iter().filter_map(|row| row.pointer(pointer).cloned()).collect();
     ensure!(found == expected, "{line} shows {found} at {pointer}, expected {expected}");
     Ok(())
 }
 
-fn post(member: &Member, call: &str, body: &Value) -> Result<()> {
+/// Opens a session that outlasts a test, and returns its id.
+pub(crate) fn open_session(member: &Member) -> Result<String> {
+    let opened = member.call(r#"POST /v1/session/open {"ttl_ms": 3600000}"#)?;
+    Ok(opened["session"].as_str().context("no session was opened")?.to_owned())
+}
+
+/// Makes an HTTP call that must succeed.
+pub(crate) fn post(member: &Member, call: &str, body: &Value) -> Result<()> {
     let ran = member.run(&format!("POST /v1/{call} {body}"))?;
     ensure!(ran.code == 200, "{call}: {ran:?}");
     Ok(())
@@ -195,21 +175,4 @@ fn start_sidecars(member: &Member) -> Result<Vec<Sidecar>> {
         Ok(Sidecar(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn()?))
     };
     SIDECARS.into_iter().map(start).collect()
-}
-
-fn prepare() -> Result<Member> {
-    Member::prepare_with(&["holders"])
-}
-
-fn unpack(release: Release) -> Result<Member> {
-    let member = prepare()?;
-    store::unpack(&release.path(HOLDERS_DATA), &member.folder().join(DATA))?;
-    Ok(member)
-}
-
-fn open(release: Release) -> Result<Member> {
-    let mut member = unpack(release)?;
-    member.start_at(release.recorded_ms).context(REMEDY)?;
-    member.wait_newest_level()?;
-    Ok(member)
 }

@@ -5,6 +5,7 @@
 //! the compiler says what is missing. `record` adds a release.
 
 mod answers;
+mod dataset;
 mod dated;
 mod exceptions;
 mod flags;
