@@ -116,16 +116,22 @@ impl Member {
 
     /// Starts the coordinator on what is in `data`, and waits until it leads and has applied its log.
     pub(crate) fn start(&mut self) -> Result<()> {
+        self.spawn()?;
+        self.wait_serving()
+    }
+
+    /// Starts the coordinator on what is in `data`, and does not wait for it.
+    pub(crate) fn spawn(&mut self) -> Result<()> {
         let log = fs::File::create(self.folder().join("log"))?;
         let mut command = self.command()?;
         command.env_remove("QUORATE_ENDPOINTS").stdin(Stdio::null()).stdout(Stdio::null());
         command.env("QUORATE_NODE_MEMORY_BYTES", MEMORY_BYTES.to_string());
         command.args(["serve", "--config", CONFIG, "--data-dir", "data"]).stderr(log);
         self.process = Some(command.spawn()?);
-        self.wait_serving()
+        Ok(())
     }
 
-    /// The same in this process, with a clock that shows `unix_ms`.
+    /// Like [`Member::start`], but in this process, with a clock that shows `unix_ms`.
     pub(crate) fn start_at(&mut self, unix_ms: u64) -> Result<()> {
         let config = fs::read_to_string(self.folder().join(CONFIG))?;
         let mut server = ServerConfig::from_toml_with(&config, [])?;

@@ -17,10 +17,12 @@ mod lines;
 mod member;
 mod metrics;
 mod migration;
+mod moves;
 mod policies;
 #[expect(deprecated, reason = "written before anything was")]
 mod program;
 mod record;
+mod rivals;
 mod seeded;
 mod settings;
 mod store;
@@ -56,12 +58,13 @@ struct Release {
 
 impl Release {
     /// Oldest first.
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self { commit: "380bb4d", level: 5, recorded_ms: 1_797_618_800_000 },
         Self { commit: "0006497", level: 7, recorded_ms: 1_798_192_600_000 },
         Self { commit: "d95f194", level: 8, recorded_ms: 1_798_321_600_000 },
         Self { commit: "69d5f38e", level: 9, recorded_ms: 1_798_622_880_000 },
         Self { commit: "1f49dc37", level: 10, recorded_ms: 1_798_795_182_000 },
+        Self { commit: "e9359c09", level: 11, recorded_ms: 1_799_036_052_000 },
     ];
     /// The first release had neither `worker run` nor calls over HTTP.
     const WITH_WORKERS: &[Self] = Self::ALL.split_at(1).1;
@@ -71,6 +74,8 @@ impl Release {
     const WITH_POLICIES: &[Self] = Self::ALL.split_at(3).1;
     /// 0.4.0 added leases on named units, the status of partitions, links, standbys and resizes.
     const WITH_HOLDERS: &[Self] = Self::ALL.split_at(4).1;
+    /// 0.5.0 added the gate, the archive of the history, operators' actions, jobs and stored rivalries.
+    const WITH_GATE: &[Self] = Self::ALL.split_at(5).1;
 
     fn is_version_0_1(self) -> bool {
         self.level < 8

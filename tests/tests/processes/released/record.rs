@@ -26,7 +26,7 @@ use quorate_tests::{
 use crate::released::{
     Release, answers, flags, holders, http, interface, job, lines,
     member::{CONFIG, Member},
-    metrics, policies, root, seeded,
+    metrics, moves, policies, rivals, root, seeded,
     store::{self, BACKUP, COMMANDS, DATA, RESTORED, STORED},
 };
 
@@ -93,6 +93,16 @@ fn record_the_policies() -> Result<()> {
 #[cfg_attr(feature = "record", test)]
 fn record_the_holders() -> Result<()> {
     holders::record(RELEASE)
+}
+
+#[cfg_attr(feature = "record", test)]
+fn record_the_moves() -> Result<()> {
+    moves::record(RELEASE)
+}
+
+#[cfg_attr(feature = "record", test)]
+fn record_the_rivals() -> Result<()> {
+    rivals::record(RELEASE)
 }
 
 #[cfg_attr(feature = "record", tokio::test(flavor = "multi_thread"))]
