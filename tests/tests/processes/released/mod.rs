@@ -74,6 +74,8 @@ impl Release {
     const WITH_POLICIES: &[Self] = Self::ALL.split_at(3).1;
     /// 0.4.0 added leases on named units, the status of partitions, links, standbys and resizes.
     const WITH_HOLDERS: &[Self] = Self::ALL.split_at(4).1;
+    /// Exhaustive messages gained fields until 0.4.0, so struct literals are checked from that release on.
+    const WITH_LITERALS: &[Self] = Self::ALL.split_at(4).1;
     /// 0.5.0 added the gate, the archive of the history, operators' actions, jobs and stored rivalries.
     const WITH_GATE: &[Self] = Self::ALL.split_at(5).1;
 

@@ -1,4 +1,4 @@
-//! Records the last release of `Release::ALL`, from its protos in the git history and its binary:
+//! Records the last release of `Release::ALL`, from its protos in the git history, its frozen Rust API and its binary:
 //!
 //! ```text
 //! QUORATE_BIN=$(tests/build-release) cargo test -p quorate-tests --features record --test processes record_the
@@ -71,7 +71,8 @@ fn record_the_interface() -> Result<()> {
     extract.args(["-c", "git archive $0 -- proto | tar -x -C \"$1\"", RELEASE.commit]);
     ensure!(extract.arg(tree.path()).current_dir(root()).status()?.success(), "no protos");
 
-    RELEASE.write(interface::LIST, &interface::of_tree(tree.path()))
+    RELEASE.write(interface::LIST, &interface::of_tree(tree.path()))?;
+    interface::record_literals(RELEASE, tree.path())
 }
 
 #[cfg_attr(feature = "record", tokio::test)]
