@@ -94,6 +94,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
     ),
+    (Level(12), "the features of 0.6.0"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
