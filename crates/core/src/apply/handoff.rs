@@ -18,23 +18,27 @@ use crate::{
 /// Records that this command has requested a partition's release. One that was not served anyway weighs nothing.
 pub(super) fn begin(draft: &mut Draft<'_>, id: &PartitionId, purpose: Purpose) {
     let state = draft.state();
-    if is_served(state, id) {
-        let owner = state.partition(id).and_then(|it| it.owner.as_ref());
-        let from = owner.map(|it| it.worker.clone());
-        let handoff = Handoff { purpose, from, began_ms: state.time_ms(), ..Handoff::default() };
-        draft.remember_since(WITH_GATE, id, |it| it.handoff = Some(handoff));
+    if !is_served(state, id) {
+        return;
     }
+
+    let owner = state.partition(id).and_then(|partition| partition.owner.as_ref());
+    let from = owner.map(|owner| owner.worker.clone());
+    let handoff = Handoff { purpose, from, began_ms: state.time_ms(), ..Handoff::default() };
+    draft.remember_since(WITH_GATE, id, |facts| facts.handoff = Some(handoff));
 }
 
 /// Records the splits that began before the gate existed, so that they keep their places and still complete.
 pub(super) fn adopt_splits(draft: &mut Draft<'_>) {
     let state = draft.state();
-    let unsplit = state.all::<Replicas>().filter(|(_, it)| it.splits_into.is_some());
+    let unsplit = state.all::<Replicas>().filter(|(_, record)| record.splits_into.is_some());
     let sets: BTreeSet<Name> = unsplit.map(|(id, _)| id.network).collect();
 
     for (id, record) in sets.iter().flat_map(|set| state.all_in::<Replicas>(set)) {
         let is_splitting = match record.splits_into {
-            Some(_) => state.partition(&id).is_some_and(|it| it.state == PartitionState::Releasing),
+            Some(_) => state
+                .partition(&id)
+                .is_some_and(|partition| partition.state == PartitionState::Releasing),
             None => record.parent.is_none() && !is_served(state, &id),
         };
         if is_splitting {
@@ -44,7 +48,7 @@ pub(super) fn adopt_splits(draft: &mut Draft<'_>) {
                 began_ms: state.time_ms(),
                 ..Handoff::default()
             };
-            draft.remember(&id, |it| it.handoff = Some(split));
+            draft.remember(&id, |facts| facts.handoff = Some(split));
         }
     }
 }
@@ -60,16 +64,19 @@ pub(super) fn end_if_served(draft: &mut Draft<'_>, id: &PartitionId) {
 }
 
 fn update(draft: &mut Draft<'_>, id: &PartitionId, has_failed: bool) {
-    let known = draft.state().policy(id).and_then(|it| it.handoff_in_progress());
-    if known.is_none() {
+    let in_progress = draft.state().policy(id).and_then(|facts| facts.handoff_in_progress());
+    if in_progress.is_none() {
         return;
     }
+
+    // Read from the draft, since this command may be the one that makes the partition served.
     let found = partition(draft, &Key::partition(id));
-    let is_served = found.is_some_and(|it| it.state == PartitionState::Assigned)
-        && status(draft, id).is_none_or(|it| it.state == OwnerState::Serving);
-    let ended_ms = is_served.then_some(draft.state().time_ms());
-    draft.remember(id, |it| {
-        if let Some(handoff) = &mut it.handoff {
+    let is_served = found.is_some_and(|partition| partition.state == PartitionState::Assigned)
+        && status(draft, id).is_none_or(|status| status.state == OwnerState::Serving);
+    let ended_ms = if is_served { Some(draft.state().time_ms()) } else { None };
+
+    draft.remember(id, |facts| {
+        if let Some(handoff) = &mut facts.handoff {
             handoff.has_failed |= has_failed;
             handoff.ended_ms = ended_ms;
         }

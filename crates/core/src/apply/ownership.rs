@@ -61,30 +61,31 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     let epoch = draft.epoch();
     let mut granted: BTreeMap<&Name, (u64, SessionId)> = BTreeMap::new();
     // A partition that is being moved counts against its current owner until it is released.
-    let mut groups = GroupMembers::new(|it| it.owner.as_ref().map(|owner| &owner.worker));
+    let mut groups =
+        GroupMembers::new(|partition| partition.owner.as_ref().map(|owner| &owner.worker));
     let mut needed: BTreeMap<&Name, Sums> = BTreeMap::new();
 
     for Grant { partition: id, owner } in grants {
         let key = Key::partition(id);
         let Some(partition) = partition(draft, &key) else { continue };
         let Some(worker) = worker(draft, &owner.worker) else { continue };
-        let takes = (worker.state == WorkerState::Active
-            || last_copy(draft.state(), id).as_ref() == Some(owner))
-            && worker.session == Some(owner.session)
-            && lacks(&worker, &partition).is_none()
-            && serves(draft.state(), &worker, &id.network)
-            && lacked_component(draft, id, &worker, &partition).is_none()
-            && may_run(draft, owner.session, id).is_ok()
+
+        let is_eligible = may_own(draft, id, &partition, owner, &worker)
             && has_capacity(draft, &mut needed, &owner.worker, &worker, &partition);
-        if !takes
-            || partition.state != PartitionState::Unassigned
-            || replicas_of(draft.state(), id).is_some_and(|it| it.parent.is_some())
-            || groups.find_conflict(draft, id, &partition, &owner.worker).is_some()
+        if !is_eligible || partition.state != PartitionState::Unassigned {
+            continue;
+        }
+
+        // The keys of a new shard belong to its parent until the parent has split.
+        let waits_for_parent =
+            replicas_of(draft.state(), id).is_some_and(|replicas| replicas.parent.is_some());
+        if waits_for_parent || groups.find_conflict(draft, id, &partition, &owner.worker).is_some()
         {
             continue;
         }
 
         debug_assert!(partition.owner.is_none(), "only an unowned partition is granted");
+        debug_assert!(partition.epoch < Some(epoch), "each grant has a higher epoch");
         let granted_to = Arc::new(Partition {
             owner: Some(owner.clone()),
             epoch: Some(epoch),
@@ -100,14 +101,16 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             policy::note_motion(draft, id, &partition);
         }
         let now_ms = draft.state().time_ms();
-        draft.remember(id, |it| it.granted(&owner.worker, now_ms));
+        draft.remember(id, |facts| facts.granted(&owner.worker, now_ms));
         status::granted(draft, id, owner);
         handoff::end_if_served(draft, id);
 
         if worker.state == WorkerState::Draining {
             policy::begin_warm_up(draft, id, &granted_to, None);
         }
-        granted.entry(&owner.worker).or_insert((0, owner.session)).0 += 1;
+
+        let (added, _) = granted.entry(&owner.worker).or_insert((0, owner.session));
+        *added += 1;
     }
 
     let mut changed = 0;
@@ -118,15 +121,41 @@ pub(super) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
     Ok(Reply::Changed { changed })
 }
 
+/// Returns whether `worker`, whom the grant names as `owner`, is able and allowed to run a
+/// partition. Does not check its capacity or the anti-affinity groups.
+fn may_own(
+    draft: &Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+    owner: &Owner,
+    worker: &Worker,
+) -> bool {
+    let accepts_partition =
+        worker.state == WorkerState::Active || last_copy(draft.state(), id).as_ref() == Some(owner);
+    // The worker may have registered again, with another session, since the grant was planned.
+    let holds_session = worker.session == Some(owner.session);
+
+    accepts_partition
+        && holds_session
+        && lacks(worker, partition).is_none()
+        && serves(draft.state(), worker, &id.network)
+        && lacked_component(draft, id, worker, partition).is_none()
+        && may_run(draft, owner.session, id).is_ok()
+}
+
 /// Returns a ready standby of an unowned partition, if all such are on draining workers. It is granted the partition all the
 /// same, unless that is a suspect, and its drain waits for the next standby.
 #[must_use]
 pub fn last_copy(state: &State, id: &PartitionId) -> Option<Owner> {
-    let standby =
-        standbys_of(state, id).iter().find(|it| it.is_ready && !is_evicted(state, it.session))?;
-    let is_sound = policy_of(state, id).is_none_or(|it| it.crashes < PROBATION_CRASHES);
-    (is_sound && promotable(state, id).is_empty())
-        .then(|| Owner { worker: standby.worker.clone(), session: standby.session })
+    let standby = standbys_of(state, id)
+        .iter()
+        .find(|standby| standby.is_ready && !is_evicted(state, standby.session))?;
+
+    let is_suspect = policy_of(state, id).is_some_and(|facts| facts.crashes >= PROBATION_CRASHES);
+    if is_suspect || !promotable(state, id).is_empty() {
+        return None;
+    }
+    Some(Owner { worker: standby.worker.clone(), session: standby.session })
 }
 
 /// Returns whether a worker has capacity for its current partitions plus this one. Resources that
@@ -176,9 +205,11 @@ pub(super) fn release(
 
 /// Checks that the partition is owned in this epoch.
 pub(super) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result<(), Rejection> {
-    let found = partition(draft, &Key::partition(id));
-    let found = found.filter(|partition| partition.owner.is_some());
-    let current = found.and_then(|partition| partition.epoch);
+    // An unowned partition keeps the epoch of its last owner, which must not pass the fence.
+    let current = match partition(draft, &Key::partition(id)) {
+        Some(partition) if partition.owner.is_some() => partition.epoch,
+        _ => None,
+    };
     if current == Some(epoch) {
         return Ok(());
     }
@@ -208,44 +239,37 @@ pub(super) fn move_partitions(
         let Some(partition) = partition(draft, &key) else {
             return Err(Rejection::new(Reason::NotFound, format!("no partition {id}")));
         };
-        let target = &match target {
+        let target = match target {
             Some(named) => Some(named.clone()),
             None => standby_target(draft, id, &partition)?,
         };
-        if let Some(target) = target {
+        if let Some(target) = &target {
             takes_partition(draft, target, id, &partition)?;
             // The leader's plans may swap zones.
             let is_strict = !is_planned && draft.options(&id.network).spread == Spread::Required;
             stays_apart(draft, &mut groups, id, &partition, target, is_strict)?;
         }
+        if partition.state == PartitionState::Deleted {
+            let message = format!("partition {id} was deleted");
+            return Err(Rejection::new(Reason::PreconditionFailed, message));
+        }
 
-        let before = changed;
-        let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
-        let stays = target.is_some() && *target == owner;
-        let is_gated = is_planned && !stays && is_gated(draft, id, target.as_ref());
-        changed += match (partition.state, owner) {
-            (PartitionState::Deleted, _) => {
-                let message = format!("partition {id} was deleted");
-                return Err(Rejection::new(Reason::PreconditionFailed, message));
+        let owner = partition.owner.as_ref().map(|owner| &owner.worker);
+        let stays = owner.is_some() && target.as_ref() == owner;
+        let has_changed = match owner {
+            Some(_) if stays => cancel_move(draft, &key, &partition),
+            Some(from) => {
+                let to = target.as_ref();
+                let request = Move { id, key: &key, partition: &partition, from, to, is_planned };
+                begin_move(draft, request)
             }
-            (_, Some(_)) if stays => u32::from(cancel_move(draft, &key, &partition)),
-            (_, Some(_))
-                if is_gated && is_served(draft.state(), id)
-                    || target
-                        .as_ref()
-                        .is_some_and(|to| policy::needs_warm_up(draft, id, &partition, to)) =>
-            {
-                draft.remember(id, |it| it.is_gated = is_gated);
-                u32::from(policy::begin_warm_up(draft, id, &partition, target.as_ref()))
-            }
-            (_, Some(_)) if is_planned && !policy::admit(draft, id, &partition) => 0,
-            (_, Some(owner)) => u32::from(request_release(draft, &key, &owner, target.as_ref())),
-            (_, None) if partition.target != *target => {
+            None if partition.target != target => {
                 put(draft, &key, Partition { target: target.clone(), ..(*partition).clone() });
-                1
+                true
             }
-            (_, None) => 0,
+            None => false,
         };
+        changed += u32::from(has_changed);
 
         if !is_planned {
             policy::overrule(draft, id, target.as_ref());
@@ -253,7 +277,12 @@ pub(super) fn move_partitions(
         if let Some(after) = self::partition(draft, &key) {
             groups.changed(id, &partition, &after);
         }
-        targets.extend(target.clone().filter(|_| changed > before && !stays));
+        if has_changed
+            && !stays
+            && let Some(target) = target
+        {
+            targets.insert(target);
+        }
     }
 
     // Check the limits last, since several moves may share a target.
@@ -261,13 +290,47 @@ pub(super) fn move_partitions(
     Ok(Reply::Changed { changed })
 }
 
+/// The move of an owned partition away from its owner.
+struct Move<'a> {
+    id: &'a PartitionId,
+    key: &'a Key,
+    partition: &'a Partition,
+    from: &'a Name,
+    /// `None` leaves the choice of the next owner to the leader.
+    to: Option<&'a Name>,
+    /// Whether the move comes from a plan, and not from an operator.
+    is_planned: bool,
+}
+
+/// Asks the owner to release a partition, unless the move has to wait. Returns whether the
+/// partition has changed.
+fn begin_move(draft: &mut Draft<'_>, request: Move<'_>) -> bool {
+    let Move { id, key, partition, from, to, is_planned } = request;
+
+    let is_gated = is_planned && is_gated(draft, id, to);
+    let waits_for_gate = is_gated && is_served(draft.state(), id);
+    if waits_for_gate || to.is_some_and(|to| policy::needs_warm_up(draft, id, partition, to)) {
+        draft.remember(id, |facts| facts.is_gated = is_gated);
+        return policy::begin_warm_up(draft, id, partition, to);
+    }
+
+    // Planned moves take turns within an anti-affinity group. An operator's move does not wait.
+    if is_planned && !policy::admit(draft, id, partition) {
+        return false;
+    }
+    request_release(draft, key, from, to)
+}
+
 /// Returns whether a planned move must pass the gate. For a worker that drains or stops, that was decided when it began to.
 fn is_gated(draft: &Draft<'_>, id: &PartitionId, target: Option<&Name>) -> bool {
     let state = draft.state();
-    let owner = state.partition(id).and_then(|it| state.worker(&it.owner.as_ref()?.worker));
-    match owner.is_some_and(|it| it.state == WorkerState::Active) {
-        true => target.is_some() && needs_gate(state, id, target),
-        false => draft.policy(id).is_gated,
+    let owner = state.partition(id).and_then(|partition| partition.owner.as_ref());
+    let worker = owner.and_then(|owner| state.worker(&owner.worker));
+
+    if worker.is_some_and(|worker| worker.state == WorkerState::Active) {
+        target.is_some() && needs_gate(state, id, target)
+    } else {
+        draft.policy(id).is_gated
     }
 }
 
@@ -281,12 +344,16 @@ fn standby_target(
         return Ok(None);
     }
 
-    let best = standbys_of(draft.state(), id)
-        .iter()
-        .min_by_key(|it| (has_gate(draft.state()) && !it.is_ready, it.is_leaving, !it.is_ready));
-    let message = || format!("partition {id} has no standby to move to: name a worker");
-    best.map(|it| Some(it.worker.clone()))
-        .ok_or_else(|| Rejection::new(Reason::PreconditionFailed, message()))
+    // With the gate, being ready matters most. Without it, staying a standby does.
+    let prefers_ready = has_gate(draft.state());
+    let best = standbys_of(draft.state(), id).iter().min_by_key(|standby| {
+        (prefers_ready && !standby.is_ready, standby.is_leaving, !standby.is_ready)
+    });
+    let Some(best) = best else {
+        let message = format!("partition {id} has no standby to move to: name a worker");
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    };
+    Ok(Some(best.worker.clone()))
 }
 
 /// Checks that `target`, or its zone if `is_strict`, has no other partition of the same anti-affinity groups.
@@ -298,18 +365,20 @@ fn stays_apart(
     target: &Name,
     is_strict: bool,
 ) -> Result<(), Rejection> {
-    let message = match groups.find_conflict(draft, id, partition, target) {
-        Some((group, other)) => format!("worker {target} has {other} of the group {group}"),
-        None => {
-            match is_strict.then(|| groups.find_in_zone(draft, id, partition, target)).flatten() {
-                Some((group, other)) => format!(
-                    "the zone of worker {target} has {other} of the group {group}, and spread is required"
-                ),
-                None => return Ok(()),
-            }
-        }
+    let refuse = |message: String| {
+        let rejection = Rejection::new(Reason::PreconditionFailed, message);
+        Err(Rejection { field: "target".into(), ..rejection })
     };
-    Err(Rejection { field: "target".into(), ..Rejection::new(Reason::PreconditionFailed, message) })
+
+    if let Some((group, other)) = groups.find_conflict(draft, id, partition, target) {
+        return refuse(format!("worker {target} has {other} of the group {group}"));
+    }
+    if is_strict && let Some((group, other)) = groups.find_in_zone(draft, id, partition, target) {
+        return refuse(format!(
+            "the zone of worker {target} has {other} of the group {group}, and spread is required"
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that no record in the plan's basis has changed. Must be called before the draft is
@@ -375,17 +444,7 @@ pub(super) fn takes_partition(
     let rejection = match worker(draft, target) {
         None => unknown(target),
         Some(worker) if worker.state == WorkerState::Active => {
-            let label = lacks(&worker, partition);
-            let component = || lacked_component(draft, id, &worker, partition);
-            let lack = label.map(|(label, value)| format!("is not {label}={value}"));
-            let lack = lack.or_else(|| Some(format!("has no component {}", component()?)));
-            let is_its_network = serves(draft.state(), &worker, &id.network);
-            let lack = lack.or_else(|| {
-                (!is_its_network).then(|| format!("does not serve network {}", id.network))
-            });
-            let denied = || why_not_run(draft, worker.session?, id);
-            let lack = lack.or_else(|| Some(format!("may not run it: {}", denied()?)));
-            let Some(lack) = lack else { return Ok(()) };
+            let Some(lack) = why_unsuitable(draft, &worker, id, partition) else { return Ok(()) };
             Rejection::new(Reason::PreconditionFailed, format!("worker {target} {lack}"))
         }
         Some(worker) => {
@@ -399,6 +458,31 @@ pub(super) fn takes_partition(
         }
     };
     Err(Rejection { field: "target".into(), ..rejection })
+}
+
+/// Returns the first reason why an active worker cannot run a partition, as the rest of a sentence
+/// about the worker.
+fn why_unsuitable(
+    draft: &Draft<'_>,
+    worker: &Worker,
+    id: &PartitionId,
+    partition: &Partition,
+) -> Option<String> {
+    if let Some((label, value)) = lacks(worker, partition) {
+        return Some(format!("is not {label}={value}"));
+    }
+    if let Some(component) = lacked_component(draft, id, worker, partition) {
+        return Some(format!("has no component {component}"));
+    }
+    if !serves(draft.state(), worker, &id.network) {
+        return Some(format!("does not serve network {}", id.network));
+    }
+    if let Some(session) = worker.session
+        && let Some(denial) = why_not_run(draft, session, id)
+    {
+        return Some(format!("may not run it: {denial}"));
+    }
+    None
 }
 
 /// The partitions that are being moved to a worker.
@@ -415,29 +499,34 @@ fn fit(draft: &Draft<'_>, targets: &BTreeSet<Name>) -> Result<(), Rejection> {
         return Ok(());
     }
 
-    let mut to: BTreeMap<&Name, ExpectedLoad> =
+    let mut expected: BTreeMap<&Name, ExpectedLoad> =
         targets.iter().map(|target| (target, ExpectedLoad::default())).collect();
-    let moving = unsettled::<Partition>(draft.state()).filter(|(.., it)| it.target.is_some());
+    let moving =
+        unsettled::<Partition>(draft.state()).filter(|(.., partition)| partition.target.is_some());
     let moved = draft.changes().iter().map(|change| &change.key);
     for key in moving.map(|(key, ..)| key).chain(moved).collect::<BTreeSet<_>>() {
         let Some(partition) = &partition(draft, key) else { continue };
-        let owner = partition.owner.as_ref().map(|owner| &owner.worker);
-        let target = partition.target.as_ref().filter(|target| owner != Some(*target));
-        if let Some((target, one)) = target.and_then(|it| Some((it, to.get_mut(it)?))) {
-            one.coming += 1;
-            one.bytes += size::release_size_of_partition(key, partition, target);
-            let id = key.as_partition();
-            one.bytes += id.map_or(0, |id| draft.state().bytes_of_connections(&id));
+        let Some(target) = &partition.target else { continue };
+        let has_arrived = partition.owner.as_ref().is_some_and(|owner| owner.worker == *target);
+        if !has_arrived && let Some(load) = expected.get_mut(target) {
+            load.coming += 1;
+            load.bytes += size::release_size_of_partition(key, partition, target);
+            if let Some(id) = key.as_partition() {
+                load.bytes += draft.state().bytes_of_connections(&id);
+            }
         }
     }
 
-    to.into_iter().try_for_each(|(target, one)| check_target_limits(draft, target, &one))
+    for (target, load) in expected {
+        check_target_limits(draft, target, &load)?;
+    }
+    Ok(())
 }
 
 fn check_target_limits(
     draft: &Draft<'_>,
     target: &Name,
-    one: &ExpectedLoad,
+    load: &ExpectedLoad,
 ) -> Result<(), Rejection> {
     let Some(session) = worker(draft, target).and_then(|worker| worker.session) else {
         return Ok(());
@@ -445,30 +534,35 @@ fn check_target_limits(
 
     let (records, held) = draft.held(session);
     let settings = draft.settings();
-    check_partition_limit(draft, "target", target, session, one.coming)?;
+    check_partition_limit(draft, "target", target, session, load.coming)?;
+
     let limits = [
-        (records + one.coming, "session_records_max", settings.session_records_max),
-        (held + one.bytes, "session_record_bytes_max", settings.session_record_bytes_max),
+        (records + load.coming, "session_records_max", settings.session_records_max),
+        (held + load.bytes, "session_record_bytes_max", settings.session_record_bytes_max),
     ];
-    match limits.into_iter().find(|(count, _, max)| count > max) {
-        Some((count, limit, max)) => Err(Rejection::limit("target", limit, count, max)),
-        None => Ok(()),
+    for (count, limit, max) in limits {
+        if count > max {
+            return Err(Rejection::limit("target", limit, count, max));
+        }
     }
+    Ok(())
 }
 
 /// Cancels a move that the owner has not yet completed by releasing. Returns whether anything
 /// changed.
 pub(super) fn cancel_move(draft: &mut Draft<'_>, key: &Key, partition: &Partition) -> bool {
     let kept = Partition { state: PartitionState::Assigned, target: None, ..partition.clone() };
-    let changes = kept != *partition;
-    if changes {
-        put(draft, key, kept);
-        if let Some(id) = key.as_partition().filter(|_| partition.state != PartitionState::Assigned)
-        {
-            handoff::fail(draft, &id);
-        }
+    if kept == *partition {
+        return false;
     }
-    changes
+    put(draft, key, kept);
+
+    // A handoff begins with the request to release, so a cancelled warm-up has none to fail.
+    let was_requested = partition.state != PartitionState::Assigned;
+    if was_requested && let Some(id) = key.as_partition() {
+        handoff::fail(draft, &id);
+    }
+    true
 }
 
 /// Asks a worker to release a partition, if it owns it. Returns whether anything changed.
@@ -489,20 +583,23 @@ pub(super) fn request_release(
         target: target.cloned(),
         ..(*partition).clone()
     };
-    let changes = asked != *partition;
-    if changes {
-        put(draft, key, asked);
-        if let Some(id) = key.as_partition().filter(|_| partition.state == PartitionState::Assigned)
-        {
-            let now_ms = draft.state().time_ms();
-            policy::note_motion(draft, &id, &partition);
-            draft.remember(&id, |record| record.moving_ms = Some(now_ms));
-        }
-        if planted(Mutation::MoveWithoutRelease) {
-            relinquish(draft, key, Ending::Released);
-        }
+    if asked == *partition {
+        return false;
     }
-    changes
+    put(draft, key, asked);
+
+    // A new target for a release that was already requested does not restart its timeout.
+    let is_first_request = partition.state == PartitionState::Assigned;
+    if is_first_request && let Some(id) = key.as_partition() {
+        let now_ms = draft.state().time_ms();
+        policy::note_motion(draft, &id, &partition);
+        draft.remember(&id, |record| record.moving_ms = Some(now_ms));
+    }
+
+    if planted(Mutation::MoveWithoutRelease) {
+        relinquish(draft, key, Ending::Released);
+    }
+    true
 }
 
 /// Ends a partition's ownership unconditionally.
@@ -512,7 +609,8 @@ pub(super) fn relinquish(draft: &mut Draft<'_>, key: &Key, ending: Ending) {
     if let Some(id) = key.as_partition() {
         allocation::ownership_ended(draft, &id);
         status::remove(draft, &id);
-        if policy::ownership_ended(draft, id, &partition, ending) {
+        let cancels_move = policy::ownership_ended(draft, id, &partition, ending);
+        if cancels_move {
             target = None;
         }
     }
@@ -551,7 +649,23 @@ pub(super) fn delete_or_tombstone(draft: &mut Draft<'_>, key: &Key) {
     }
 }
 
+/// Writes a change to a partition that is not a grant. Only [`assign`] gives a partition an owner.
 pub(super) fn put(draft: &mut Draft<'_>, key: &Key, partition: Partition) {
+    debug_assert_eq!(
+        partition.owner.is_none(),
+        partition.state == PartitionState::Unassigned,
+        "a partition is unassigned exactly when it has no owner"
+    );
+    if cfg!(debug_assertions)
+        && let Some(before) = self::partition(draft, key)
+    {
+        debug_assert!(before.epoch <= partition.epoch, "an epoch only grows");
+        debug_assert!(
+            partition.owner.is_none() || partition.owner == before.owner,
+            "only a grant gives a partition a new owner"
+        );
+    }
+
     draft.put(key, Record::Partition(Arc::new(partition)));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: no policy ends an ownership or grants one. It only delays or requests a release.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     draft::Draft,
@@ -53,79 +53,115 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
         PolicyCommand::Cordon(name) => cordon(draft, name),
         PolicyCommand::Uncordon(name) => uncordon(draft, name),
         PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
-        PolicyCommand::Unpin(ids) => {
-            for_each(draft, ids, |draft, id, _| draft.remember(id, |record| record.pinned = None))
+        PolicyCommand::Unpin(ids) => unpin(draft, ids),
+        PolicyCommand::Resume(ids) => resume(draft, ids),
+        PolicyCommand::Ready(id, session) => {
+            let has_changed = ready(draft, id, *session);
+            Ok(Reply::Changed { changed: has_changed.into() })
         }
-        PolicyCommand::Resume(ids) => for_each(draft, ids, |draft, id, partition| {
-            let forgot = draft.remember(id, |it| {
-                it.overrule();
-                it.handoff = None;
-            });
-            status::forget_error(draft, id);
-            end_warm_up(draft, id, partition) || forgot
-        }),
-        PolicyCommand::Ready(id, session) => Ok(count([ready(draft, id, *session)])),
-        PolicyCommand::Advance(ids) => Ok(count(ids.iter().map(|id| advance(draft, id)))),
+        PolicyCommand::Advance(ids) => {
+            let mut changed = 0;
+            for id in ids {
+                changed += u32::from(advance(draft, id));
+            }
+            Ok(Reply::Changed { changed })
+        }
         PolicyCommand::Admit(moves) => {
-            Ok(count(moves.iter().map(|(id, standby)| pass_gate(draft, id, standby.as_ref()))))
+            let mut changed = 0;
+            for (id, standby) in moves {
+                changed += u32::from(pass_gate(draft, id, standby.as_ref()));
+            }
+            Ok(Reply::Changed { changed })
         }
-        PolicyCommand::Cancel(ids) => Ok(count(ids.iter().map(|id| cancel(draft, id)))),
+        PolicyCommand::Cancel(ids) => {
+            let mut changed = 0;
+            for id in ids {
+                changed += u32::from(cancel(draft, id));
+            }
+            Ok(Reply::Changed { changed })
+        }
         PolicyCommand::Declare(session, abilities) => status::declare(draft, *session, abilities),
         PolicyCommand::Replicate(steps) => {
-            Ok(count(steps.iter().map(|(id, it)| replicas::step(draft, id, it))))
+            let mut changed = 0;
+            for (id, step) in steps {
+                changed += u32::from(replicas::step(draft, id, step));
+            }
+            Ok(Reply::Changed { changed })
         }
         PolicyCommand::Resize(set, count) => resize::resize(draft, set, *count),
         PolicyCommand::Report(session, reports) => status::report(draft, *session, reports),
         PolicyCommand::Stop { worker, session, warms_up } => {
-            worker::stop(draft, (worker, *session), *warms_up)
+            worker::stop(draft, worker, *session, *warms_up)
         }
         PolicyCommand::Crashed(session) => session::crashed(draft, *session),
-        PolicyCommand::Enforce(id) => {
-            let owner = draft.state().partition(id).and_then(|it| it.owner.as_ref());
-            match owner.zip(step(draft, id)) {
-                Some((owner, PolicyStep::Evict(_))) => {
-                    eviction::evict(draft, &Eviction::Session(owner.session))?;
-                    Ok(count([true]))
-                }
-                _ => Ok(count([])),
-            }
-        }
+        PolicyCommand::Enforce(id) => enforce(draft, id),
     }
 }
 
-fn count(changes: impl IntoIterator<Item = bool>) -> Reply {
-    Reply::Changed { changed: changes.into_iter().map(u32::from).sum() }
+/// Evicts the owner of a partition if its release is overdue. The ownership lasts until the session
+/// has expired, because the owner may act until then.
+fn enforce(draft: &mut Draft<'_>, id: &PartitionId) -> Result<Reply, Rejection> {
+    if let Some(partition) = draft.state().partition(id)
+        && let Some(owner) = &partition.owner
+        && let Some(PolicyStep::Evict(_)) = step(draft, id)
+    {
+        eviction::evict(draft, &Eviction::Session(owner.session))?;
+        return Ok(Reply::Changed { changed: 1 });
+    }
+    Ok(Reply::Changed { changed: 0 })
 }
 
-/// Applies `change` to partitions that must exist, and counts those that it has changed.
-fn for_each(
-    draft: &mut Draft<'_>,
-    ids: &[PartitionId],
-    mut change: impl FnMut(&mut Draft<'_>, &PartitionId, &Partition) -> bool,
-) -> Result<Reply, Rejection> {
-    let mut changes = Vec::new();
+fn unpin(draft: &mut Draft<'_>, ids: &[PartitionId]) -> Result<Reply, Rejection> {
+    let mut changed = 0;
     for id in ids {
-        let found = partition(draft, &Key::partition(id));
-        let Some(found) = found.filter(|it| it.state != PartitionState::Deleted) else {
-            return Err(Rejection::new(Reason::NotFound, format!("no partition {id}")));
-        };
-        changes.push(change(draft, id, &found));
+        require_partition(draft, id)?;
+        let was_pinned = draft.remember(id, |facts| facts.pinned = None);
+        changed += u32::from(was_pinned);
     }
-    Ok(count(changes))
+    Ok(Reply::Changed { changed })
+}
+
+/// Forgets what holds partitions back, and ends their warm-ups.
+fn resume(draft: &mut Draft<'_>, ids: &[PartitionId]) -> Result<Reply, Rejection> {
+    let mut changed = 0;
+    for id in ids {
+        let partition = require_partition(draft, id)?;
+
+        let forgot = draft.remember(id, |facts| {
+            facts.overrule();
+            facts.handoff = None;
+        });
+        status::forget_error(draft, id);
+        let was_warming_up = end_warm_up(draft, id, &partition);
+        changed += u32::from(forgot || was_warming_up);
+    }
+    Ok(Reply::Changed { changed })
+}
+
+/// Returns a partition that must exist and must not be deleted.
+fn require_partition(draft: &Draft<'_>, id: &PartitionId) -> Result<Arc<Partition>, Rejection> {
+    match partition(draft, &Key::partition(id)) {
+        Some(found) if found.state != PartitionState::Deleted => Ok(found),
+        _ => Err(Rejection::new(Reason::NotFound, format!("no partition {id}"))),
+    }
 }
 
 fn cordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
-    if draft.remember(&Cordon(name), |is_cordoned| *is_cordoned = true) {
-        let (count, max) =
-            (cordons(draft.state()).count() as u64 + 1, draft.settings().workers_max);
+    let is_new = draft.remember(&Cordon(name), |is_cordoned| *is_cordoned = true);
+    if is_new {
+        let count = cordons(draft.state()).count() as u64 + 1;
+        let max = draft.settings().workers_max;
         if count > max {
             return Err(Rejection::limit("name", "workers_max", count, max));
         }
     }
-    match worker(draft, name).is_some_and(|it| it.session.is_some()) {
-        true => worker::drain(draft, name, true),
-        false => Ok(count([])),
+
+    // A worker that is down or unknown starts as draining when it registers.
+    let is_alive = worker(draft, name).is_some_and(|worker| worker.session.is_some());
+    if !is_alive {
+        return Ok(Reply::Changed { changed: 0 });
     }
+    worker::drain(draft, name, true)
 }
 
 fn uncordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
@@ -133,12 +169,14 @@ fn uncordon(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
         return Err(Rejection::new(Reason::NotFound, format!("worker {name} is not cordoned")));
     }
     draft.forget(&Cordon(name));
-    let session = worker(draft, name).and_then(|it| it.session);
+
     // An evicted worker stays drained until its session has expired.
-    match session.is_some_and(|id| !eviction::is_evicted(draft.state(), id)) {
-        true => worker::drain(draft, name, false),
-        false => Ok(count([])),
+    if let Some(session) = worker(draft, name).and_then(|worker| worker.session)
+        && !eviction::is_evicted(draft.state(), session)
+    {
+        return worker::drain(draft, name, false);
     }
+    Ok(Reply::Changed { changed: 0 })
 }
 
 fn pin(
@@ -157,8 +195,13 @@ fn pin(
         moves.push((id.clone(), to.cloned()));
     }
     ownership::move_partitions(draft, &moves, &Basis::default())?;
-    let pins = moves.into_iter();
-    Ok(count(pins.map(|(id, to)| draft.remember(&id, |it| it.pinned = to))))
+
+    let mut changed = 0;
+    for (id, to) in moves {
+        let is_new = draft.remember(&id, |facts| facts.pinned = to);
+        changed += u32::from(is_new);
+    }
+    Ok(Reply::Changed { changed })
 }
 
 /// Lets each pin follow its partition, if the network's new `partitions` have it unchanged under another number.
@@ -168,26 +211,40 @@ pub(super) fn renumber_pins(
     partitions: &BTreeMap<Key, Record>,
 ) {
     let state = draft.state();
-    let processes =
-        |it: &Partition| it.processes.iter().map(|it| it.id.clone()).collect::<Vec<_>>();
-    let of_network = of_partitions(state).filter(|(id, _)| id.network == *network);
-    let pinned: BTreeMap<_, _> = of_network
-        .filter_map(|(id, record)| {
-            let worker = record.pinned.clone()?;
-            Some((processes(state.partition(&id)?), (id, worker)))
-        })
-        .collect();
-    let renumbered = |(key, record): (&Key, &Record)| {
-        let (from, worker) = pinned.get(&processes(Partition::of(record)?))?;
-        key.as_partition().filter(|to| to != from).map(|to| (from, to, worker))
+    let process_ids = |partition: &Partition| -> Vec<Name> {
+        partition.processes.iter().map(|process| process.id.clone()).collect()
     };
-    let moved: Vec<_> =
-        partitions.iter().take_while(|_| !pinned.is_empty()).filter_map(renumbered).collect();
+
+    let mut pinned = BTreeMap::new();
+    for (id, facts) in of_partitions(state) {
+        if id.network == *network
+            && let Some(worker) = &facts.pinned
+            && let Some(partition) = state.partition(&id)
+        {
+            pinned.insert(process_ids(partition), (id, worker.clone()));
+        }
+    }
+    if pinned.is_empty() {
+        return;
+    }
+
+    let mut moved = Vec::new();
+    for (key, record) in partitions {
+        if let Some(partition) = Partition::of(record)
+            && let Some((from, worker)) = pinned.get(&process_ids(partition))
+            && let Some(to) = key.as_partition()
+            && to != *from
+        {
+            moved.push((from, to, worker));
+        }
+    }
+
+    // Clear all old pins first, because two partitions may have swapped their numbers.
     for (from, ..) in &moved {
-        draft.remember(*from, |it| it.pinned = None);
+        draft.remember(*from, |facts| facts.pinned = None);
     }
     for (_, to, worker) in moved {
-        draft.remember(&to, |it| it.pinned = Some(worker.clone()));
+        draft.remember(&to, |facts| facts.pinned = Some(worker.clone()));
     }
 }
 
@@ -195,7 +252,9 @@ pub(super) fn renumber_pins(
 pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&Name>) {
     draft.remember(id, |record| {
         record.overrule();
-        record.pinned.take_if(|pinned| Some(&*pinned) != target);
+        if record.pinned.as_ref() != target {
+            record.pinned = None;
+        }
     });
     status::forget_error(draft, id);
 }
@@ -204,10 +263,13 @@ pub(super) fn overrule(draft: &mut Draft<'_>, id: &PartitionId, target: Option<&
 pub(super) fn forget_worker(draft: &mut Draft<'_>, name: &Name) -> bool {
     let mut was_awaited = false;
     for (id, record) in of_partitions(draft.state()) {
-        let Some(at) = record.former.iter().position(|it| it.worker == *name) else { continue };
-        was_awaited = was_awaited
-            || record.may_wait
-                && ownership_options(draft.state(), &id.network).restart_grace_ms.is_some();
+        let Some(at) = record.former.iter().position(|former| former.worker == *name) else {
+            continue;
+        };
+        if !was_awaited && record.may_wait {
+            was_awaited = ownership_options(draft.state(), &id.network).restart_grace_ms.is_some();
+        }
+
         draft.remember(&id, |record| {
             record.former.remove(at);
             record.may_wait &= at < record.former.len();
@@ -225,27 +287,34 @@ pub(super) fn ownership_ended(
     ending: Ending,
 ) -> bool {
     let state = draft.state();
-    let owner = partition.owner.as_ref().filter(|_| partition.state != PartitionState::Deleted);
-    let Some(owner) = owner else { return false };
+    let Some(owner) = &partition.owner else { return false };
+    if partition.state == PartitionState::Deleted {
+        return false;
+    }
     note_motion(draft, &id, partition);
+
     let worker = state.worker(&owner.worker);
-    let drains = worker.is_some_and(|it| it.state == WorkerState::Draining);
+    let drains = worker.is_some_and(|worker| worker.state == WorkerState::Draining);
     let is_moving = partition.state == PartitionState::Releasing || partition.target.is_some();
-    let stays = worker.is_some_and(|it| is_stopping(state, it))
+    let stays = worker.is_some_and(|worker| is_stopping(state, worker))
         && draft.options(&id.network).restart_grace_ms.is_some();
-    let (now_ms, ttl_ms) =
-        (state.time_ms(), state.session(owner.session).map_or(0, |it| it.ttl_ms));
+    let now_ms = state.time_ms();
+    let ttl_ms = state.session(owner.session).map_or(0, |session| session.ttl_ms);
+
     draft.remember(&id, |record| {
         if record.has_survived(ttl_ms, now_ms) {
             record.forget_crashes();
         }
         record.moving_ms = None;
-        if let Some(handoff) = record.handoff.as_mut().filter(|it| it.ended_ms.is_none()) {
-            handoff.has_failed |= ending.is_crash();
+        if ending.is_crash()
+            && let Some(handoff) = &mut record.handoff
+            && handoff.ended_ms.is_none()
+        {
+            handoff.has_failed = true;
         }
         if drains || ending != Ending::Released {
             record.add_former(&owner.worker, now_ms);
-            record.may_wait = stays || !drains && !is_moving;
+            record.may_wait = stays || (!drains && !is_moving);
         }
     });
     stays
@@ -255,16 +324,19 @@ pub(super) fn ownership_ended(
 pub(super) fn note_motion(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) {
     if !partition.apart.is_empty() {
         let now_ms = draft.state().time_ms();
-        draft.remember_since(WITH_REPLICAS, id, |it| it.moved_ms = Some(now_ms));
+        draft.remember_since(WITH_REPLICAS, id, |facts| facts.moved_ms = Some(now_ms));
     }
 }
 
 /// Takes the budget of a partition's groups for its release. Returns false if another member has it.
 pub(super) fn admit(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
     let state = draft.state();
-    partition.apart.is_empty()
-        || state.level() < WITH_REPLICAS
-        || draft.motion.get_or_insert_with(|| Motion::of(state)).admit(state, id, state.time_ms())
+    if partition.apart.is_empty() || state.level() < WITH_REPLICAS {
+        return true;
+    }
+
+    let motion = draft.motion.get_or_insert_with(|| Motion::of(state));
+    motion.admit(state, id, state.time_ms())
 }
 
 fn is_postponed(draft: &Draft<'_>, id: &PartitionId, partition: &Partition) -> bool {
@@ -280,9 +352,10 @@ pub(super) fn needs_warm_up(
     partition: &Partition,
     target: &Name,
 ) -> bool {
-    partition.state == PartitionState::Assigned
-        && worker(draft, target).is_some_and(|it| warms_up(&it))
-        && draft.options(&id.network).warm_up_ms.is_some()
+    let target_warms_up = partition.state == PartitionState::Assigned
+        && worker(draft, target).is_some_and(|worker| warms_up(&worker))
+        && draft.options(&id.network).warm_up_ms.is_some();
+    target_warms_up
         || replicas::waits_for_standby(draft, id, partition)
         || is_postponed(draft, id, partition)
 }
@@ -295,12 +368,19 @@ pub(super) fn begin_warm_up(
     target: Option<&Name>,
 ) -> bool {
     let changes = partition.target.as_ref() != target;
-    // One timeout covers all targets of a move.
-    let (continues, now_ms) = (is_warming_up(draft.state(), partition), draft.state().time_ms());
+    let continues = is_warming_up(draft.state(), partition);
+    let now_ms = draft.state().time_ms();
+
     draft.remember(id, |record| {
-        record.moving_ms = record.moving_ms.filter(|_| continues).or(Some(now_ms));
-        record.is_warm &= continues && !changes;
+        // One timeout covers all targets of a move.
+        if !continues || record.moving_ms.is_none() {
+            record.moving_ms = Some(now_ms);
+        }
+        if !continues || changes {
+            record.is_warm = false;
+        }
     });
+
     if changes {
         let warming = Partition { target: target.cloned(), ..partition.clone() };
         ownership::put(draft, &Key::partition(id), warming);
@@ -320,9 +400,13 @@ fn release_to(
     partition: &Partition,
     standby: Option<&Name>,
 ) -> bool {
-    let owner = partition.owner.as_ref().filter(|_| is_warming_up(draft.state(), partition));
+    let Some(owner) = &partition.owner else { return false };
+    if !is_warming_up(draft.state(), partition) {
+        return false;
+    }
+
     let target = standby.or(partition.target.as_ref());
-    owner.is_some_and(|owner| request_release(draft, &Key::partition(id), &owner.worker, target))
+    request_release(draft, &Key::partition(id), &owner.worker, target)
 }
 
 /// Ends the wait for a target. The release may still wait for a standby, the partition's group or the gate.
@@ -330,34 +414,49 @@ pub(super) fn warmed_up(draft: &mut Draft<'_>, id: &PartitionId, partition: &Par
     let waits = replicas::waits_for_standby(draft, id, partition)
         || is_postponed(draft, id, partition)
         || draft.policy(id).is_gated;
-    match !waits && admit(draft, id, partition) {
-        true => end_warm_up(draft, id, partition),
-        false => draft.remember(id, |it| it.is_warm = true),
+
+    // `admit` takes the budget of the partition's groups, so it comes last.
+    if !waits && admit(draft, id, partition) {
+        end_warm_up(draft, id, partition)
+    } else {
+        draft.remember(id, |facts| facts.is_warm = true)
     }
 }
 
 fn ready(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId) -> bool {
     let state = draft.state();
     let Some(partition) = state.partition(id) else { return false };
-    let target = partition.target.as_ref().and_then(|name| state.worker(name));
-    target.is_some_and(|it| it.session == Some(session) && it.state == WorkerState::Active)
-        && warmed_up(draft, id, partition)
+    let Some(name) = &partition.target else { return false };
+    let Some(target) = state.worker(name) else { return false };
+    if target.session != Some(session) || target.state != WorkerState::Active {
+        return false;
+    }
+    warmed_up(draft, id, partition)
 }
 
 fn step(draft: &mut Draft<'_>, id: &PartitionId) -> Option<PolicyStep> {
     let state = draft.state();
-    let found = (id, &**state.partition(id)?, of_partition(state, id)?);
-    due(state, found, || draft.options(&id.network), state.time_ms())
+    let partition: &Partition = state.partition(id)?;
+    let facts = of_partition(state, id)?;
+    due(state, (id, partition, facts), || draft.options(&id.network), state.time_ms())
 }
 
 /// Requests a release that is due.
 fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId, standby: Option<&Name>) -> bool {
     let state = draft.state();
     let Some(partition) = state.partition(id) else { return false };
-    let standby = standby.filter(|it| promotable(state, id).contains(it));
-    let is_requested = step(draft, id) == Some(PolicyStep::Release)
-        && admit(draft, id, partition)
-        && release_to(draft, id, partition, standby.or_else(|| successor(state, id, partition)));
+    let is_due = step(draft, id) == Some(PolicyStep::Release);
+    if !is_due || !admit(draft, id, partition) {
+        return false;
+    }
+
+    // The standby that the leader chose may not be ready any more.
+    let standby = match standby {
+        Some(chosen) if promotable(state, id).contains(&chosen) => Some(chosen),
+        _ => successor(state, id, partition),
+    };
+    let is_requested = release_to(draft, id, partition, standby);
+
     if is_requested && draft.policy(id).is_gated {
         let purpose = if is_drained(draft, partition) { Purpose::Drain } else { Purpose::Move };
         handoff::begin(draft, id, purpose);
@@ -367,15 +466,16 @@ fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId, standby: Option<&Name>) ->
 
 fn cancel(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     let Some(partition) = draft.state().partition(id) else { return false };
-    partition.state == PartitionState::Assigned
-        && draft.policy(id).is_gated
-        && !is_drained(draft, partition)
-        && cancel_move(draft, &Key::partition(id), partition)
+    let waits_for_gate = partition.state == PartitionState::Assigned && draft.policy(id).is_gated;
+    if !waits_for_gate || is_drained(draft, partition) {
+        return false;
+    }
+    cancel_move(draft, &Key::partition(id), partition)
 }
 
 fn is_drained(draft: &Draft<'_>, partition: &Partition) -> bool {
-    let owner = partition.owner.as_ref().and_then(|it| draft.state().worker(&it.worker));
-    owner.is_some_and(|it| it.state == WorkerState::Draining)
+    let owner = partition.owner.as_ref().and_then(|owner| draft.state().worker(&owner.worker));
+    owner.is_some_and(|worker| worker.state == WorkerState::Draining)
 }
 
 fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
@@ -384,9 +484,11 @@ fn advance(draft: &mut Draft<'_>, id: &PartitionId) -> bool {
     match step(draft, id) {
         Some(PolicyStep::CancelMove) => cancel_move(draft, &Key::partition(id), partition),
         Some(PolicyStep::Release) => {
-            !draft.policy(id).is_gated
-                && admit(draft, id, partition)
-                && end_warm_up(draft, id, partition)
+            // A gated move is released by `pass_gate`.
+            if draft.policy(id).is_gated || !admit(draft, id, partition) {
+                return false;
+            }
+            end_warm_up(draft, id, partition)
         }
         Some(PolicyStep::Forget) => {
             let forgot = draft.remember(id, |record| {
@@ -418,18 +520,22 @@ impl Successors {
     pub(super) fn defer_release(
         &mut self,
         draft: &mut Draft<'_>,
-        (key, owner): (&Key, &Name),
+        key: &Key,
+        owner: &Name,
         patience: Patience,
     ) -> bool {
         let state = draft.state();
-        let Some((id, partition)) = key.as_partition().zip(partition(draft, key)) else {
-            return false;
-        };
-        let is_own = partition.owner.as_ref().is_some_and(|it| it.worker == *owner);
+        let Some(id) = key.as_partition() else { return false };
+        let Some(partition) = partition(draft, key) else { return false };
+        let is_own = partition.owner.as_ref().is_some_and(|current| current.worker == *owner);
         if !is_own || partition.state != PartitionState::Assigned || patience == Patience::None {
             return false;
         }
-        let mut exists = |must_warm_up: bool| {
+
+        let mut may_wait_for_successor = |must_warm_up: bool| {
+            if patience < Patience::WarmUps {
+                return false;
+            }
             let could_follow = |(name, worker): (Name, &Worker)| {
                 name != *owner
                     && worker.state == WorkerState::Active
@@ -439,17 +545,25 @@ impl Successors {
                     && state.counts_for(worker, &id.network)
             };
             let known = self.0.entry((id.network.clone(), must_warm_up));
-            patience >= Patience::WarmUps && *known.or_insert_with(|| state.all().any(could_follow))
+            *known.or_insert_with(|| state.all().any(could_follow))
         };
-        let is_gated = patience == Patience::Gate && needs_gate(state, &id, None) && exists(false);
-        let is_deferred = is_gated && is_served(state, &id)
+
+        let is_gated = patience == Patience::Gate
+            && needs_gate(state, &id, None)
+            && may_wait_for_successor(false);
+        let waits = (is_gated && is_served(state, &id))
             || replicas::waits_for_standby(draft, &id, &partition)
-            || draft.options(&id.network).warm_up_ms.is_some() && exists(true)
-            || !admit(draft, &id, &partition) && exists(false);
-        if is_deferred {
-            draft.remember(&id, |it| it.is_gated = is_gated);
-            begin_warm_up(draft, &id, &partition, partition.target.as_ref());
+            || (draft.options(&id.network).warm_up_ms.is_some() && may_wait_for_successor(true));
+        if !waits {
+            // `admit` takes the budget of the partition's groups, so it comes last.
+            let is_admitted = admit(draft, &id, &partition);
+            if is_admitted || !may_wait_for_successor(false) {
+                return false;
+            }
         }
-        is_deferred
+
+        draft.remember(&id, |facts| facts.is_gated = is_gated);
+        begin_warm_up(draft, &id, &partition, partition.target.as_ref());
+        true
     }
 }

@@ -13,7 +13,7 @@ use super::{
     replicas, session,
 };
 use crate::{
-    id::SessionId,
+    id::{Epoch, SessionId},
     key::{Key, PartitionId},
     kind::RecordValue as _,
     level::WITH_POSTPONED_MOVES,
@@ -32,9 +32,9 @@ pub(super) fn declare(
     abilities: &Abilities,
 ) -> Result<Reply, Rejection> {
     session::require(draft, session)?;
-    let is_new = draft.remember(&session, |it| {
-        it.loads.is_reported |= abilities.reports_loads;
-        it.keeps_standbys |= abilities.keeps_standbys;
+    let is_new = draft.remember(&session, |facts| {
+        facts.loads.is_reported |= abilities.reports_loads;
+        facts.keeps_standbys |= abilities.keeps_standbys;
     });
     Ok(Reply::Changed { changed: is_new.into() })
 }
@@ -50,61 +50,87 @@ pub(super) fn report(
     }
     let is_valid =
         |error: &str| error.len() <= ERROR_BYTES_MAX && !error.contains(char::is_control);
-    if let Some(at) = reports.iter().position(|(_, it)| !is_valid(it.error())) {
+    if let Some(at) = reports.iter().position(|(_, report)| !is_valid(report.error())) {
         let rule = format!("at most {ERROR_BYTES_MAX} bytes, without control characters");
         return Err(Rejection::invalid(format!("reports[{at}].error"), rule));
     }
     session::require(draft, session)?;
 
-    let changes = reports.iter().map(|(id, report)| apply(draft, session, id, report));
-    Ok(Reply::Changed { changed: changes.map(|it| u32::from(it == Some(true))).sum() })
+    let mut changed = 0;
+    for (id, report) in reports {
+        changed += u32::from(apply(draft, session, id, report));
+    }
+    Ok(Reply::Changed { changed })
 }
 
-/// Returns `None` if the report is outdated, and otherwise whether it has changed anything.
-fn apply(
-    draft: &mut Draft<'_>,
-    session: SessionId,
-    id: &PartitionId,
-    report: &Report,
-) -> Option<bool> {
+/// Applies one report, unless it is outdated. Returns whether it has changed anything.
+fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &Report) -> bool {
     if let Some(is_news) = replicas::report(draft, session, id, report) {
-        return Some(is_news);
+        return is_news;
     }
 
-    let found = partition(draft, &Key::partition(id))?;
-    let owner = found.owner.as_ref().filter(|_| found.state != PartitionState::Deleted)?;
-    let owns = |epoch| (owner.session == session && found.epoch == Some(epoch)).then_some(());
+    let Some(found) = partition(draft, &Key::partition(id)) else { return false };
+    let Some(owner) = &found.owner else { return false };
+    if found.state == PartitionState::Deleted {
+        return false;
+    }
 
-    Some(match report {
+    // The epoch fence: only the current owner reports on an ownership. The session alone does not
+    // prove that, because one session can own the same partition again in a later epoch.
+    if let Some(epoch) = claimed_epoch(report) {
+        let is_from_owner = owner.session == session;
+        let is_current = found.epoch == Some(epoch);
+        if !is_from_owner || !is_current {
+            return false;
+        }
+    }
+
+    match report {
+        // The sender is not a standby any more, or `replicas::report` would have taken this.
         Report::Standby(..) => false,
-        Report::Lagging(epoch, who) => owns(*epoch).map(|()| replicas::lagging(draft, id, who))?,
-        Report::Serving(epoch) => owns(*epoch).map(|()| serving(draft, id, owner))?,
-        Report::Failed(epoch, error) => owns(*epoch).map(|()| failed(draft, id, owner, error))?,
-        Report::SaveFailed(epoch, error) => {
-            owns(*epoch).map(|()| save_failed(draft, id, &found, owner, error))?
-        }
+        Report::Lagging(_, who) => replicas::lagging(draft, id, who),
+        Report::Serving(_) => serving(draft, id, owner),
+        Report::Failed(_, error) => failed(draft, id, owner, error),
+        Report::SaveFailed(_, error) => save_failed(draft, id, &found, owner, error),
         Report::PreloadFailed(error) => {
-            let target = draft.state().worker(found.target.as_ref()?)?;
-            (target.session == Some(session) && found.state == PartitionState::Assigned)
-                .then(|| preload_failed(draft, id, &found, owner, session, error))?
+            // The target of a move has no epoch yet. Its report counts only during its warm-up.
+            let target = found.target.as_ref().and_then(|name| draft.state().worker(name));
+            let is_from_target = target.is_some_and(|target| target.session == Some(session));
+            if !is_from_target || found.state != PartitionState::Assigned {
+                return false;
+            }
+            preload_failed(draft, id, &found, owner, session, error)
         }
-    })
+    }
+}
+
+/// Returns the epoch in which the sender claims to own the partition. `None` for the reports of
+/// standbys and targets, which own nothing.
+fn claimed_epoch(report: &Report) -> Option<Epoch> {
+    match report {
+        Report::Lagging(epoch, _)
+        | Report::Serving(epoch)
+        | Report::Failed(epoch, _)
+        | Report::SaveFailed(epoch, _) => Some(*epoch),
+        Report::Standby(..) | Report::PreloadFailed(_) => None,
+    }
 }
 
 fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     let known = status(draft, id);
     let now_ms = draft.state().time_ms();
-    if known.as_ref().is_some_and(|it| it.state == OwnerState::Serving) {
+    if known.as_ref().is_some_and(|known| known.state == OwnerState::Serving) {
         return false;
     }
 
-    draft.remember(&owner.session, |it| it.loads.succeeded(now_ms));
-    if draft
-        .state()
-        .partition(id)
-        .is_some_and(|it| it.state == PartitionState::Assigned && !it.apart.is_empty())
+    draft.remember(&owner.session, |facts| facts.loads.succeeded(now_ms));
+
+    // The move is complete, so another member of the partition's anti-affinity groups may move.
+    if let Some(partition) = draft.state().partition(id)
+        && partition.state == PartitionState::Assigned
+        && !partition.apart.is_empty()
     {
-        draft.remember(id, |it| it.moved_ms = None);
+        draft.remember(id, |facts| facts.moved_ms = None);
     }
 
     let state = OwnerState::Serving;
@@ -116,16 +142,16 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
 }
 
 fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -> bool {
-    let was_loading = status(draft, id).is_some_and(|it| it.state == OwnerState::Loading);
+    let was_loading = status(draft, id).is_some_and(|known| known.state == OwnerState::Loading);
     if was_loading {
         blame(draft, id, owner.session, error);
     }
 
     let now_ms = draft.state().time_ms();
     let key = Key::partition(id);
-    draft.remember(id, |it| {
-        it.failures.add(owner.session, now_ms);
-        it.failures.count = it.failures.count.saturating_add(1);
+    draft.remember(id, |facts| {
+        facts.failures.add(owner.session, now_ms);
+        facts.failures.count = facts.failures.count.saturating_add(1);
     });
     let failures = draft.policy(id).failures.count;
 
@@ -159,21 +185,24 @@ fn save_failed(
     let is_optional = (is_first || is_split) && is_active(draft, &owner.worker);
     if is_first || is_optional {
         let now_ms = draft.state().time_ms();
-        draft.remember(id, |it| {
-            it.failures.is_unsaved = true;
-            it.failures.last_ms = now_ms;
+        draft.remember(id, |facts| {
+            facts.failures.is_unsaved = true;
+            facts.failures.last_ms = now_ms;
         });
     }
 
     let known = status(draft, id).unwrap_or_default();
     let worker = Some(owner.worker.clone());
     let is_new = put(draft, id, PartitionStatus { worker, error: error.to_owned(), ..known });
+    if !is_releasing {
+        return is_new;
+    }
 
-    let stays = is_releasing
-        && match is_optional {
-            true => cancel_move(draft, &Key::partition(id), partition),
-            false => postpone(draft, id, partition, owner),
-        };
+    let stays = if is_optional {
+        cancel_move(draft, &Key::partition(id), partition)
+    } else {
+        postpone(draft, id, partition, owner)
+    };
     stays || is_new
 }
 
@@ -181,7 +210,7 @@ fn save_failed(
 /// on the release, or if nothing would request it again.
 fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owner: &Owner) -> bool {
     let state = draft.state();
-    let is_insisted = state.worker(&owner.worker).is_some_and(|it| is_stopping(state, it))
+    let is_insisted = state.worker(&owner.worker).is_some_and(|worker| is_stopping(state, worker))
         || is_evicted(state, owner.session)
         || draft.options(&id.network).release_deadline_ms.is_some();
     let continues = partition.target.is_some() || !is_active(draft, &owner.worker);
@@ -192,7 +221,7 @@ fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owne
     let waiting = Partition { state: PartitionState::Assigned, ..partition.clone() };
     ownership::put(draft, &Key::partition(id), waiting);
     handoff::fail(draft, id);
-    draft.remember(id, |it| it.moving_ms = Some(state.time_ms()));
+    draft.remember(id, |facts| facts.moving_ms = Some(state.time_ms()));
     true
 }
 
@@ -210,10 +239,12 @@ fn preload_failed(
     let has_failed = draft.policy(id).failures.sessions.contains(&target_session);
 
     blame(draft, id, target_session, error);
-    draft.remember(id, |it| it.failures.add(target_session, now_ms));
-    match is_active(draft, &owner.worker) && !has_failed {
-        true => cancel_move(draft, &key, partition),
-        false => policy::warmed_up(draft, id, partition),
+    draft.remember(id, |facts| facts.failures.add(target_session, now_ms));
+
+    if is_active(draft, &owner.worker) && !has_failed {
+        cancel_move(draft, &key, partition)
+    } else {
+        policy::warmed_up(draft, id, partition)
     }
 }
 
@@ -221,7 +252,7 @@ fn preload_failed(
 pub(super) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
     if draft.policy(id).failures.count == 0 {
         let now_ms = draft.state().time_ms();
-        draft.remember(&session, |it| it.loads.failed(error, now_ms));
+        draft.remember(&session, |facts| facts.loads.failed(error, now_ms));
     }
 }
 
@@ -229,7 +260,7 @@ pub(super) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId,
 pub(super) fn granted(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) {
     let record = draft.state().policy(&owner.session);
     let known = status(draft, id);
-    let is_reported = record.is_some_and(|it| it.loads.is_reported);
+    let is_reported = record.is_some_and(|facts| facts.loads.is_reported);
     if is_reported || known.is_some() {
         let state = if is_reported { OwnerState::Loading } else { OwnerState::Serving };
         let worker = Some(owner.worker.clone());
@@ -245,9 +276,11 @@ pub(super) fn remove(draft: &mut Draft<'_>, id: &PartitionId) {
 
 /// Clears the error of a served partition once the policies have forgotten it.
 pub(super) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
-    let Some(status) = status(draft, id).filter(|it| it.state == OwnerState::Serving) else {
+    let Some(status) = status(draft, id) else { return };
+    if status.state != OwnerState::Serving {
         return;
-    };
+    }
+
     let failures = draft.policy(id).failures;
     if failures.count == 0 && !failures.is_unsaved {
         put(draft, id, PartitionStatus { error: String::new(), failures: 0, ..status });
@@ -255,7 +288,7 @@ pub(super) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
 }
 
 fn is_active(draft: &Draft<'_>, worker: &Name) -> bool {
-    draft.state().worker(worker).is_some_and(|it| it.state == WorkerState::Active)
+    draft.state().worker(worker).is_some_and(|worker| worker.state == WorkerState::Active)
 }
 
 pub(super) fn status(draft: &Draft<'_>, id: &PartitionId) -> Option<PartitionStatus> {
@@ -264,6 +297,12 @@ pub(super) fn status(draft: &Draft<'_>, id: &PartitionId) -> Option<PartitionSta
 
 /// Returns whether the status has changed.
 fn put(draft: &mut Draft<'_>, id: &PartitionId, new: PartitionStatus) -> bool {
+    debug_assert!(
+        partition(draft, &Key::partition(id))
+            .is_some_and(|found| found.owner.is_none() == (new.state == OwnerState::Failed)),
+        "a status has its partition, and is failed exactly when that has no owner"
+    );
+
     let differs = status(draft, id).as_ref() != Some(&new);
     if differs {
         draft.put(&Key::of::<PartitionStatus>(id), Record::PartitionStatus(Arc::new(new)));

@@ -36,6 +36,8 @@ pub(super) fn register(
     validate(command, draft.state().level())?;
     session::require(draft, command.session)?;
     let RegisterWorker { name, session, address, capacity, labels } = command.clone();
+
+    // A name belongs to one session at a time, so two processes never act as the same worker.
     let known = worker(draft, &name);
     if let Some(holder) = known.as_ref().and_then(|worker| worker.session)
         && holder != session
@@ -47,20 +49,24 @@ pub(super) fn register(
         });
     }
     if known.is_none() {
-        let (count, max) = (draft.workers() as u64 + 1, draft.settings().workers_max);
+        let count = draft.workers() as u64 + 1;
+        let max = draft.settings().workers_max;
         if count > max {
             return Err(Rejection::limit("name", "workers_max", count, max));
         }
     }
+
     let state = match &known {
         Some(known) if known.session.is_some() => known.state,
         _ if is_cordoned(draft.state(), &name) => WorkerState::Draining,
         _ => WorkerState::Active,
     };
-    if known.as_ref().is_none_or(|it| it.session.is_none()) {
+    let is_new_incarnation = known.as_ref().is_none_or(|known| known.session.is_none());
+    if is_new_incarnation {
         let now_ms = draft.state().time_ms();
-        draft.remember_since(WITH_REPORTS, &WorkerName(&name), |it| it.registered(now_ms));
+        draft.remember_since(WITH_REPORTS, &WorkerName(&name), |facts| facts.registered(now_ms));
     }
+
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
     if known.as_deref() != Some(&worker) {
         draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker)));
@@ -89,8 +95,10 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
     }
+
     draft.forget(&Cordon(name));
-    if set_state(draft, name, WorkerState::Active) {
+    let has_changed = set_state(draft, name, WorkerState::Active);
+    if has_changed {
         cancel_drain(draft, name);
     }
     Ok(Reply::Changed { changed: 0 })
@@ -99,14 +107,20 @@ pub(super) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
 /// Drains a worker that is about to stop. One that was drained before is not expected back.
 pub(super) fn stop(
     draft: &mut Draft<'_>,
-    (name, session): (&Name, SessionId),
+    name: &Name,
+    session: SessionId,
     warms_up: bool,
 ) -> Result<Reply, Rejection> {
-    let found = worker(draft, name).filter(|it| it.session == Some(session));
-    if found.ok_or_else(|| expired(session))?.state == WorkerState::Draining {
+    let Some(worker) = worker(draft, name) else { return Err(expired(session)) };
+    if worker.session != Some(session) {
+        return Err(expired(session));
+    }
+
+    if worker.state == WorkerState::Draining {
         skip_gate(draft, name);
         return Ok(Reply::Changed { changed: 0 });
     }
+
     draft.remember(&session, |record| record.is_stopping = true);
     begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
     Ok(Reply::Changed { changed: 1 })
@@ -115,10 +129,10 @@ pub(super) fn stop(
 /// Keeps the partitions that still wait for the gate, or for a save that keeps failing.
 fn cancel_drain(draft: &mut Draft<'_>, name: &Name) {
     for (key, _, partition) in owned_by(draft.state(), name) {
-        let facts = key.as_partition().map(|id| draft.policy(&id)).unwrap_or_default();
-        if facts.is_gated
-            && (partition.state == PartitionState::Assigned || facts.failures.is_unsaved)
-        {
+        let Some(id) = key.as_partition() else { continue };
+        let facts = draft.policy(&id);
+        let still_waits = partition.state == PartitionState::Assigned || facts.failures.is_unsaved;
+        if facts.is_gated && still_waits {
             ownership::cancel_move(draft, key, partition);
         }
     }
@@ -127,25 +141,39 @@ fn cancel_drain(draft: &mut Draft<'_>, name: &Name) {
 /// Lets the partitions of a worker that cannot stay leave without waiting for the gate.
 pub(super) fn skip_gate(draft: &mut Draft<'_>, name: &Name) {
     for id in owned_by(draft.state(), name).filter_map(|(key, ..)| key.as_partition()) {
-        draft.remember(&id, |it| it.is_gated = false);
+        draft.remember(&id, |facts| facts.is_gated = false);
     }
 }
 
 /// Drains a live worker, unless it drains already. Counts the partitions that are to move.
 pub(super) fn begin_drain(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
     let is_new = set_state(draft, name, WorkerState::Draining);
-    let session = worker(draft, name).and_then(|it| it.session);
-    let (mut successors, mut moving) = (Successors::default(), 0);
-    for key in session.filter(|_| is_new).map(|id| draft.bound_to(id)).unwrap_or_default() {
-        let is_deferred = successors.defer_release(draft, (&key, name), patience);
-        moving += u32::from(is_deferred || ownership::request_release(draft, &key, name, None));
+    if !is_new {
+        return 0;
+    }
+    let Some(session) = worker(draft, name).and_then(|worker| worker.session) else { return 0 };
+
+    let mut successors = Successors::default();
+    let mut moving = 0;
+    for key in draft.bound_to(session) {
+        let is_deferred = successors.defer_release(draft, &key, name, patience);
+        if is_deferred {
+            moving += 1;
+        } else {
+            moving += u32::from(ownership::request_release(draft, &key, name, None));
+        }
     }
     moving
 }
 
 /// Returns whether the state has changed.
 fn set_state(draft: &mut Draft<'_>, name: &Name, state: WorkerState) -> bool {
-    let Some(worker) = worker(draft, name).filter(|it| it.state != state) else { return false };
+    let Some(worker) = worker(draft, name) else { return false };
+    if worker.state == state {
+        return false;
+    }
+
+    debug_assert!(worker.session.is_some(), "a worker stays down until it registers again");
     draft.put(&Key::worker(name), Record::Worker(Arc::new(Worker { state, ..(*worker).clone() })));
     true
 }
@@ -169,19 +197,19 @@ pub(super) fn leave(
         }
         _ => {}
     }
+
+    // Several workers may share the session, so only this worker's partitions are released.
     if let Some(session) = worker.session {
         for key in draft.bound_to(session) {
-            let owned = match draft.get(&key).map(|record| &record.value) {
-                Some(Record::Partition(partition)) => {
-                    partition.owner.as_ref().is_some_and(|owner| owner.worker == *name)
-                }
-                _ => false,
-            };
-            if owned {
+            if let Some(partition) = ownership::partition(draft, &key)
+                && let Some(owner) = &partition.owner
+                && owner.worker == *name
+            {
                 ownership::relinquish(draft, &key, Ending::Stopped);
             }
         }
     }
+
     draft.forget(&WorkerName(name));
     draft.delete(&Key::worker(name));
     draft.delete(&Key::load(&LoadId::Worker(name.clone())));
@@ -201,35 +229,37 @@ pub(super) fn lost(draft: &mut Draft<'_>, key: &Key) {
 pub(super) fn report(draft: &mut Draft<'_>, loads: &[(LoadId, Load)]) -> Reply {
     let mut changed = 0;
     for (id, load) in loads {
-        let since = match id {
-            LoadId::Worker(name) => draft.get(&Key::worker(name)).map(|_| Revision(0)),
-            LoadId::Partition(id) => {
-                draft.get(&Key::partition(id)).and_then(|it| match &it.value {
-                    Record::Partition(partition) if partition.state != PartitionState::Deleted => {
-                        Some(it.modified)
-                    }
-                    _ => None,
-                })
-            }
-            LoadId::Allocation(id) => {
-                draft.get(&Key::allocation(id)).and_then(|it| match &it.value {
-                    Record::Allocation(allocation) => allocation.grant().map(|_| Revision(0)),
-                    _ => None,
-                })
-            }
-            LoadId::Connection(id) => draft.get(&Key::connection_status(id)).map(|_| Revision(0)),
-        };
-        let (key, record) = (Key::load(id), Record::Load(*load));
-        let is_old = |since| {
-            let known = draft.get(&key);
-            known.is_none_or(|known| known.value != record || known.modified < since)
-        };
-        if since.is_some_and(is_old) {
+        let Some(since) = measurable_since(draft, id) else { continue };
+
+        let key = Key::load(id);
+        let record = Record::Load(*load);
+        let is_current =
+            draft.get(&key).is_some_and(|known| known.value == record && known.modified >= since);
+        if !is_current {
             draft.put(&key, record);
             changed += 1;
         }
     }
     Reply::Changed { changed }
+}
+
+/// Returns the revision from which a load record describes its subject as it is now. `None` if the
+/// subject can have no load: it does not exist, is deleted, or is an allocation that waits.
+fn measurable_since(draft: &Draft<'_>, id: &LoadId) -> Option<Revision> {
+    let key = match id {
+        LoadId::Worker(name) => Key::worker(name),
+        LoadId::Partition(id) => Key::partition(id),
+        LoadId::Allocation(id) => Key::allocation(id),
+        LoadId::Connection(id) => Key::connection_status(id),
+    };
+    let subject = draft.get(&key)?;
+
+    match &subject.value {
+        Record::Partition(partition) if partition.state == PartitionState::Deleted => None,
+        Record::Partition(_) => Some(subject.modified),
+        Record::Allocation(allocation) if allocation.grant().is_none() => None,
+        _ => Some(Revision(0)),
+    }
 }
 
 /// Records the throughput of processes, skipping partitions that do not exist.
@@ -239,10 +269,9 @@ pub(super) fn report_throughput(
 ) -> Reply {
     let mut changed = 0;
     for (id, throughput) in seen {
-        let partition = draft.get(&Key::partition(id)).map(|it| it.value.clone());
-        let exists = matches!(partition, Some(Record::Partition(partition))
-            if partition.state != PartitionState::Deleted);
-        if exists {
+        if let Some(partition) = ownership::partition(draft, &Key::partition(id))
+            && partition.state != PartitionState::Deleted
+        {
             draft.put(&Key::throughput(id), Record::Throughput(throughput.clone()));
             changed += 1;
         }
