@@ -41,7 +41,9 @@ pub(super) fn evict(draft: &mut Draft<'_>, eviction: &Eviction) -> Result<Reply,
         Eviction::Worker(name) => session_of(draft, name)?,
     };
     let session = draft.state().session(id).ok_or_else(|| expired(id))?;
+
     if !is_evicted(draft.state(), id) {
+        // Writing the record again raises its version, which is the mark.
         draft.put(&Key::session(id), Record::Session(session.clone()));
         for name in draft.bound_to(id).iter().filter_map(Key::id::<Worker>) {
             worker::begin_drain(draft, &name, Patience::None);

@@ -39,36 +39,41 @@ pub(super) fn admit(state: &mut State, call: &Call) -> Result<Admission, Rejecti
     if !state.is_alive(session) {
         return Err(call_expired(session));
     }
+
+    // The reply to an acknowledged serial is gone, so a retry could not be recognized.
     let window = state.requests.window(session);
-    if serial <= window.acknowledged || serial <= acknowledged {
-        let upto = window.acknowledged.max(acknowledged);
+    let upto = window.acknowledged.max(acknowledged);
+    if serial <= upto {
         let message = format!("serial {serial} of session {session}: up to {upto} is acknowledged");
         return Err(Rejection {
             field: "call.serial".into(),
             ..Rejection::new(Reason::SerialTooOld, message)
         });
     }
-    let base = window.acknowledged.max(acknowledged);
-    let (ahead, max) = (serial.0 - base.0, state.settings().session_window_max);
+
+    let ahead = serial.0 - upto.0;
+    let max = state.settings().session_window_max;
     if ahead > max {
         return Err(Rejection::limit("call.serial", "session_window_max", ahead, max));
     }
+
     if acknowledged > window.acknowledged {
         let at = state.revision;
         state.requests.acknowledge(session, acknowledged, at, size::kept);
     }
-    let kept = state.requests.reply(session, serial);
-    match kept.filter(|_| !planted(Mutation::LostReplies)) {
-        Some(kept) if kept.digest == digest => Ok(Admission::Duplicate(kept.outcome.clone())),
-        Some(_) => {
+
+    if let Some(kept) = state.requests.reply(session, serial)
+        && !planted(Mutation::LostReplies)
+    {
+        if kept.digest != digest {
             let rule = format!("{serial} was used for another request of this session");
-            Err(Rejection::invalid("call.serial", rule))
+            return Err(Rejection::invalid("call.serial", rule));
         }
-        None => {
-            state.can_keep_serial(session, ahead)?;
-            Ok(Admission::New)
-        }
+        return Ok(Admission::Duplicate(kept.outcome.clone()));
     }
+
+    state.can_keep_serial(session, ahead)?;
+    Ok(Admission::New)
 }
 
 /// Checks that a session can cache `outcome`.
@@ -96,7 +101,14 @@ pub(super) fn cache_outcome(state: &mut State, call: &Call, outcome: &Outcome) {
     if !state.is_alive(session) {
         return;
     }
+
     let mut window = state.requests.window(session);
+    debug_assert!(serial > window.acknowledged, "an acknowledged serial is never applied");
+    debug_assert!(
+        state.requests.reply(session, serial).is_none() || planted(Mutation::LostReplies),
+        "a serial is applied at most once"
+    );
+
     let reply = KeptReply { digest, outcome: outcome.clone() };
     window.bytes += size::kept(&reply);
     state.requests.keep(session, serial, reply, window, state.revision);
@@ -113,6 +125,7 @@ pub(super) fn drop_large_replies(state: &mut State, session: SessionId) {
         if bytes <= EVICTED_REPLY_BYTES_MAX {
             continue;
         }
+
         let outcome = Outcome { revision: state.revision, result: Err(call_expired(session)) };
         let reply = KeptReply { digest: kept.digest, outcome };
         let mut window = state.requests.window(session);
@@ -136,6 +149,9 @@ impl State {
     #[must_use]
     pub fn kept_reply(&self, call: &Call) -> Option<&Outcome> {
         let kept = self.requests.reply(call.session, call.serial)?;
-        (kept.digest == call.digest).then_some(&kept.outcome)
+        if kept.digest != call.digest {
+            return None;
+        }
+        Some(&kept.outcome)
     }
 }

@@ -45,7 +45,10 @@ pub(super) fn open(
 /// Builds a session record that is attributed to the caller's account, if any.
 pub(super) fn owned(ttl_ms: u64, label: &str, origin: &Origin) -> Session {
     let session = Session { ttl_ms, label: label.into() };
-    origin.attribution().map_or(session.clone(), |who| session.by(&who))
+    match origin.attribution() {
+        Some(who) => session.by(&who),
+        None => session,
+    }
 }
 
 pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionId, Rejection> {
@@ -56,6 +59,7 @@ pub(super) fn insert(draft: &mut Draft<'_>, session: Session) -> Result<SessionI
     }
 
     let id = draft.session_id();
+    debug_assert!(!draft.state().is_alive(id), "a session id is never reused");
     draft.state().within_session_share(id, &session)?;
     draft.put(&Key::session(id), Record::Session(session));
     Ok(id)
@@ -109,6 +113,7 @@ pub(crate) fn end_all(state: &State) -> Vec<Change> {
 /// Ends a session and everything that it holds.
 fn end(draft: &mut Draft<'_>, id: SessionId, ending: Ending) {
     crash::session_ended(draft, id, ending);
+
     for key in draft.bound_to(id) {
         match key.kind {
             Kind::Entry => draft.delete(&key),
@@ -117,7 +122,12 @@ fn end(draft: &mut Draft<'_>, id: SessionId, ending: Ending) {
             Kind::Allocation => allocation::session_ended(draft, &key),
             _ => {}
         }
+        debug_assert!(
+            draft.get(&key).is_none_or(|record| record.value.session() != Some(id)),
+            "a session that ends holds nothing, but {key} is still bound to {id}"
+        );
     }
+
     draft.delete(&Key::session(id));
 }
 
@@ -129,9 +139,10 @@ pub(super) fn within_limits(state: &State, changes: &[Change]) -> Result<(), Rej
     let settings = state.settings();
     for (id, (records, bytes)) in added {
         let held = state.bound_to(id).map_or(0, imbl::OrdSet::len) as u64;
-        let (name, max) = match state.session(id).is_some_and(is_lease) {
-            true => ("keys of a lease", LEASE_KEYS_MAX),
-            false => ("session_records_max", settings.session_records_max),
+        let (name, max) = if state.session(id).is_some_and(is_lease) {
+            ("keys of a lease", LEASE_KEYS_MAX)
+        } else {
+            ("session_records_max", settings.session_records_max)
         };
 
         let limits = [
@@ -165,21 +176,32 @@ fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
     };
 
     for Change { key, previous, current, .. } in changes {
-        let more = key.as_partition().and_then(|id| connections.remove(&id)).unwrap_or(0);
-        for (record, sign, more) in [(previous, -1, 0), (current, 1, more)] {
-            let Some(record) = record.as_deref().map(|it: &Versioned<Record>| &it.value) else {
-                continue;
-            };
-            if let Some(id) = record.session() {
-                let bytes = i64::try_from(state.bytes_of_ending(key, record)).unwrap_or(i64::MAX);
-                note(id, sign, sign * (bytes + more));
-            }
+        let connection_bytes = match key.as_partition() {
+            Some(id) => connections.remove(&id).unwrap_or(0),
+            None => 0,
+        };
+        let bytes_of = |record: &Versioned<Record>| {
+            i64::try_from(state.bytes_of_ending(key, &record.value)).unwrap_or(i64::MAX)
+        };
+
+        if let Some(previous) = previous
+            && let Some(session) = previous.value.session()
+        {
+            note(session, -1, -bytes_of(previous));
+        }
+        if let Some(current) = current
+            && let Some(session) = current.value.session()
+        {
+            note(session, 1, bytes_of(current) + connection_bytes);
         }
     }
 
-    for (id, more) in connections {
-        let owner = state.partition(&id).and_then(|partition| partition.owner.as_ref());
-        owner.into_iter().for_each(|owner| note(owner.session, 0, more));
+    for (id, connection_bytes) in connections {
+        if let Some(partition) = state.partition(&id)
+            && let Some(owner) = &partition.owner
+        {
+            note(owner.session, 0, connection_bytes);
+        }
     }
     added
 }
@@ -188,8 +210,11 @@ fn added(state: &State, changes: &[Change]) -> BTreeMap<SessionId, (i64, i64)> {
 /// its ownership.
 fn connections_added(changes: &[Change]) -> BTreeMap<PartitionId, i64> {
     let mut added: BTreeMap<PartitionId, i64> = BTreeMap::new();
-    let kind = |change: &&Change| change.key.kind == Kind::Connection;
-    for Change { key, previous, current, .. } in changes.iter().filter(kind) {
+    for Change { key, previous, current, .. } in changes {
+        if key.kind != Kind::Connection {
+            continue;
+        }
+
         let sign = i64::from(current.is_some()) - i64::from(previous.is_some());
         for end in key.as_connection().iter().flat_map(ConnectionId::ends) {
             let bytes = size::release_size_of_connection(&end.network);
