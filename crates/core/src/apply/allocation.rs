@@ -59,14 +59,17 @@ pub(super) fn request(
             ..Rejection::new(Reason::NotFound, message)
         });
     }
-    if let Some(network) =
-        command.holder.network().filter(|it| has_lost_pool(draft.state(), it, pool))
+
+    if let Some(network) = command.holder.network()
+        && has_lost_pool(draft.state(), network, pool)
     {
         let message =
             format!("the team of network {network} has lost the permission \"write pools:{pool}\"");
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
-    Ok(Reply::RequestAllocation { id: enqueue(draft, command)? })
+
+    let id = enqueue(draft, command)?;
+    Ok(Reply::RequestAllocation { id })
 }
 
 /// Creates the allocation of a request whose pool, tenant and amount are valid.
@@ -80,6 +83,7 @@ pub(super) fn enqueue(
     if count > max {
         return Err(Rejection::limit("pool", "allocations_max", count, max));
     }
+
     let id = AllocationId { pool: pool.clone(), number: draft.epoch().revision.get(), part: 0 };
     let allocation = Allocation {
         tenant: tenant.clone(),
@@ -118,10 +122,13 @@ fn live(draft: &Draft<'_>, id: &PartitionId) -> Result<(), Rejection> {
 
 /// Grants waiting allocations in order. Skips those that do not fit or are no longer waiting.
 pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
-    let (state, epoch, at_ms) = (draft.state(), draft.epoch(), draft.state().time_ms());
+    let state = draft.state();
+    let epoch = draft.epoch();
+    let at_ms = state.time_ms();
     let Uses { mut pools, mut units } = Uses::default();
     let mut capacities: BTreeMap<SessionId, SessionCapacity> = BTreeMap::new();
     let mut changed = 0;
+
     for id in ids {
         let key = Key::allocation(id);
         let Some(allocation) = allocation(draft, &key) else { continue };
@@ -132,6 +139,7 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         if allocation.state != AllocationState::Waiting || !fits(draft, id, &allocation, in_use) {
             continue;
         }
+
         // An allocation held by a session already counts against that session's limits.
         if let Holder::Partition(_) = allocation.holder {
             let capacity =
@@ -140,12 +148,22 @@ pub(super) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
                 continue;
             }
         }
+
         let grant = AllocationGrant { epoch, session, at_ms };
         let granted =
             Allocation { state: AllocationState::Granted(grant), ..(*allocation).clone() };
         in_use.grant(&granted);
         put(draft, &key, granted);
+
+        debug_assert!(
+            lease::status(draft, id).units.is_empty(),
+            "a waiting allocation has no units"
+        );
         units.assign(draft, id, &allocation.amount);
+        debug_assert!(
+            super::units::has_all_units(draft, id, &allocation.amount),
+            "a grant that fits the capacity finds enough free units"
+        );
         changed += 1;
     }
     Reply::Changed { changed }
@@ -169,28 +187,34 @@ pub(super) fn resize(
     let key = Key::allocation(id);
     let Some(before) = allocation(draft, &key) else { return false };
     let AllocationState::Granted(grant) = before.state else { return false };
-    let mut named = units_of(draft.state(), &id.pool).into_iter().flat_map(|it| it.keys());
-    if lease::status(draft, id).is_lease()
-        && named.any(|it| amount.get(it) != before.amount.get(it))
-    {
+
+    let mut named = units_of(draft.state(), &id.pool).into_iter().flat_map(|units| units.keys());
+    let changes_units = named.any(|resource| amount.get(resource) != before.amount.get(resource));
+    if changes_units && lease::status(draft, id).is_lease() {
         return false;
     }
+
+    debug_assert!(grant.epoch < draft.epoch(), "a resized grant has a higher epoch");
+    let grant = AllocationGrant { epoch: draft.epoch(), ..grant };
+    let state = AllocationState::Granted(grant);
+    let after = Allocation { amount: amount.clone(), state, ..(*before).clone() };
+
+    // The new amount replaces the old one, so it has to fit only with the other grants.
     let in_use = uses
         .pools
         .entry(id.pool.clone())
         .or_insert_with(|| draft.state().pool_use(&id.pool).cloned().unwrap_or_default());
-    let grant = AllocationGrant { epoch: draft.epoch(), ..grant };
-    let state = AllocationState::Granted(grant);
-    let after = Allocation { amount: amount.clone(), state, ..(*before).clone() };
     in_use.take_back(&before);
     let shrinks = draft.state().level() >= WITH_LEASES && covers(&before.amount, amount);
-    let has_capacity = shrinks || fits(draft, id, &after, in_use);
-    in_use.grant(if has_capacity { &after } else { &before });
-    if has_capacity {
-        put(draft, &key, after);
-        uses.units.assign(draft, id, amount);
+    if !shrinks && !fits(draft, id, &after, in_use) {
+        in_use.grant(&before);
+        return false;
     }
-    has_capacity
+
+    in_use.grant(&after);
+    put(draft, &key, after);
+    uses.units.assign(draft, id, amount);
+    true
 }
 
 /// Returns the session that a grant would be bound to. `None` if the holding partition has no owner
@@ -200,8 +224,10 @@ fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<Session
         Holder::Session(session) => Some(*session),
         Holder::Partition(id) => {
             let partition = partition(draft, id)?;
-            let live = partition.state != PartitionState::Deleted;
-            partition.owner.as_ref().filter(|_| live).map(|owner| owner.session)
+            if partition.state == PartitionState::Deleted {
+                return None;
+            }
+            partition.owner.as_ref().map(|owner| owner.session)
         }
     }
 }
@@ -214,7 +240,7 @@ fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolU
     let limit = |resource: &Name| tenant.limit.get(resource).copied();
     let of_tenant = in_use.tenants.get(&asked.tenant);
     in_use.granted.exceeded(&asked.amount, capacity).is_none()
-        && of_tenant.is_none_or(|it| it.granted.exceeded(&asked.amount, limit).is_none())
+        && of_tenant.is_none_or(|usage| usage.granted.exceeded(&asked.amount, limit).is_none())
 }
 
 /// The number of records and bytes that can still be bound to a session.
@@ -250,33 +276,54 @@ pub(super) fn release(
     epoch: Option<Epoch>,
 ) -> Result<Reply, Rejection> {
     let key = Key::allocation(id);
-    let found = allocation(draft, &key);
-    let current = found.as_ref().and_then(|it| it.grant()).map(|grant| grant.epoch);
-    let Some(found) = found.filter(|_| current == epoch) else {
-        let exists = draft.get(&key).is_some();
-        let Some(epoch) = epoch.or(current) else {
+    let Some(found) = allocation(draft, &key) else {
+        let Some(epoch) = epoch else {
             return Err(Rejection::new(Reason::NotFound, format!("no allocation {id}")));
         };
-        let message = match current {
-            Some(now) if now == epoch => format!("allocation {id} is granted, in epoch {now}"),
-            Some(now) => format!("allocation {id} is granted in epoch {now}, not in {epoch}"),
-            None if exists => format!("allocation {id} waits, and has no epoch {epoch}"),
-            None => format!("allocation {id} is gone, and its epoch {epoch} with it"),
-        };
+        let message = format!("allocation {id} is gone, and its epoch {epoch} with it");
         return Err(Rejection::new(Reason::StaleEpoch, message));
     };
+    check_epoch(id, &found, epoch)?;
+
     if let Holder::Partition(partition) = &found.holder
         && found.required
-        && draft.state().requirement(partition).is_some_and(|it| it.is(draft.state(), id))
+        && draft.state().requirement(partition).is_some_and(|wanted| wanted.is(draft.state(), id))
     {
         let network = &partition.network;
         let message = format!("network {network} requires allocation {id} for {partition}");
         return Err(Rejection::new(Reason::PreconditionFailed, message));
     }
-    if !lease::revoke(draft, id, RevocationCause::Released) {
+
+    revoke_or_remove(draft, id, RevocationCause::Released);
+    Ok(Reply::Done)
+}
+
+/// The epoch fence of a release: the caller names the epoch of the current grant, or no epoch if
+/// the allocation waits. So a late request cannot end a grant that its sender has not seen.
+fn check_epoch(
+    id: &AllocationId,
+    allocation: &Allocation,
+    claimed: Option<Epoch>,
+) -> Result<(), Rejection> {
+    let current = allocation.grant().map(|grant| grant.epoch);
+    let message = match (current, claimed) {
+        (None, None) => return Ok(()),
+        (Some(now), Some(epoch)) if now == epoch => return Ok(()),
+        (Some(now), Some(epoch)) => {
+            format!("allocation {id} is granted in epoch {now}, not in {epoch}")
+        }
+        (Some(now), None) => format!("allocation {id} is granted, in epoch {now}"),
+        (None, Some(epoch)) => format!("allocation {id} waits, and has no epoch {epoch}"),
+    };
+    Err(Rejection::new(Reason::StaleEpoch, message))
+}
+
+/// Deletes an allocation. A granted lease is only revoked, because its holder may still be using it.
+fn revoke_or_remove(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) {
+    let is_revoked = lease::revoke(draft, id, cause);
+    if !is_revoked {
         remove(draft, id);
     }
-    Ok(Reply::Done)
 }
 
 /// Asks holders to release their grants within the pool's grace period.
@@ -285,13 +332,16 @@ pub(super) fn revoke(draft: &mut Draft<'_>, revocations: &[Revocation]) -> Reply
     for Revocation { id, epoch, why } in revocations {
         let key = Key::allocation(id);
         let Some(allocation) = allocation(draft, &key) else { continue };
-        if matches!(allocation.state, AllocationState::Granted(grant) if grant.epoch == *epoch) {
-            begin_revocation(draft, id, &allocation, why.clone());
-            if lease::status(draft, id).is_lease() {
-                lease::update(draft, id, |it| it.cause = Some(RevocationCause::Preempted));
-            }
-            changed += 1;
+        let AllocationState::Granted(grant) = allocation.state else { continue };
+        if grant.epoch != *epoch {
+            continue;
         }
+
+        begin_revocation(draft, id, &allocation, why.clone());
+        if lease::status(draft, id).is_lease() {
+            lease::update(draft, id, |status| status.cause = Some(RevocationCause::Preempted));
+        }
+        changed += 1;
     }
     Reply::Changed { changed }
 }
@@ -304,7 +354,7 @@ pub(super) fn begin_revocation(
     why: Preemption,
 ) {
     let AllocationState::Granted(grant) = found.state else { return };
-    let grace_ms = draft.state().pool(&id.pool).map_or(0, |it| it.policy.grace_ms);
+    let grace_ms = draft.state().pool(&id.pool).map_or(0, |pool| pool.policy.grace_ms);
     let until_ms = draft.state().time_ms().saturating_add(grace_ms);
     let state = AllocationState::Revoking { grant, until_ms, why };
     put(draft, &Key::allocation(id), Allocation { state, ..found.clone() });
@@ -316,16 +366,17 @@ pub(super) fn end(draft: &mut Draft<'_>, ends: &[GrantEnd]) -> Reply {
     for GrantEnd { id, epoch, why } in ends {
         let key = Key::allocation(id);
         let Some(allocation) = allocation(draft, &key) else { continue };
-        let Some(grant) = allocation.grant().filter(|grant| grant.epoch == *epoch) else {
+        let Some(grant) = allocation.grant() else { continue };
+        if grant.epoch != *epoch {
             continue;
-        };
+        }
+
+        // No deadline ends a lease: its holder may use it for as long as its session is valid.
         let is_lease = lease::status(draft, id).is_lease();
         match why {
             EndReason::GraceOver if !is_lease && is_over(draft, &allocation) => requeue(draft, id),
             EndReason::Idle if is_idle(draft, id, &allocation, grant) => {
-                if !lease::revoke(draft, id, RevocationCause::Idle) {
-                    remove(draft, id);
-                }
+                revoke_or_remove(draft, id, RevocationCause::Idle);
             }
             _ => continue,
         }
@@ -347,14 +398,15 @@ fn is_idle(
 ) -> bool {
     let timeout = draft.state().pool(&id.pool).map_or(0, |pool| pool.policy.idle_timeout_ms);
     let age = draft.state().time_ms().saturating_sub(grant.at_ms);
-    let load = draft.get(&Key::load(&LoadId::Allocation(id.clone()))).map(|it| &it.value);
+    let load = draft.get(&Key::load(&LoadId::Allocation(id.clone()))).map(|record| &record.value);
     let used = matches!(load, Some(Record::Load(Load { load_ppm })) if *load_ppm > 0);
     timeout > 0 && age >= timeout && !used && !allocation.required
 }
 
 /// Handles the end of the session that an allocation or its grant is bound to.
 pub(super) fn session_ended(draft: &mut Draft<'_>, key: &Key) {
-    let Some((allocation, id)) = allocation(draft, key).zip(key.as_allocation()) else { return };
+    let Some(allocation) = allocation(draft, key) else { return };
+    let Some(id) = key.as_allocation() else { return };
     match allocation.holder {
         Holder::Session(_) => remove(draft, &id),
         Holder::Partition(_) => requeue(draft, &id),
@@ -380,12 +432,18 @@ pub(super) fn partition_gone(draft: &mut Draft<'_>, partition: &PartitionId) {
 /// Ends a grant and returns the allocation to waiting, with its waiting time reset. That of a deleted partition is deleted.
 pub(super) fn requeue(draft: &mut Draft<'_>, id: &AllocationId) {
     let key = Key::allocation(id);
-    let Some(allocation) = allocation(draft, &key).filter(|it| it.grant().is_some()) else {
+    let Some(allocation) = allocation(draft, &key) else { return };
+    if allocation.grant().is_none() {
         return;
-    };
-    if matches!(&allocation.holder, Holder::Partition(holder) if live(draft, holder).is_err()) {
-        return remove(draft, id);
     }
+
+    if let Holder::Partition(holder) = &allocation.holder
+        && live(draft, holder).is_err()
+    {
+        remove(draft, id);
+        return;
+    }
+
     let waiting_since_ms = draft.state().time_ms();
     let state = AllocationState::Waiting;
     put(draft, &key, Allocation { waiting_since_ms, state, ..(*allocation).clone() });
@@ -403,6 +461,12 @@ fn forget_grant(draft: &mut Draft<'_>, id: &AllocationId) {
 }
 
 pub(super) fn put(draft: &mut Draft<'_>, key: &Key, allocation: Allocation) {
+    if let Holder::Session(holder) = allocation.holder {
+        debug_assert!(
+            allocation.grant().is_none_or(|grant| grant.session == holder),
+            "an allocation that a session holds is granted to that session"
+        );
+    }
     draft.put(key, Record::Allocation(Arc::new(allocation)));
 }
 

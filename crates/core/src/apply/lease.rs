@@ -39,8 +39,11 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply,
         PoolCommand::AcquireFor(request, job) => acquire(draft, request, Some(job)),
         PoolCommand::Report(session, uses) => report(draft, *session, uses),
         PoolCommand::Restore(grants) => {
-            let restored = grants.iter().map(|(id, epoch)| u32::from(restore(draft, id, *epoch)));
-            Ok(Reply::Changed { changed: restored.sum() })
+            let mut changed = 0;
+            for (id, epoch) in grants {
+                changed += u32::from(restore(draft, id, *epoch));
+            }
+            Ok(Reply::Changed { changed })
         }
         PoolCommand::Enforce(id) => enforce(draft, id),
     }
@@ -59,7 +62,7 @@ fn acquire(
     let is_own = |id: &AllocationId| {
         id.pool == pool
             && is_lease(state, id)
-            && state.allocation(id).is_some_and(|it| !it.required)
+            && state.allocation(id).is_some_and(|allocation| !allocation.required)
     };
     if let Some(id) = held.find(is_own) {
         return Ok(Reply::RequestAllocation { id });
@@ -77,9 +80,9 @@ fn acquire(
     let leased = amount.clone();
     let request = RequestAllocation { pool, tenant, amount, priority, holder, epoch: None };
     let id = allocation::enqueue(draft, &request)?;
-    update(draft, &id, |it| {
-        it.leased = leased;
-        it.job = job.cloned();
+    update(draft, &id, |status| {
+        status.leased = leased;
+        status.job = job.cloned();
     });
     Ok(Reply::RequestAllocation { id })
 }
@@ -91,8 +94,9 @@ fn check_satisfiable(pool: &Pool, request: &Acquire) -> Result<(), Rejection> {
         |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
 
     let is_known = pool.tenants.is_empty() || pool.tenants.contains_key(tenant);
-    let Some(limit) = tenant_of(pool, tenant).filter(|_| is_known).map(|it| it.limit) else {
-        let known = list(pool.tenants.keys().take(10).map(|it| it.as_str()).collect());
+    let entitlements = if is_known { tenant_of(pool, tenant) } else { None };
+    let Some(entitlements) = entitlements else {
+        let known = list(pool.tenants.keys().take(10).map(|tenant| tenant.as_str()).collect());
         let message = match tenant.as_str() {
             DEFAULT_TENANT => {
                 format!("a request to pool {name} must name a tenant; it has {known}")
@@ -106,9 +110,10 @@ fn check_satisfiable(pool: &Pool, request: &Acquire) -> Result<(), Rejection> {
     };
 
     for (resource, asked) in amount.iter() {
-        let message = match (pool.capacity.get(resource), limit.get(resource)) {
+        let message = match (pool.capacity.get(resource), entitlements.limit.get(resource)) {
             (0, _) => {
-                let known = list(pool.capacity.iter().map(|(it, _)| it.as_str()).collect());
+                let known =
+                    list(pool.capacity.iter().map(|(resource, _)| resource.as_str()).collect());
                 format!("pool {name} has no resource {resource}; it has {known}")
             }
             (most, _) if asked > most => {
@@ -133,17 +138,24 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
 
     let mut changed = 0;
     for Use { id, basis, amount } in uses {
-        let keys = [Key::allocation(id), Key::of::<AllocationStatus>(id)];
-        let is_current =
-            keys.iter().filter_map(|key| draft.get(key)).all(|it| it.modified <= *basis);
-        let found = allocation(draft, &keys[0]).filter(|it| is_current && it.required);
-        let Some(found) = found.filter(|it| it.session() == Some(session)) else { continue };
+        let key = Key::allocation(id);
+        let Some(found) = allocation(draft, &key) else { continue };
+        if !found.required || found.session() != Some(session) {
+            continue;
+        }
+
+        // A report is void if the worker sent it before it saw the last change to the grant.
+        let status_key = Key::of::<AllocationStatus>(id);
+        let is_unseen = |key: &Key| draft.get(key).is_some_and(|record| record.modified > *basis);
+        if is_unseen(&key) || is_unseen(&status_key) {
+            continue;
+        }
 
         match found.state {
             AllocationState::Granted(_) if covers(&found.amount, amount) => {
                 // An empty status stays, so that older reports remain void.
                 let status = AllocationStatus { leased: amount.clone(), ..status(draft, id) };
-                draft.put(&keys[1], Record::AllocationStatus(Arc::new(status)));
+                draft.put(&status_key, Record::AllocationStatus(Arc::new(status)));
             }
             AllocationState::Revoking { .. } if amount.is_empty() => allocation::requeue(draft, id),
             _ => continue,
@@ -155,8 +167,10 @@ fn report(draft: &mut Draft<'_>, session: SessionId, uses: &[Use]) -> Result<Rep
 
 /// Asks the holder of a granted lease to let go, for another cause than a preemption. Returns false if it is no lease.
 pub(super) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: RevocationCause) -> bool {
-    let found = allocation(draft, &Key::allocation(id)).filter(|it| it.grant().is_some());
-    let Some(found) = found.filter(|_| status(draft, id).is_lease()) else { return false };
+    let Some(found) = allocation(draft, &Key::allocation(id)) else { return false };
+    if found.grant().is_none() || !status(draft, id).is_lease() {
+        return false;
+    }
 
     // The record of a revocation must name a claimant, so it names itself.
     if let Some((resource, _)) = found.amount.iter().next() {
@@ -170,7 +184,7 @@ pub(super) fn revoke(draft: &mut Draft<'_>, id: &AllocationId, cause: Revocation
         );
     }
 
-    update(draft, id, |it| it.cause = Some(cause));
+    update(draft, id, |status| status.cause = Some(cause));
     true
 }
 
@@ -178,33 +192,38 @@ fn restore(draft: &mut Draft<'_>, id: &AllocationId, epoch: Epoch) -> bool {
     let key = Key::allocation(id);
     let Some(found) = allocation(draft, &key) else { return false };
     let AllocationState::Revoking { grant, .. } = found.state else { return false };
-    let is_preempted = status(draft, id).cause.is_none_or(|it| it == RevocationCause::Preempted);
+
+    // Only a preemption can be taken back, and only while the holder's session is still renewed.
+    let is_preempted =
+        status(draft, id).cause.is_none_or(|cause| cause == RevocationCause::Preempted);
     if grant.epoch != epoch || !is_preempted || eviction::is_evicted(draft.state(), grant.session) {
         return false;
     }
 
     let state = AllocationState::Granted(grant);
     allocation::put(draft, &key, Allocation { state, ..(*found).clone() });
-    update(draft, id, |it| it.cause = None);
+    update(draft, id, |status| status.cause = None);
     true
 }
 
+/// Evicts the holder of a revoked lease that is overdue. The grant lasts until the session has
+/// expired, because the holder may use it until then.
 fn enforce(draft: &mut Draft<'_>, id: &AllocationId) -> Result<Reply, Rejection> {
     let state = draft.state();
-    match state.allocation(id).filter(|_| is_lease(state, id)).map(|it| &it.state) {
-        Some(AllocationState::Revoking { grant, until_ms, .. })
-            if until_ms.saturating_add(ALLOWANCE_MS) <= state.time_ms() =>
-        {
-            eviction::evict(draft, &Eviction::Session(grant.session))
-        }
-        _ => Ok(Reply::Changed { changed: 0 }),
+    if is_lease(state, id)
+        && let Some(allocation) = state.allocation(id)
+        && let AllocationState::Revoking { grant, until_ms, .. } = &allocation.state
+        && until_ms.saturating_add(ALLOWANCE_MS) <= state.time_ms()
+    {
+        return eviction::evict(draft, &Eviction::Session(grant.session));
     }
+    Ok(Reply::Changed { changed: 0 })
 }
 
 /// Returns the status of an allocation, including uncommitted changes.
 pub(super) fn status(draft: &Draft<'_>, id: &AllocationId) -> AllocationStatus {
     let record = draft.get(&Key::of::<AllocationStatus>(id));
-    record.and_then(|it| AllocationStatus::of(&it.value)).cloned().unwrap_or_default()
+    record.and_then(|record| AllocationStatus::of(&record.value)).cloned().unwrap_or_default()
 }
 
 /// Changes the status of an allocation. Writes nothing if it stays the same.

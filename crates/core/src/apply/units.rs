@@ -28,41 +28,73 @@ impl Picked {
     pub(super) fn assign(&mut self, draft: &mut Draft<'_>, id: &AllocationId, amount: &Resources) {
         let state = draft.state();
         let Some(listed) = units_of(state, &id.pool) else { return };
+
         let mut units = lease::status(draft, id).units;
         for (resource, names) in listed {
             let count = usize::try_from(amount.get(resource)).unwrap_or(usize::MAX);
-            let has = units.entry(resource.clone()).or_default();
-            has.truncate(count);
-            let is_free = |name: &&String| {
-                let unit = (id.pool.clone(), resource.clone(), (*name).clone());
-                !state.in_use.units.contains(&unit) && self.0.insert(unit)
-            };
-            has.extend(names.iter().filter(is_free).take(count - has.len()).cloned());
+            let held = units.entry(resource.clone()).or_default();
+            held.truncate(count);
+
+            for name in names {
+                if held.len() == count {
+                    break;
+                }
+
+                // A unit is in at most one grant, whether of an earlier command or of this one.
+                let unit = (id.pool.clone(), resource.clone(), name.clone());
+                if state.in_use.units.contains(&unit) {
+                    continue;
+                }
+                let is_free = self.0.insert(unit);
+                if is_free {
+                    held.push(name.clone());
+                }
+            }
         }
+
         units.retain(|_, names| !names.is_empty());
-        lease::update(draft, id, |it| it.units = units);
+        lease::update(draft, id, |status| status.units = units);
     }
+}
+
+/// Returns whether a grant has as many units as `amount`, of each resource whose units have names.
+pub(super) fn has_all_units(draft: &Draft<'_>, id: &AllocationId, amount: &Resources) -> bool {
+    let Some(listed) = units_of(draft.state(), &id.pool) else { return true };
+    let held = lease::status(draft, id).units;
+    listed
+        .keys()
+        .all(|resource| held.get(resource).map_or(0, Vec::len) as u64 == amount.get(resource))
 }
 
 /// Replaces the units of a pool.
 pub(super) fn put(draft: &mut Draft<'_>, pool: &Name, units: Units) -> Result<(), Rejection> {
-    let (state, key) = (draft.state(), Key::of::<PoolUnits>(pool));
+    let state = draft.state();
     let known = units_of(state, pool).cloned().unwrap_or_default();
     validate(&units)?;
-    let is_granted = |it: &&Name| state.pool_use(pool).is_some_and(|all| all.granted.get(it) > 0);
-    let switches = |it: &&Name| units.contains_key(*it) != known.contains_key(*it);
-    if let Some(resource) = units.keys().chain(known.keys()).filter(switches).find(is_granted) {
-        let message = match known.contains_key(resource) {
-            true => format!(
+
+    // A resource cannot switch between a number and named units while some of it is granted.
+    for resource in units.keys().chain(known.keys()) {
+        let had_names = known.contains_key(resource);
+        let switches = units.contains_key(resource) != had_names;
+        let is_granted = state.pool_use(pool).is_some_and(|usage| usage.granted.get(resource) > 0);
+        if !switches || !is_granted {
+            continue;
+        }
+
+        let message = if had_names {
+            format!(
                 "the units of {resource} have names and some are granted: give a list of units, not a number"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "some {resource} is granted, and it is not known which units: name them while none is granted"
-            ),
+            )
         };
         let rejection = Rejection::new(Reason::PreconditionFailed, message);
         return Err(Rejection { field: "units".into(), ..rejection });
     }
+
+    let key = Key::of::<PoolUnits>(pool);
     if units.is_empty() {
         draft.delete(&key);
     } else if units != known {
@@ -75,19 +107,17 @@ fn validate(units: &Units) -> Result<(), Rejection> {
     if units.values().map(Vec::len).sum::<usize>() > UNITS_MAX {
         return Err(Rejection::invalid("units", format!("at most {UNITS_MAX} in a pool")));
     }
-    if unit_variables(units)
-        .into_iter()
-        .map(|(variable, _)| variable)
-        .collect::<BTreeSet<_>>()
-        .len()
-        < units.len()
-    {
+
+    let variables: BTreeSet<String> =
+        unit_variables(units).into_iter().map(|(variable, _)| variable).collect();
+    if variables.len() < units.len() {
         let rule = "resources whose names differ in more than case and punctuation, since each names a variable";
         return Err(Rejection::invalid("units", rule));
     }
+
     for (resource, names) in units {
         let invalid = |rule: String| Err(Rejection::invalid(format!("units[{resource}]"), rule));
-        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "._-:/@".contains(it);
+        let is_allowed = |symbol: char| symbol.is_ascii_alphanumeric() || "._-:/@".contains(symbol);
         let mut seen = BTreeSet::new();
         for name in names {
             if !(1..=UNIT_BYTES_MAX).contains(&name.len()) || !name.chars().all(is_allowed) {
