@@ -35,9 +35,14 @@ impl Links {
     /// Returns a link, which is new if the draft has none.
     pub(super) fn get(&mut self, draft: &Draft<'_>, id: &LinkId) -> &mut Link {
         self.touched.entry(id.clone()).or_insert_with(|| {
-            let new = || self.ends.of(draft, id).map(|ends| fresh(draft, ends));
-            let link = stored(draft, id).cloned().or_else(new);
-            Box::new(link.unwrap_or_default())
+            if let Some(link) = stored(draft, id) {
+                return Box::new(link.clone());
+            }
+            match self.ends.of(draft, id) {
+                Some(ends) => Box::new(fresh(draft, ends)),
+                // A worker is down, so `write` will not store this link.
+                None => Box::default(),
+            }
         })
     }
 
@@ -56,25 +61,34 @@ impl Links {
         let mut readdressed = BTreeMap::new();
         for (id, mut link) in self.touched {
             let key = Key::of::<Link>(&id);
-            let has_session = |[from, to]: &[&LinkEnd; 2]| {
-                from.session == link.from.session && to.session == link.to.session
-            };
-            let Some([from, to]) = self.ends.of(draft, &id).filter(has_session) else {
+
+            // A link is between two sessions, and ends with either of them.
+            let Some([from, to]) = self.ends.of(draft, &id) else {
                 draft.delete(&key);
                 continue;
             };
+            if from.session != link.from.session || to.session != link.to.session {
+                draft.delete(&key);
+                continue;
+            }
+
+            // What was observed at the old address says nothing about the new one.
             if from.address != link.from.address || to.address != link.to.address {
+                debug_assert!(link.epoch <= draft.epoch(), "the epoch of a link only grows");
                 *link = Link { connections: link.connections, ..fresh(draft, [from, to]) };
                 readdressed.insert(id.clone(), Link::clone(&link));
             }
             settle(draft, &id, &mut link);
-            if link.connections == 0 && link.state() != LinkState::Broken && link.dead_ms.is_none()
-            {
+
+            let is_needed =
+                link.connections > 0 || link.state() == LinkState::Broken || link.dead_ms.is_some();
+            if !is_needed {
                 draft.delete(&key);
-            } else if draft.get(&key).and_then(|it| Link::of(&it.value)) != Some(&*link) {
+            } else if draft.get(&key).and_then(|record| Link::of(&record.value)) != Some(&*link) {
                 draft.put(&key, Record::Link(link.into()));
             }
         }
+
         for (_, id, status) in carried(draft.state(), &readdressed) {
             connection::restart(draft, &id, status);
         }
@@ -115,18 +129,23 @@ fn settle(draft: &Draft<'_>, id: &LinkId, link: &mut Link) {
     let now_ms = draft.state().time_ms();
     let is_unobserved = link.connections == 0 && !link.from.is_direct();
     for side in Side::BOTH {
-        let end = link.end(side);
         if is_unobserved {
             link.observe(side, None, now_ms);
-        } else if end.is_by_connection
-            && end.state == LinkState::Broken
-            && end.broken_connections == 0
-        {
+            continue;
+        }
+
+        // An end that was broken only through its connections recovers with the last of them.
+        let end = link.end(side);
+        let has_recovered =
+            end.is_by_connection && end.state == LinkState::Broken && end.broken_connections == 0;
+        if has_recovered {
             let one = BTreeMap::from([(id.clone(), link.clone())]);
             let is_up = carried(draft.state(), &one).iter().any(|(_, id, _)| {
-                connection::status(draft, id).is_some_and(|it| it.state == ConnectionState::Up)
+                connection::status(draft, id)
+                    .is_some_and(|status| status.state == ConnectionState::Up)
             });
-            link.observe(side, is_up.then_some(&ConnectionObservation::Up), now_ms);
+            let observation = if is_up { Some(&ConnectionObservation::Up) } else { None };
+            link.observe(side, observation, now_ms);
         }
     }
 }
@@ -145,21 +164,27 @@ pub(super) fn carried<'a, 'b>(
             .or_default()
             .insert(&id.to, link);
     }
+
     let mut found = Vec::new();
     for (sender, by_session) in by_sender {
         for (key, ..) in owned_by(state, sender) {
             let range =
                 KeyRange::Prefix(Kind::ConnectionStatus, [&key.bytes, &b"->"[..]].concat().into());
             let records = state.records.iter_from(&range.first());
-            found.extend(records.take_while(|(key, _)| range.contains(key)).filter_map(
-                |(key, record)| {
-                    let status = ConnectionStatus::of(&record.value)?;
-                    let (by_name, id) = (by_session.get(&status.to.session)?, key.as_connection()?);
-                    // Several workers may share a session.
-                    let [_, to] = id.ends();
-                    Some((*by_name.get(&state.partition(&to)?.owner.as_ref()?.worker)?, id, status))
-                },
-            ));
+            for (key, record) in records.take_while(|(key, _)| range.contains(key)) {
+                let Some(status) = ConnectionStatus::of(&record.value) else { continue };
+                let Some(by_name) = by_session.get(&status.to.session) else { continue };
+                let Some(id) = key.as_connection() else { continue };
+
+                // Several workers may share a session.
+                let [_, to] = id.ends();
+                if let Some(partition) = state.partition(&to)
+                    && let Some(receiver) = &partition.owner
+                    && let Some(link) = by_name.get(&receiver.worker)
+                {
+                    found.push((*link, id, status));
+                }
+            }
         }
     }
     found
@@ -174,7 +199,8 @@ pub(super) fn carrier(state: &State, id: &ConnectionId) -> Option<LinkId> {
 
 /// Creates the links of the connections that exist when the feature level is raised.
 pub(super) fn adopt(draft: &mut Draft<'_>) {
-    let (state, mut links) = (draft.state(), Links::default());
+    let state = draft.state();
+    let mut links = Links::default();
     for (id, status) in state.all::<ConnectionStatus>() {
         let Some(id) = carrier(state, &id) else { continue };
         let link = links.get(draft, &id);
@@ -191,16 +217,19 @@ pub(super) fn adopt(draft: &mut Draft<'_>) {
 pub(super) fn run(draft: &mut Draft<'_>, command: &LinkCommand) -> Result<Reply, Rejection> {
     match command {
         LinkCommand::Report(session, reports) => report(draft, *session, reports),
-        LinkCommand::Forget(ids) => {
-            let (now_ms, mut links) = (draft.state().time_ms(), Links::default());
-            for id in
-                ids.iter().filter(|id| stored(draft, id).is_some_and(|it| it.may_forget(now_ms)))
-            {
-                links.get(draft, id).forget();
-            }
-            Ok(finish(draft, links))
+        LinkCommand::Forget(ids) => Ok(forget(draft, ids)),
+    }
+}
+
+fn forget(draft: &mut Draft<'_>, ids: &[LinkId]) -> Reply {
+    let now_ms = draft.state().time_ms();
+    let mut links = Links::default();
+    for id in ids {
+        if stored(draft, id).is_some_and(|link| link.may_forget(now_ms)) {
+            links.get(draft, id).forget();
         }
     }
+    finish(draft, links)
 }
 
 fn report(
@@ -213,12 +242,18 @@ fn report(
         return Err(Rejection::invalid("reports", rule));
     }
     session::require(draft, session)?;
-    let (now_ms, mut links) = (draft.state().time_ms(), Links::default());
+
+    let now_ms = draft.state().time_ms();
+    let mut links = Links::default();
     for (at, LinkReport { id, epoch, seen }) in reports.iter().enumerate() {
         connection::validate(at, seen)?;
-        if stored(draft, id).is_none_or(|it| it.epoch != *epoch) {
+
+        // The epoch fence: a report from before the link was created or reset is ignored.
+        let is_current = stored(draft, id).is_some_and(|link| link.epoch == *epoch);
+        if !is_current {
             continue;
         }
+
         let link = links.get(draft, id);
         let Some(side) = Side::BOTH.into_iter().find(|side| link.end(*side).session == session)
         else {
@@ -226,17 +261,26 @@ fn report(
             let rejection = Rejection::new(Reason::PreconditionFailed, message);
             return Err(Rejection { field: format!("reports[{at}]"), ..rejection });
         };
+
+        // A report on the link itself replaces what was concluded from its connections.
         link.observe(side, Some(seen), now_ms);
-        (link.end(side).is_by_connection, link.end(side).broken_connections) = (false, 0);
+        let end = link.end(side);
+        end.is_by_connection = false;
+        end.broken_connections = 0;
     }
+
     // All that a status derives from.
-    let verdict = |it: &Link| {
-        let faults = (it.from.broken_connections, it.to.broken_connections);
-        (it.direct().map(|end| end.state), it.from.is_direct(), faults)
+    let verdict = |link: &Link| {
+        let faults = (link.from.broken_connections, link.to.broken_connections);
+        (link.direct().map(|end| end.state), link.from.is_direct(), faults)
     };
-    let decided =
-        links.touched.iter().filter(|(id, it)| stored(draft, id).map(verdict) != Some(verdict(it)));
-    let decided = decided.map(|(id, link)| (id.clone(), Link::clone(link))).collect();
+    let mut decided = BTreeMap::new();
+    for (id, link) in &links.touched {
+        if stored(draft, id).map(verdict) != Some(verdict(link)) {
+            decided.insert(id.clone(), Link::clone(link));
+        }
+    }
+
     for (link, id, status) in carried(draft.state(), &decided) {
         connection::follow_link(draft, &id, status, link);
     }
