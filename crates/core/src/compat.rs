@@ -1,10 +1,12 @@
 //! Deprecated names of released items. The modules that had them re-export them from here.
 
 use crate::{
-    alert::AlertContent,
-    connection::{ConnectionAction, ConnectionObservation},
-    notice::{ChangedRecord, NoticeKind},
-    plan::{EvacuationCause, GranularityLimit, Obstacle, PartitionLayout, RejectedPartition},
+    cluster::alert::AlertContent,
+    connections::connection::{ConnectionAction, ConnectionObservation},
+    registry::plan::{
+        EvacuationCause, GranularityLimit, Obstacle, PartitionLayout, RejectedPartition,
+    },
+    streams::notice::{ChangedRecord, NoticeKind},
 };
 
 /// The old name of [`AlertContent`].

@@ -7,30 +7,38 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     access::{AccessChange, AccountName, Role},
-    alert::{AlertContent, AlertId, Severity},
-    apply::{Stamp, apply},
-    command::{
-        ApplyNetwork, Command, Grant, Operation, RegisterWorker, RequestAllocation, ReshapeNetwork,
-        Transaction,
+    allocations::{
+        grant::{Acquire, PoolChange, PoolCommand},
+        pool::{Holder, Pool, PoolPolicy, Tenant},
     },
-    connection::ConnectionPolicy,
-    definition::NetworkOptions,
-    described::DescribedPartitions,
-    id::{ClusterId, MemberId, RestoreEpoch, SessionId},
+    base::{
+        id::{ClusterId, MemberId, RestoreEpoch, SessionId},
+        key::{ConnectionId, Key, LoadId, PartitionId},
+        level::Level,
+        name::Name,
+        resources::Resources,
+    },
+    cluster::alert::{AlertContent, AlertId, Severity},
+    connections::connection::ConnectionPolicy,
+    dataflow::definition::NetworkOptions,
     internal::define_network,
-    key::{ConnectionId, Key, LoadId, PartitionId},
-    kind::Record,
-    lease::{Acquire, PoolChange, PoolCommand},
-    level::Level,
-    name::Name,
-    policy::PolicyCommand,
-    pool::{Holder, Pool, PoolPolicy, Tenant},
-    record::{Load, NetworkSpec, Owner, PartitionPolicy, Process, ProcessEdge},
-    replicas::ReplicaStep,
-    reply::Reply,
-    resources::Resources,
-    state::{Identity, State},
-    status::{Abilities, Report},
+    registry::{
+        described::DescribedPartitions,
+        policy::PolicyCommand,
+        standbys::ReplicaStep,
+        status::{Abilities, Report},
+    },
+    store::{
+        apply::{Stamp, apply},
+        command::{
+            ApplyNetwork, Command, Grant, Operation, RegisterWorker, RequestAllocation,
+            ReshapeNetwork, Transaction,
+        },
+        kind::Record,
+        record::{Load, NetworkSpec, Owner, PartitionPolicy, Process, ProcessEdge},
+        reply::Reply,
+        state::{Identity, State},
+    },
 };
 
 /// Parses a name.
@@ -202,7 +210,7 @@ fn add_standby(state: &mut State, standby: &Owner) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::KINDS;
+    use crate::store::kind::KINDS;
 
     #[test]
     fn every_kind_is_there() {

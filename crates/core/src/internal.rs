@@ -2,48 +2,56 @@
 //! they can change in any release.
 
 pub use crate::{
-    access::isolation::{authorize, authorize_holdings, authorize_renewal},
-    access::listing::{Visible, partial, range_need},
-    access::lost_pools::has_lost_pool,
-    action::MemberAction,
-    apply::{
-        definition::{changes_options, define_network},
-        eviction::{Eviction, is_evicted},
-        validate::LABEL_BYTES_MAX,
-    },
-    definition::validate::{
-        ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
-        validate_config, validate_options,
-    },
-    invisible::invisible_character,
-    notice::record::ACTION_PREFIX,
-    policy::timing,
-    quota::{
-        QuotaUsage, account_usage, check_memory, check_process_bytes, class_usage,
-        disk::{
-            DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
-            reported_disks, store_capacity,
+    access::{
+        isolation::{authorize, authorize_holdings, authorize_renewal},
+        listing::{Visible, partial, range_need},
+        lost_pools::has_lost_pool,
+        quota::{
+            QuotaUsage, account_usage, check_memory, check_process_bytes, class_usage,
+            disk::{
+                DiskBudget, disk_budget, disk_history_bytes_max, disk_refusal, is_disk_rule,
+                reported_disks, store_capacity,
+            },
+            facts::{
+                Presence, exclude, has_presences, is_excluded, last_backup_ms, limit_prefix,
+                presence, refuse_write, report_backup, report_disk, report_memory, report_presence,
+                reported_memory,
+            },
+            prefix_quotas, record_bytes,
+            shares::leaves_enough,
+            store_quota,
         },
-        facts::{
-            Presence, exclude, has_presences, is_excluded, last_backup_ms, limit_prefix, presence,
-            refuse_write, report_backup, report_disk, report_memory, report_presence,
-            reported_memory,
+    },
+    base::{
+        invisible::invisible_character,
+        units::{parse_bytes, parse_named},
+    },
+    cluster::{action::MemberAction, setting::table::SettingTable},
+    dataflow::{
+        apply::definition::{changes_options, define_network},
+        definition::validate::{
+            ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX, parse_options,
+            validate_config, validate_options,
         },
-        prefix_quotas, record_bytes,
-        shares::leaves_enough,
-        store_quota,
+        shard::{
+            PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec,
+            shard_counts, shard_of, sharded_spec,
+        },
     },
-    requests::accounts::AccountUsage,
-    reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
-    rewind::rewound,
-    setting::table::SettingTable,
-    shard::{
-        PROTOCOL_LABEL, SHARDS_MAX, Shard, logical_id, logical_name, logical_spec, shard_counts,
-        shard_of, sharded_spec,
+    keys::{
+        apply::validate::LABEL_BYTES_MAX,
+        reserved::{ELECTIONS, LOCKS, NETWORKS, network_key, usage_prefix},
     },
-    size::process as process_bytes,
-    units::{parse_bytes, parse_named},
-    unsettled::{owned_by, unsettled},
+    registry::{
+        policy::timing,
+        unsettled::{owned_by, unsettled},
+    },
+    sessions::{
+        apply::eviction::{Eviction, is_evicted},
+        requests::accounts::AccountUsage,
+    },
+    store::{rewind::rewound, size::process as process_bytes},
+    streams::notice::record::ACTION_PREFIX,
 };
 
 /// Returns the records that a need is about, if it is not about a whole area.
@@ -69,43 +77,43 @@ pub fn may_trim_much(state: &crate::State, time_ms: u64) -> bool {
         let large_bytes: u64 = state.history.large(bytes_max).map(|(bytes, _)| bytes).sum();
         event_ms.saturating_add(state.settings.history_age_ms_max) < time_ms
             || bytes + MARGIN_BYTES > bytes_max
-            || state.level >= crate::level::WITH_GAPS
+            || state.level >= crate::base::level::WITH_GAPS
                 && large_bytes > bytes_max / 2
                 && state.history.bytes() + MARGIN_BYTES > bytes_max
     })
 }
 
 /// All kinds that are visible to clients, in key order.
-pub const KINDS: [crate::Kind; crate::kind::KINDS.len()] = crate::kind::KINDS;
+pub const KINDS: [crate::Kind; crate::store::kind::KINDS.len()] = crate::store::kind::KINDS;
 
 /// What owners report about their partitions.
 pub mod status {
-    pub use crate::status::{
+    pub use crate::registry::status::{
         Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition,
     };
 }
 
 /// Leases and named units of pools.
 pub mod lease {
-    pub use crate::lease::{
+    pub use crate::allocations::grant::{
         ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
         Use, covers, is_lease, status_of, tenant_of, union, unit_variables, units_of,
         waits_for_grant,
     };
-    pub use crate::level::WITH_JOBS;
+    pub use crate::base::level::WITH_JOBS;
 }
 
 /// Links between workers.
 pub mod link {
-    pub use crate::link::{
+    pub use crate::connections::link::{
         DEAD_MS, LINKS_MAX, LinkCommand, Trust, broken, incoming, outgoing, troubled, unknown,
     };
 }
 
 /// Standbys, and shard sets that grow.
 pub mod replicas {
-    pub use crate::apply::ownership::last_copy;
-    pub use crate::replicas::{
+    pub use crate::registry::apply::ownership::last_copy;
+    pub use crate::registry::standbys::{
         ReplicaStep, STANDBYS_MAX, is_replicated, keeps_standbys, of_partition, promotable,
         resize::{RESIZABLE_LABEL, SHARDS_MAX, lineage, process_id, shard_number},
         standby, standbys_of,
@@ -114,12 +122,12 @@ pub mod replicas {
 
 /// The gaps that large changes leave in the history.
 pub mod gaps {
-    pub use crate::history::gaps::{first_retained, gaps_since, oldest_in};
+    pub use crate::store::history::gaps::{first_retained, gaps_since, oldest_in};
 }
 
 /// What a restored or recovered cluster asks of a state.
 pub mod restore {
-    pub use crate::restore::{
+    pub use crate::cluster::restore::{
         leases::{Lease, Waits, has_bound_keys, restored_with_keys},
         writes::{LastWrite, last_write},
     };
@@ -127,7 +135,7 @@ pub mod restore {
 
 /// What change streams ask of a state.
 pub mod watch {
-    pub use crate::watch::{
+    pub use crate::streams::watch::{
         Candidates, Deletions, Projection, Selection, Topic, for_each_subject_hash, missed_nothing,
         subject_hash,
     };
@@ -135,7 +143,7 @@ pub mod watch {
 
 /// How the rows of views are computed.
 pub mod view {
-    pub use crate::{
+    pub use crate::streams::{
         view::{
             grant::bare_grant,
             join::{View, row, stored_range},
@@ -149,7 +157,7 @@ pub mod view {
 
 /// Entries with a time to live.
 pub mod expiry {
-    pub use crate::expiry::{
+    pub use crate::keys::expiry::{
         Deadline, EXPIRED_KEYS_MAX, ExpiryCommand, TTL_MS_MAX, Ttls, expires_at_ms, next_expiry_ms,
         transaction_of, validate_ttl,
     };
@@ -158,31 +166,35 @@ pub mod expiry {
 /// What the ownership policies remember, and their commands.
 pub mod policy {
     pub use crate::{
-        definition::ownership::{HOLD_MS_MAX, ownership_options},
-        policy::{
-            FAILED_SESSIONS_MAX, Handoff, Lifetime, Loads, Motion, PROBATION_CRASHES,
-            PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
-            Standing, WARM_UP_LABEL, active, cordons, digest, due, expects_worker, failing_workers,
-            has_gate, is_cordoned, is_enabled, is_served, is_stopping, is_warming_up, lifetime,
-            needs_gate, of_partition, of_partitions, of_partitions_where,
-        },
-        served::{
-            NETWORK_VALUE, names_networks, network_label, serves, service_labels, shard_set_label,
+        dataflow::definition::ownership::{HOLD_MS_MAX, ownership_options},
+        registry::{
+            labels::{
+                NETWORK_VALUE, names_networks, network_label, serves, service_labels,
+                shard_set_label,
+            },
+            policy::{
+                FAILED_SESSIONS_MAX, Handoff, Lifetime, Loads, Motion, PROBATION_CRASHES,
+                PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
+                Standing, WARM_UP_LABEL, active, cordons, digest, due, expects_worker,
+                failing_workers, has_gate, is_cordoned, is_enabled, is_served, is_stopping,
+                is_warming_up, lifetime, needs_gate, of_partition, of_partitions,
+                of_partitions_where,
+            },
         },
     };
 
     /// The obstacle to a partition whose network requires spread, in the zone of `other`.
     #[must_use]
-    pub fn zone_is_taken(other: &crate::PartitionId) -> crate::plan::Obstacle {
-        crate::plan::Obstacle::Label {
-            label: format!("{}{other}", crate::component::ZONE_WITHOUT_LABEL),
+    pub fn zone_is_taken(other: &crate::PartitionId) -> crate::registry::plan::Obstacle {
+        crate::registry::plan::Obstacle::Label {
+            label: format!("{}{other}", crate::registry::component::ZONE_WITHOUT_LABEL),
         }
     }
 }
 
 /// The entries through which a running network is changed.
 pub mod deployment {
-    pub use crate::deployment::{
+    pub use crate::dataflow::deployment::{
         DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
         counted_up_to, deploy_prefix, find, has_deployments, has_fired, journal_key, lock_key,
         orders_prefix, paths_key, pause_key, pending_key, source_id, two_numbers,
@@ -191,7 +203,7 @@ pub mod deployment {
 
 /// The state machine's support for etcd's v3 API.
 pub mod etcd {
-    pub use crate::etcd::{
+    pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
         SortField, Txn, can_start_at, imported, key_value, lease_id, leases, oldest_start,
         oldest_start_in, read, session_of_lease, with_raised_revision,

@@ -31,82 +31,26 @@
 //! ```
 
 #[macro_use]
-mod named;
+mod base;
 
 pub mod access;
-mod action;
-mod adjacency;
-pub mod alert;
-pub mod amount;
-pub mod apply;
-pub mod checkpoint;
-pub mod codec;
-pub mod command;
+mod allocations;
+mod cluster;
 mod compat;
-pub mod component;
-pub mod connection;
-pub mod constraint;
-pub mod definition;
-mod deployment;
-mod described;
-pub mod duration;
-mod etcd;
-pub mod event;
-mod expiry;
-mod extensible;
-pub mod filter;
+mod connections;
+mod dataflow;
 #[doc(hidden)]
 pub mod fixtures;
-mod hash;
-mod reserved;
-mod units;
-
-pub mod history;
-pub mod id;
 #[doc(hidden)]
 pub mod internal;
-mod internal_records;
-pub mod invariant;
-mod invisible;
-pub mod key;
-mod key_map;
-pub mod kind;
-pub mod label;
-mod lease;
-pub mod level;
-mod link;
-pub mod mutation;
-pub mod name;
-pub mod network;
-pub mod notice;
-mod place;
-pub mod plan;
-mod policy;
-pub mod pool;
-mod quota;
-pub mod record;
-pub mod rejection;
-mod replicas;
-pub mod reply;
-mod requests;
-pub mod requirement;
-pub mod resources;
-pub mod restore;
-mod rewind;
-mod served;
-mod session_records;
-pub mod setting;
-mod shard;
-mod size;
-pub mod state;
-mod status;
-mod sums;
-mod text;
-pub mod text_file;
-mod throughput;
-mod unsettled;
-pub mod view;
-mod watch;
+mod keys;
+mod registry;
+mod released;
+mod sessions;
+mod store;
+mod streams;
+
+pub use released::*;
 
 #[expect(deprecated, reason = "the old names stay at their paths")]
 pub use compat::{Due, Raised, Seen};
@@ -114,49 +58,53 @@ pub use compat::{Due, Raised, Seen};
 pub use access::{
     AccessChange, Account, AccountName, Area, Attribution, Need, Permission, Right, Role, Token,
 };
-pub use action::Action;
-pub use alert::{Alert, AlertContent, AlertId, Severity};
-pub use apply::{Applied, Stamp, apply, apply_request};
-pub use command::{
+pub use allocations::grant::{
+    AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange,
+};
+pub use allocations::pool::{
+    Allocation, AllocationGrant, AllocationState, Holder, Pool, PoolPolicy, Preemption, Tenant,
+};
+pub use allocations::requirement::Requirement;
+pub use allocations::sums::{PoolUse, Sums, TenantUse};
+pub use base::id::{
+    ClusterId, Epoch, Generation, LogIndex, MemberId, RestoreEpoch, Revision, Serial, SessionId,
+    StateHash, Term,
+};
+pub use base::key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
+pub use base::level::Level;
+pub use base::name::Name;
+pub use base::resources::Resources;
+pub use cluster::action::Action;
+pub use cluster::alert::{Alert, AlertContent, AlertId, Severity};
+pub use cluster::setting::{SETTINGS, SettingDefinition, Settings};
+pub use connections::connection::{
+    CONNECTION_ERROR_BYTES_MAX, Connection, ConnectionAction, ConnectionEnd, ConnectionObservation,
+    ConnectionPolicy, ConnectionReport, ConnectionState, ConnectionStatus, ConnectionStep,
+};
+pub use connections::link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
+pub use dataflow::throughput::{EdgeThroughput, ProcessThroughput, Throughput};
+pub use registry::described::DescribedPartitions;
+pub use registry::standbys::{Replicas, Standby};
+pub use registry::status::{OwnerState, PartitionStatus};
+pub use store::apply::{Applied, Stamp, apply, apply_request};
+pub use store::command::{
     ApplyNetwork, Batch, Call, Command, EndReason, Grant, GrantEnd, Guard, Operation, Origin,
     Precondition, RegisterWorker, Request, RequestAllocation, ReshapeNetwork, Revocation,
     ScaleProcesses, ScaledProcess, Test, Transaction, digest,
 };
-pub use connection::{
-    CONNECTION_ERROR_BYTES_MAX, Connection, ConnectionAction, ConnectionEnd, ConnectionObservation,
-    ConnectionPolicy, ConnectionReport, ConnectionState, ConnectionStatus, ConnectionStep,
-};
-pub use described::DescribedPartitions;
-pub use event::{Change, Event};
-pub use filter::Filter;
-pub use history::History;
-pub use id::{
-    ClusterId, Epoch, Generation, LogIndex, MemberId, RestoreEpoch, Revision, Serial, SessionId,
-    StateHash, Term,
-};
-pub use invariant::Violation;
-pub use key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId};
-pub use kind::{Kind, Record, RecordId, RecordValue, TypedRecord};
-pub use lease::{AllocationStatus, Job, PoolChange, PoolUnits, RevocationCause, TenantChange};
-pub use level::Level;
-pub use link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
-pub use name::Name;
-pub use notice::{Notice, NoticeKind};
-pub use pool::{
-    Allocation, AllocationGrant, AllocationState, Holder, Pool, PoolPolicy, Preemption, Tenant,
-};
-pub use record::{
+pub use store::history::History;
+pub use store::invariant::Violation;
+pub use store::kind::{Kind, Record, RecordId, RecordValue, TypedRecord};
+pub use store::record::{
     Entry, KeptReply, Load, Member, MemberState, Network, NetworkSpec, Owner, Parallelism,
     Partition, PartitionPolicy, PartitionState, PlacedProcess, Process, ProcessEdge, Session,
     Versioned, Window, Worker, WorkerState,
 };
-pub use rejection::{Reason, Rejection};
-pub use replicas::{Replicas, Standby};
-pub use reply::{ApplyOutcome, KeyedRecord, OperationReply, Outcome, Reply, TransactionReply};
-pub use requirement::Requirement;
-pub use resources::Resources;
-pub use setting::{SETTINGS, SettingDefinition, Settings};
-pub use state::{Identity, State};
-pub use status::{OwnerState, PartitionStatus};
-pub use sums::{PoolUse, Sums, TenantUse};
-pub use throughput::{EdgeThroughput, ProcessThroughput, Throughput};
+pub use store::rejection::{Reason, Rejection};
+pub use store::reply::{
+    ApplyOutcome, KeyedRecord, OperationReply, Outcome, Reply, TransactionReply,
+};
+pub use store::state::{Identity, State};
+pub use streams::event::{Change, Event};
+pub use streams::filter::Filter;
+pub use streams::notice::{Notice, NoticeKind};

@@ -106,7 +106,7 @@ fn the_index_names_every_page() -> Result<()> {
     Ok(())
 }
 
-/// Files and folders of the sources, as ARCHITECTURE.md names them: `core/src/apply/mod.rs`, `watch/`.
+/// Files and folders of the sources, as ARCHITECTURE.md names them: `core/src/store/apply/mod.rs`, `watch/`.
 #[test]
 fn the_architecture_names_files_that_there_are() -> Result<()> {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md"))?;

@@ -7,7 +7,11 @@
 use std::sync::Arc;
 
 use super::AccountName;
-use crate::{command::Origin, etcd::LEASE_MARK, record::Session, text};
+use crate::{
+    base::text,
+    keys::etcd::LEASE_MARK,
+    store::{command::Origin, record::Session},
+};
 
 /// The separator between account and label if the account is limited by its roles.
 const LIMITED: char = '\u{1f}';

@@ -6,15 +6,18 @@
 
 use super::{AccountName, Attribution, Need, Right, Role, listing::Visible, permission::is_within};
 use crate::{
-    command::{ApplyNetwork, Command},
-    id::SessionId,
-    key::{AllocationId, Key, KeyRange, Kind, LoadId},
-    lease::PoolCommand,
-    name::Name,
-    pool::Holder,
-    record::{Network, Session},
-    rejection::{Reason, Rejection},
-    state::State,
+    allocations::{grant::PoolCommand, pool::Holder},
+    base::{
+        id::SessionId,
+        key::{AllocationId, Key, KeyRange, Kind, LoadId},
+        name::Name,
+    },
+    store::{
+        command::{ApplyNetwork, Command},
+        record::{Network, Session},
+        rejection::{Reason, Rejection},
+        state::State,
+    },
 };
 
 /// Checks that `account` exists and has permissions for all of `needs`.

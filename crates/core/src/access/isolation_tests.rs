@@ -8,9 +8,9 @@ use super::{
 use crate::{
     AllocationId, ApplyNetwork, Grant, Holder, Kind, NoticeKind, PartitionState, Pool, Reply,
     RequestAllocation, Stamp, Tenant, apply,
-    apply::eviction::{Eviction, is_evicted},
     fixtures::{accept, chain, name, partition, register_worker, resources},
-    notice::of_event,
+    sessions::apply::eviction::{Eviction, is_evicted},
+    streams::notice::of_event,
 };
 
 /// `alice` and `bob` have the role `some`. The pool `shared` has the tenants `alice`, `bob`, `some`, `other`
@@ -172,7 +172,7 @@ fn an_eviction_frees_nothing_before_the_session_ends() {
 
 #[test]
 fn a_pending_definition_needs_the_permissions_that_applying_it_needs() {
-    use crate::deployment::{Deployment, PendingDefinition, pending_key};
+    use crate::dataflow::deployment::{Deployment, PendingDefinition, pending_key};
     let pending = |pool: Option<&str>| {
         let mut spec = chain("n", 1).spec;
         spec.policy.pool = pool.map(name);

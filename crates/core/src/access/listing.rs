@@ -5,14 +5,13 @@
 
 use super::{AccountName, Area, Need, Right, isolation::authorize};
 use crate::{
-    filter::Filter,
-    key::{Key, KeyRange, Kind},
-    kind::RecordValue as _,
-    name::Name,
-    pool::Allocation,
-    rejection::Rejection,
-    state::State,
-    watch::Viewer,
+    allocations::pool::Allocation,
+    base::{
+        key::{Key, KeyRange, Kind},
+        name::Name,
+    },
+    store::{kind::RecordValue as _, rejection::Rejection, state::State},
+    streams::{filter::Filter, watch::Viewer},
 };
 
 /// What a response may show. The default shows everything.

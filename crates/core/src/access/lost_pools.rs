@@ -11,7 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{AccessChange, Account, Area, Need, Permission, Right, Role};
 use crate::{
-    key::Key, name::Name, policy::LostPools, pool::Allocation, record::Network, state::State,
+    allocations::pool::Allocation,
+    base::{key::Key, name::Name},
+    registry::policy::LostPools,
+    store::{record::Network, state::State},
 };
 
 /// A network that loses or regains a pool.

@@ -10,6 +10,7 @@
 //! callers authenticate, or what unauthenticated callers may do.
 
 mod account;
+pub(crate) mod apply;
 mod attribution;
 pub(crate) mod isolation;
 #[cfg(test)]
@@ -18,6 +19,7 @@ pub(crate) mod listing;
 pub(crate) mod lost_pools;
 mod need;
 mod permission;
+pub(crate) mod quota;
 #[cfg(test)]
 mod tests;
 
@@ -31,14 +33,18 @@ pub use need::Need;
 pub use permission::{Area, InvalidPermission, Permission, Right};
 
 use crate::{
-    command::{Call, Command},
-    id::{Revision, SessionId},
-    key::{Key, KeyRange},
-    level::{Level, WITH_ACCESS, WITH_ISOLATION, WITH_TEAMS},
-    name::Name,
-    record::{Session, Worker},
-    rejection::{Reason, Rejection},
-    state::State,
+    base::{
+        id::{Revision, SessionId},
+        key::{Key, KeyRange},
+        level::{Level, WITH_ACCESS, WITH_ISOLATION, WITH_TEAMS},
+        name::Name,
+    },
+    store::{
+        command::{Call, Command},
+        record::{Session, Worker},
+        rejection::{Reason, Rejection},
+        state::State,
+    },
 };
 
 /// A set of permissions that can be assigned to accounts.

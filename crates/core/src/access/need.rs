@@ -7,20 +7,21 @@ use std::iter;
 
 use super::{Area, Permission, Right};
 use crate::{
-    apply::eviction::Eviction,
-    command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
-    etcd::EtcdCommand,
-    expiry::ExpiryCommand,
-    filter::Filter,
-    id::SessionId,
-    key::{Key, KeyRange, Kind, LoadId},
-    lease::PoolCommand,
-    link::LinkCommand,
-    name::Name,
-    policy::PolicyCommand,
-    pool::Holder,
-    record::{Entry, Record},
-    view::join::View,
+    allocations::{grant::PoolCommand, pool::Holder},
+    base::{
+        id::SessionId,
+        key::{Key, KeyRange, Kind, LoadId},
+        name::Name,
+    },
+    connections::link::LinkCommand,
+    keys::{etcd::EtcdCommand, expiry::ExpiryCommand},
+    registry::policy::PolicyCommand,
+    sessions::apply::eviction::Eviction,
+    store::{
+        command::{ApplyNetwork, Command, Guard, Operation, ReshapeNetwork, Transaction},
+        record::{Entry, Record},
+    },
+    streams::{filter::Filter, view::join::View},
 };
 
 /// A required access, which one of the caller's permissions must cover.

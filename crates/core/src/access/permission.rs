@@ -6,7 +6,10 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 use super::Need;
-use crate::{key::KeyRange, name::Name, reserved::NETWORKS};
+use crate::{
+    base::{key::KeyRange, name::Name},
+    keys::reserved::NETWORKS,
+};
 
 named_enums! {
     /// An access level. Each right includes the preceding ones.

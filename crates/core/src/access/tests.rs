@@ -7,9 +7,9 @@ use super::*;
 use crate::{
     Applied, Filter, Grant, KeyRange, Kind, Operation, Origin, Record, Reply, Request, Serial,
     Stamp, Transaction, apply, apply_request,
+    base::level::Level,
     fixtures::{accept, chain, empty_state, name, open_session, partition, put, register_worker},
-    level::Level,
-    record::Owner,
+    store::record::Owner,
 };
 
 fn permission(text: &str) -> Permission {
@@ -90,7 +90,7 @@ fn a_permission_covers_what_it_names_and_nothing_else() {
 }
 
 fn range() -> impl Strategy<Value = KeyRange> {
-    let kind = || proptest::sample::select(crate::kind::KINDS.to_vec());
+    let kind = || proptest::sample::select(crate::store::kind::KINDS.to_vec());
     let bytes = || "[ab/]{0,3}|n/0|\\PC{0,2}".prop_map(Bytes::from);
     prop_oneof![
         (kind(), bytes()).prop_map(|(kind, bytes)| KeyRange::Single(Key { kind, bytes })),
@@ -231,7 +231,7 @@ fn a_session_belongs_to_who_opened_it() {
 
 /// An entry that ends with a session.
 pub(super) fn bound(session: SessionId) -> Command {
-    let entry = crate::record::Entry { value: "v".into(), session: Some(session) };
+    let entry = crate::store::record::Entry { value: "v".into(), session: Some(session) };
     put(Key::entry("bound"), Record::Entry(entry))
 }
 
@@ -266,7 +266,7 @@ fn a_worker_gets_only_partitions_that_its_account_may_run() {
     let owned = ["allowed/0", "allowed/1", "denied/0", "denied/1"].map(owned);
     assert_eq!(owned, [true, true, false, true]);
     let moves = vec![(partition("denied/0"), Some(name("w1")))];
-    let moved = Command::MovePartitions { moves, basis: crate::plan::Basis::default() };
+    let moved = Command::MovePartitions { moves, basis: crate::registry::plan::Basis::default() };
     let refused = apply(&mut state, Stamp::at(1), &moved).outcome.result.unwrap_err();
     assert!(refused.message.contains("\"write networks:denied\""), "{refused}");
 }

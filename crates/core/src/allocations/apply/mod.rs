@@ -1,0 +1,7 @@
+//! The commands about pools and allocations.
+
+pub(crate) mod allocation;
+pub(crate) mod grant;
+pub(crate) mod pool;
+pub(crate) mod requirement;
+mod units;

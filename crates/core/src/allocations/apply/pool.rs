@@ -1,0 +1,272 @@
+//! Creating, changing and deleting pools.
+//!
+//! Capacity and limits are targets: they may be lowered below what is granted, except by `PutPool`.
+//!
+//! Invariant: a tenant cannot be removed while it has allocations or a network names it.
+
+use std::sync::Arc;
+
+use super::units;
+use crate::{
+    allocations::{
+        grant::{PoolChange, TenantChange, Units, tenant_of, units_of},
+        pool::{Pool, PoolPolicy, Tenant},
+        sums::{PoolUse, Sums},
+    },
+    base::{key::Key, name::Name},
+    store::{
+        apply::draft::Draft,
+        record::{PartitionPolicy, Record},
+        rejection::{Reason, Rejection},
+        reply::Reply,
+    },
+};
+
+const NEW_POLICY: PoolPolicy =
+    PoolPolicy { grace_ms: 30_000, starving_after_ms: 30_000, idle_timeout_ms: 0 };
+
+/// Creates or replaces a pool, unless that lowers a bound below what is granted. Idempotent.
+pub(crate) fn put(draft: &mut Draft<'_>, name: &Name, pool: &Pool) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    store(draft, name, pool, |in_use| check_covers_grants(state.pool(name), pool, in_use))?;
+    let is_other = |(resource, names): &(&Name, &Vec<String>)| {
+        pool.capacity.get(resource) != names.len() as u64
+    };
+    if let Some((resource, _)) = units_of(state, name).into_iter().flatten().find(is_other) {
+        let message = format!(
+            "the units of {resource} have names, so its capacity changes only with their list"
+        );
+        let rejection = Rejection::new(Reason::PreconditionFailed, message);
+        return Err(Rejection { field: "capacity".into(), ..rejection });
+    }
+    Ok(Reply::Done)
+}
+
+/// Creates or replaces a pool. An existing one keeps its starvation threshold, unless `change` has one.
+pub(crate) fn create(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    let starving_after_ms =
+        draft.state().pool(name).map_or(NEW_POLICY, |it| it.policy).starving_after_ms;
+    let pool = Pool { policy: PoolPolicy { starving_after_ms, ..NEW_POLICY }, ..Pool::default() };
+    store_changed(draft, name, (pool, Units::new()), change)
+}
+
+pub(crate) fn set(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    let pool = Pool::clone(draft.state().pool(name).ok_or_else(|| unknown(name))?);
+    if let Some(tenant) = change.removed_tenants.iter().find(|it| !pool.tenants.contains_key(*it)) {
+        return Err(Rejection::new(
+            Reason::NotFound,
+            format!("pool {name} has no tenant {tenant}"),
+        ));
+    }
+    let units = units_of(draft.state(), name).cloned().unwrap_or_default();
+    store_changed(draft, name, (pool, units), change)
+}
+
+fn store_changed(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    (mut pool, mut units): (Pool, Units),
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    if let Some(resource) = change.units.keys().find(|it| change.capacity.contains_key(*it)) {
+        return Err(Rejection::invalid(
+            "units",
+            format!("not {resource}, which has a capacity too"),
+        ));
+    }
+    if let Some(tenant) = change.removed_tenants.iter().find(|it| change.tenants.contains_key(*it))
+    {
+        return Err(Rejection::invalid(
+            "removed_tenants",
+            format!("not {tenant}, which is changed too"),
+        ));
+    }
+    for (resource, amount) in &change.capacity {
+        pool.capacity.set(resource.clone(), *amount);
+        units.remove(resource);
+    }
+    for (resource, names) in &change.units {
+        pool.capacity.set(resource.clone(), names.len() as u64);
+        units.insert(resource.clone(), names.clone());
+    }
+    pool.tenants.retain(|tenant, _| !change.removed_tenants.contains(tenant));
+    for (tenant, change) in &change.tenants {
+        change_tenant(pool.tenants.entry(tenant.clone()).or_default(), change);
+    }
+    let policy = &mut pool.policy;
+    policy.grace_ms = change.grace_ms.unwrap_or(policy.grace_ms);
+    policy.starving_after_ms = change.starving_after_ms.unwrap_or(policy.starving_after_ms);
+    policy.idle_timeout_ms = change.idle_timeout_ms.unwrap_or(policy.idle_timeout_ms);
+    store(draft, name, &pool, |in_use| {
+        in_use.tenants.keys().try_for_each(|it| staying(&pool, it, true, in_use).map(drop))
+    })?;
+    units::put(draft, name, units)?;
+    Ok(Reply::Done)
+}
+
+fn change_tenant(tenant: &mut Tenant, change: &TenantChange) {
+    tenant.weight = change.weight.unwrap_or(tenant.weight);
+    tenant.priority = change.priority.unwrap_or(tenant.priority);
+    change
+        .guarantee
+        .iter()
+        .for_each(|(resource, amount)| tenant.guarantee.set(resource.clone(), *amount));
+    for (resource, limit) in &change.limit {
+        match limit {
+            Some(limit) => tenant.limit.insert(resource.clone(), *limit),
+            None => tenant.limit.remove(resource),
+        };
+    }
+}
+
+/// Validates and writes a pool. `check` compares it with its allocations.
+fn store(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    pool: &Pool,
+    check: impl FnOnce(&PoolUse) -> Result<(), Rejection>,
+) -> Result<(), Rejection> {
+    let settings = draft.settings();
+    let (tenants, tenants_max) = (pool.tenants.len() as u64, settings.pool_tenants_max);
+    if tenants > tenants_max {
+        return Err(Rejection::limit("tenants", "pool_tenants_max", tenants, tenants_max));
+    }
+    pool.validate()?;
+    let known = draft.state().pool(name);
+    if known.is_some_and(|known| **known == *pool) {
+        return Ok(());
+    }
+    if known.is_none() {
+        let (count, max) = (draft.state().pools() as u64 + 1, settings.pools_max);
+        if count > max {
+            return Err(Rejection::limit("name", "pools_max", count, max));
+        }
+    }
+    draft.state().pool_use(name).map_or(Ok(()), check)?;
+    check_referenced_tenants(draft, name, pool)?;
+    draft.put(&Key::pool(name), Record::Pool(Arc::new(pool.clone())));
+    Ok(())
+}
+
+/// Checks the bounds that `pool` lowers. The others may be exceeded already.
+fn check_covers_grants(
+    known: Option<&Arc<Pool>>,
+    pool: &Pool,
+    in_use: &PoolUse,
+) -> Result<(), Rejection> {
+    let lowered = |before: Option<u64>, after: Option<u64>| {
+        after.filter(|it| before.is_none_or(|was| *it < was))
+    };
+    within("capacity", &in_use.granted, |resource| {
+        lowered(known.map(|it| it.capacity.get(resource)), Some(pool.capacity.get(resource)))
+    })?;
+    for (name, tenant_use) in &in_use.tenants {
+        let before = known.and_then(|it| it.tenants.get(name));
+        // A declared default tenant is removed like any other.
+        let after = staying(pool, name, before.is_none(), in_use)?;
+        within(&format!("tenants[{name}].limit"), &tenant_use.granted, |resource| {
+            lowered(
+                before.and_then(|it| it.limit.get(resource).copied()),
+                after.limit.get(resource).copied(),
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns a tenant that has allocations, which the pool must therefore keep.
+fn staying(
+    pool: &Pool,
+    name: &Name,
+    may_be_undeclared: bool,
+    in_use: &PoolUse,
+) -> Result<Tenant, Rejection> {
+    tenant_of(pool, name)
+        .filter(|_| may_be_undeclared || pool.tenants.contains_key(name))
+        .ok_or_else(|| {
+            let count = in_use.tenants.get(name).map_or(0, |it| it.allocations);
+            let message = format!("tenant {name} has {count} allocations and cannot be removed");
+            Rejection {
+                field: "tenants".into(),
+                ..Rejection::new(Reason::PreconditionFailed, message)
+            }
+        })
+}
+
+/// Checks that the pool and the tenant named by a network's policy exist.
+pub(crate) fn has_source(draft: &Draft<'_>, policy: &PartitionPolicy) -> Result<(), Rejection> {
+    let Some((name, tenant)) = policy.source() else { return Ok(()) };
+    let Some(pool) = draft.state().pool(name) else {
+        return Err(Rejection::invalid("policy.pool", format!("there is no pool {name}")));
+    };
+    match pool.tenants.contains_key(tenant) {
+        true => Ok(()),
+        false => {
+            let rule = format!("pool {name} has no tenant {tenant}");
+            Err(Rejection::invalid("policy.tenant", rule))
+        }
+    }
+}
+
+fn check_referenced_tenants(draft: &Draft<'_>, name: &Name, pool: &Pool) -> Result<(), Rejection> {
+    for network in draft.state().networks_of(name) {
+        let Some(Record::Network(found)) =
+            draft.get(&Key::network(network)).map(|record| &record.value)
+        else {
+            continue;
+        };
+        let tenant = found.spec.policy.tenant.as_ref();
+        if let Some(tenant) = tenant.filter(|tenant| !pool.tenants.contains_key(*tenant)) {
+            let message = format!("network {network} names tenant {tenant}, which stays");
+            let rejection = Rejection::new(Reason::PreconditionFailed, message);
+            return Err(Rejection { field: "tenants".into(), ..rejection });
+        }
+    }
+    Ok(())
+}
+
+fn within(
+    field: &str,
+    granted: &Sums,
+    limit: impl Fn(&Name) -> Option<u64>,
+) -> Result<(), Rejection> {
+    for (resource, sum) in granted.iter() {
+        let Some(most) = limit(resource).filter(|most| sum > u128::from(*most)) else {
+            continue;
+        };
+        let message = format!("{field}: {sum} {resource} is granted, more than {most}");
+        let rule = format!("at least {sum} {resource}, which is granted");
+        let rejection = Rejection::new(Reason::CapacityExceeded, message);
+        return Err(Rejection { field: field.to_owned(), rule, ..rejection });
+    }
+    Ok(())
+}
+
+pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    if draft.state().pool(name).is_none() {
+        return Err(unknown(name));
+    }
+    if let Some(network) = draft.state().networks_of(name).next() {
+        let message = format!("network {network} names pool {name}");
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
+    if let Some(in_use) = draft.state().pool_use(name) {
+        let message = format!("pool {name} has {} allocations", in_use.allocations);
+        return Err(Rejection::new(Reason::PreconditionFailed, message));
+    }
+    draft.delete(&Key::pool(name));
+    units::put(draft, name, Units::new())?;
+    Ok(Reply::Done)
+}
+
+pub(crate) fn unknown(name: &Name) -> Rejection {
+    Rejection::new(Reason::NotFound, format!("no pool {name}"))
+}

@@ -1,0 +1,230 @@
+//! Invariants of pools and allocations:
+//!
+//! - a pool is valid; its grants total at most its capacity in every resource, and a tenant's at
+//!   most the tenant's limit, unless the pool was changed after them;
+//! - an allocation belongs to an existing pool and tenant, has a non-empty amount, and is numbered
+//!   by the revision that created it;
+//! - an allocation held by a session is granted to that session, and one held by a partition to its
+//!   owner's session; no epoch is newer than the state;
+//! - a status has its allocation; a grant has as many units as its amount, and none that another has;
+//! - a load record exists only for a granted allocation;
+//! - the pool and the tenant that a network names exist; a required allocation is held by a
+//!   partition, which has no other; only required allocations share a pool and a revision;
+//! - the usage totals of pools and workers match a recomputation.
+//!
+//! The session invariants check that holding sessions are alive. It is not an invariant that a
+//! worker's partitions fit its capacity: a grant that does not fit is skipped, but demand and
+//! capacity may change during ownership, and the balancer then relieves the worker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    allocations::{
+        grant::{AllocationStatus, PoolUnits, covers, is_lease, status_of, tenant_of, units_of},
+        pool::{Allocation, AllocationState, Holder, Pool, validate_amount},
+        sums::Usage,
+    },
+    base::{
+        id::Revision,
+        key::{Key, LoadId, PartitionId},
+        level::WITH_LEASES,
+        name::Name,
+    },
+    dataflow::throughput::Throughput,
+    store::{
+        invariant::Report,
+        record::{Load, PartitionPolicy, PartitionState, Record},
+        state::State,
+    },
+};
+
+/// By pool, tenant and resource: the sum of the grants, and the revision of the newest that was not resized since.
+type Granted = BTreeMap<(Name, Option<Name>, Name), (u128, Revision)>;
+
+pub(crate) fn check(state: &State, report: &mut Report) {
+    let mut in_use = Usage::default();
+    let (mut granted, mut required, mut units) = (Granted::new(), BTreeSet::new(), BTreeSet::new());
+    for (key, versioned) in crate::store::invariant::non_entry_records(state) {
+        in_use.note(key, None, Some(&versioned.value));
+        match &versioned.value {
+            Record::Pool(pool) => {
+                let valid = pool.validate();
+                report.require(valid.is_ok(), key, format_args!("the pool is valid: {valid:?}"));
+            }
+            Record::Allocation(allocation) => {
+                let numbered = key.as_allocation().map(|id| id.number);
+                let first = Some(versioned.created.get());
+                report.require(numbered == first, key, format_args!("its number is {first:?}"));
+                check_allocation(state, key, allocation, report);
+                check_required(key, allocation, &mut required, report);
+                check_units(state, key, allocation, &mut units, report);
+                add(&mut granted, key, allocation);
+            }
+            Record::AllocationStatus(status) => check_status(state, key, status, report),
+            Record::PoolUnits(named) => {
+                let pool = key.id::<PoolUnits>().and_then(|name| state.pool(&name));
+                let fits = |(of, names): (&Name, &Vec<String>)| {
+                    pool.is_some_and(|it| it.capacity.get(of) == names.len() as u64)
+                };
+                report.require(
+                    named.units.iter().all(fits),
+                    key,
+                    format_args!("they are the pool's capacity"),
+                );
+            }
+            Record::Load(_) => check_load(state, key, report),
+            Record::Throughput(_) => check_throughput(state, key, report),
+            Record::Network(network) => check_source(state, key, &network.spec.policy, report),
+            _ => {}
+        }
+    }
+    let same = in_use == state.in_use;
+    report.require(same, &"pools and workers", format_args!("what is in use is recomputed"));
+    check_sums(state, &granted, report);
+}
+
+/// Adds a grant to the totals of its pool and its tenant.
+fn add(granted: &mut Granted, key: &Key, allocation: &Allocation) {
+    let Some((id, grant)) = key.as_allocation().zip(allocation.grant()) else { return };
+    let at = if allocation.required { Revision(0) } else { grant.epoch.revision };
+    for (resource, amount) in allocation.amount.iter() {
+        for tenant in [None, Some(allocation.tenant.clone())] {
+            let of = (id.pool.clone(), tenant, resource.clone());
+            let (sum, newest) = granted.entry(of).or_default();
+            (*sum, *newest) = (*sum + u128::from(amount), at.max(*newest));
+        }
+    }
+}
+
+fn check_sums(state: &State, granted: &Granted, report: &mut Report) {
+    for ((pool, tenant, resource), (sum, newest)) in granted {
+        let Some(found) = state.pool(pool) else { continue };
+        let most = match tenant {
+            None => Some(found.capacity.get(resource)),
+            Some(tenant) => {
+                found.tenants.get(tenant).and_then(|it| it.limit.get(resource).copied())
+            }
+        };
+        let has_shrunk = state.level() >= WITH_LEASES
+            && state.get(&Key::pool(pool)).is_some_and(|it| it.modified > *newest);
+        let within = has_shrunk || most.is_none_or(|most| *sum <= u128::from(most));
+        report.require(
+            within,
+            pool,
+            format_args!("{sum} {resource} is granted to {tenant:?}, at most {most:?}"),
+        );
+    }
+}
+
+fn check_allocation(state: &State, key: &Key, allocation: &Allocation, report: &mut Report) {
+    let pool: Option<&Pool> =
+        key.as_allocation().and_then(|id| state.pool(&id.pool)).map(AsRef::as_ref);
+    let known = pool.is_some_and(|pool| tenant_of(pool, &allocation.tenant).is_some());
+    report.require(known, key, format_args!("its pool has its tenant {}", allocation.tenant));
+    let valid = validate_amount(&allocation.amount).is_ok();
+    report.require(valid, key, format_args!("its amount is valid"));
+    if let Some(grant) = allocation.grant() {
+        let epoch = grant.epoch;
+        let past =
+            epoch.restore <= state.identity().restore_epoch && epoch.revision <= state.revision();
+        report.require(past, key, format_args!("its epoch {epoch} is no newer than the state"));
+    }
+    match &allocation.holder {
+        Holder::Session(session) => {
+            let same = allocation.grant().is_none_or(|grant| grant.session == *session);
+            report.require(same, key, format_args!("it is granted to its session {session}"));
+        }
+        Holder::Partition(id) => {
+            let partition = state.partition(id);
+            let is_lease = key.as_allocation().is_some_and(|it| is_lease(state, &it));
+            let live = partition.filter(|it| it.state != PartitionState::Deleted || is_lease);
+            report.require(live.is_some(), key, format_args!("its partition {id} exists"));
+            let owned = |grant: &crate::allocations::pool::AllocationGrant| {
+                live.is_some_and(|partition| {
+                    partition.owner.as_ref().is_some_and(|owner| owner.session == grant.session)
+                })
+            };
+            let owned = allocation.grant().is_none_or(owned);
+            report.require(owned, key, format_args!("it is granted to the owner of {id}"));
+        }
+    }
+}
+
+fn check_units(
+    state: &State,
+    key: &Key,
+    allocation: &Allocation,
+    taken: &mut BTreeSet<(Name, Name, String)>,
+    report: &mut Report,
+) {
+    let Some(id) = key.as_allocation() else { return };
+    for resource in units_of(state, &id.pool).into_iter().flat_map(|it| it.keys()) {
+        let names =
+            status_of(state, &id).and_then(|it| it.units.get(resource)).into_iter().flatten();
+        let own =
+            names.filter(|it| taken.insert((id.pool.clone(), resource.clone(), (*it).clone())));
+        let count = allocation.grant().map_or(0, |_| allocation.amount.get(resource));
+        report.require(
+            own.count() as u64 == count,
+            key,
+            format_args!("it has {count} units of {resource} to itself"),
+        );
+    }
+}
+
+fn check_status(state: &State, key: &Key, status: &AllocationStatus, report: &mut Report) {
+    let allocation = key.id::<AllocationStatus>().and_then(|id| state.allocation(&id));
+    let fits = allocation.is_some_and(|it| {
+        let is_revoked = matches!(it.state, AllocationState::Revoking { .. }) && status.is_lease();
+        covers(&it.amount, &status.leased) && is_revoked == status.cause.is_some()
+    });
+    report.require(fits, key, format_args!("it fits its allocation"));
+}
+
+fn check_required(
+    key: &Key,
+    allocation: &Allocation,
+    required: &mut BTreeSet<PartitionId>,
+    report: &mut Report,
+) {
+    let first = key.as_allocation().is_some_and(|id| id.part == 0);
+    report.require(first || allocation.required, key, format_args!("it alone was asked for"));
+    if !allocation.required {
+        return;
+    }
+    match &allocation.holder {
+        Holder::Partition(id) => {
+            let only = required.insert(id.clone());
+            report.require(only, key, format_args!("{id} requires nothing else"));
+        }
+        Holder::Session(_) => {
+            report.require(false, key, format_args!("a partition holds what is required"));
+        }
+    }
+}
+
+fn check_source(state: &State, key: &Key, policy: &PartitionPolicy, report: &mut Report) {
+    let Some((pool, tenant)) = policy.source() else { return };
+    let known = state.pool(pool).is_some_and(|pool| pool.tenants.contains_key(tenant));
+    report.require(known, key, format_args!("its pool {pool} has its tenant {tenant}"));
+}
+
+fn check_throughput(state: &State, key: &Key, report: &mut Report) {
+    let partition = key.id::<Throughput>().and_then(|id| state.partition(&id).cloned());
+    let exists = partition.is_some_and(|it| it.state != PartitionState::Deleted);
+    report.require(exists, key, format_args!("it is of a partition that its network has"));
+}
+
+fn check_load(state: &State, key: &Key, report: &mut Report) {
+    match key.id::<Load>() {
+        Some(LoadId::Allocation(id)) => {
+            let granted = state.allocation(&id).is_some_and(|it| it.grant().is_some());
+            report.require(granted, key, format_args!("it is of an allocation that is granted"));
+        }
+        Some(LoadId::Connection(id)) => {
+            let exists = state.connection_status(&id).is_some();
+            report.require(exists, key, format_args!("it is of a connection that has a status"));
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,283 @@
+//! Running totals of the resources in use in pools and on workers.
+//!
+//! Invariant: the totals are derived from the records and updated with every change, so a capacity
+//! check is a lookup and not a scan of all grants. Sums are exact: a u128 holds more u64 amounts
+//! than there can be records.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::{
+    allocations::{
+        grant::AllocationStatus,
+        pool::{Allocation, Holder},
+    },
+    base::{
+        key::{AllocationId, Key, PartitionId},
+        name::Name,
+        resources::Resources,
+    },
+    connections::link::LinkIndex,
+    registry::unsettled::Unsettled,
+    store::{
+        record::{Network, Partition, Record},
+        state::State,
+    },
+};
+
+/// Total amounts by resource. Totals of 0 are not stored.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sums(BTreeMap<Name, u128>);
+
+impl Sums {
+    /// The sum of one resource.
+    #[must_use]
+    pub fn get(&self, name: &Name) -> u128 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
+    /// The sums that are not 0, by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&Name, u128)> {
+        self.0.iter().map(|(name, sum)| (name, *sum))
+    }
+
+    /// Returns the first resource whose limit would be exceeded by adding `more`. `limit` gives
+    /// each limit, or `None` for unlimited.
+    pub(crate) fn exceeded<'a>(
+        &self,
+        more: &'a Resources,
+        limit: impl Fn(&Name) -> Option<u64>,
+    ) -> Option<&'a Name> {
+        let exceeds = |(name, amount): &(&Name, u64)| {
+            let sum = self.get(name) + u128::from(*amount);
+            limit(name).is_some_and(|most| sum > u128::from(most))
+        };
+        more.iter().find(exceeds).map(|(name, _)| name)
+    }
+
+    pub(crate) fn add(&mut self, amount: &Resources) {
+        for (name, amount) in amount.iter() {
+            *self.0.entry(name.clone()).or_default() += u128::from(amount);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, amount: &Resources) {
+        for (name, amount) in amount.iter() {
+            let Some(sum) = self.0.get_mut(name) else { continue };
+            *sum = sum.saturating_sub(u128::from(amount));
+            if *sum == 0 {
+                self.0.remove(name);
+            }
+        }
+    }
+}
+
+/// The current usage of a pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PoolUse {
+    /// The total of all grants, including those being revoked.
+    pub granted: Sums,
+    /// The usage by tenant, for tenants that have allocations.
+    pub tenants: imbl::OrdMap<Name, TenantUse>,
+    /// The number of allocations.
+    pub allocations: u64,
+    /// The number of allocations that have a grant.
+    pub grants: u64,
+}
+
+/// A tenant's current usage of a pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TenantUse {
+    /// The total of the tenant's grants.
+    pub granted: Sums,
+    /// The number of the tenant's allocations.
+    pub allocations: u64,
+}
+
+impl PoolUse {
+    /// Counts a new allocation.
+    pub(crate) fn add(&mut self, allocation: &Allocation) {
+        self.allocations += 1;
+        self.tenants.entry(allocation.tenant.clone()).or_default().allocations += 1;
+        if allocation.grant().is_some() {
+            self.grant(allocation);
+        }
+    }
+
+    /// Counts a grant of an existing allocation.
+    pub(crate) fn grant(&mut self, allocation: &Allocation) {
+        self.grants += 1;
+        self.granted.add(&allocation.amount);
+        let tenant = self.tenants.entry(allocation.tenant.clone()).or_default();
+        tenant.granted.add(&allocation.amount);
+    }
+
+    /// Subtracts a grant whose allocation remains.
+    pub(crate) fn take_back(&mut self, allocation: &Allocation) {
+        self.grants = self.grants.saturating_sub(1);
+        self.granted.remove(&allocation.amount);
+        if let Some(tenant) = self.tenants.get_mut(&allocation.tenant) {
+            tenant.granted.remove(&allocation.amount);
+        }
+    }
+
+    fn remove(&mut self, allocation: &Allocation) {
+        if allocation.grant().is_some() {
+            self.take_back(allocation);
+        }
+        self.allocations = self.allocations.saturating_sub(1);
+        if let Some(tenant) = self.tenants.get_mut(&allocation.tenant) {
+            tenant.allocations = tenant.allocations.saturating_sub(1);
+            if tenant.allocations == 0 {
+                self.tenants.remove(&allocation.tenant);
+            }
+        }
+    }
+}
+
+/// All running totals, and the indexes of pools, links and unsettled records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// The usage of each pool that has allocations.
+    pools: imbl::OrdMap<Name, PoolUse>,
+    /// The total demand of each worker's partitions, if it is not zero. Shared, since a change copies its neighbors.
+    workers: imbl::OrdMap<Name, Arc<Sums>>,
+    /// The allocations of each partition that has any.
+    partitions: imbl::OrdMap<PartitionId, imbl::OrdSet<AllocationId>>,
+    /// The number of pools.
+    count: usize,
+    /// The networks that name each pool, for pools that any network names.
+    networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
+    pub(crate) unsettled: Unsettled,
+    pub(crate) links: LinkIndex,
+    /// The granted units: pool, resource and name.
+    pub(crate) units: imbl::OrdSet<(Name, Name, String)>,
+}
+
+impl Usage {
+    /// Updates the totals when a record is created, changed or deleted.
+    pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        self.unsettled.note(key, before, after);
+        self.links.note(key, before, after);
+        if let (Some(Record::Partition(old)), Some(Record::Partition(new))) = (before, after)
+            && (&old.owner, &old.demand) == (&new.owner, &new.demand)
+        {
+            return;
+        }
+        match before {
+            Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
+            Some(Record::Partition(partition)) => self.remove_partition(partition),
+            Some(Record::Pool(_)) => self.count -= 1,
+            Some(Record::AllocationStatus(it)) => {
+                units(key, it).for_each(|it| _ = self.units.remove(&it))
+            }
+            Some(Record::Network(network)) => self.remove_network(key, network),
+            _ => {}
+        }
+        match after {
+            Some(Record::Allocation(allocation)) => self.add_allocation(key, allocation),
+            Some(Record::Partition(partition)) => self.add_partition(partition),
+            Some(Record::Pool(_)) => self.count += 1,
+            Some(Record::AllocationStatus(it)) => self.units.extend(units(key, it)),
+            Some(Record::Network(network)) => self.add_network(key, network),
+            _ => {}
+        }
+    }
+
+    fn add_allocation(&mut self, key: &Key, allocation: &Allocation) {
+        let Some(id) = key.as_allocation() else { return };
+        self.pools.entry(id.pool.clone()).or_default().add(allocation);
+        if let Holder::Partition(partition) = &allocation.holder {
+            self.partitions.entry(partition.clone()).or_default().insert(id);
+        }
+    }
+
+    fn remove_allocation(&mut self, key: &Key, allocation: &Allocation) {
+        let Some(id) = key.as_allocation() else { return };
+        if let Some(pool) = self.pools.get_mut(&id.pool) {
+            pool.remove(allocation);
+            if pool.allocations == 0 {
+                self.pools.remove(&id.pool);
+            }
+        }
+        if let Holder::Partition(partition) = &allocation.holder
+            && let Some(held) = self.partitions.get_mut(partition)
+        {
+            held.remove(&id);
+            if held.is_empty() {
+                self.partitions.remove(partition);
+            }
+        }
+    }
+
+    fn add_network(&mut self, key: &Key, network: &Network) {
+        let Some(pool) = &network.spec.policy.pool else { return };
+        self.networks.entry(pool.clone()).or_default().extend(key.id::<Network>());
+    }
+
+    fn remove_network(&mut self, key: &Key, network: &Network) {
+        let Some(pool) = &network.spec.policy.pool else { return };
+        let Some(networks) = self.networks.get_mut(pool) else { return };
+        key.id::<Network>().iter().for_each(|name| _ = networks.remove(name));
+        if networks.is_empty() {
+            self.networks.remove(pool);
+        }
+    }
+
+    fn add_partition(&mut self, partition: &Partition) {
+        let Some(owner) = partition.owner.as_ref().filter(|_| !partition.demand.is_empty()) else {
+            return;
+        };
+        Arc::make_mut(self.workers.entry(owner.worker.clone()).or_default()).add(&partition.demand);
+    }
+
+    fn remove_partition(&mut self, partition: &Partition) {
+        let Some(owner) = &partition.owner else { return };
+        if let Some(sums) = self.workers.get_mut(&owner.worker).map(Arc::make_mut) {
+            sums.remove(&partition.demand);
+            if *sums == Sums::default() {
+                self.workers.remove(&owner.worker);
+            }
+        }
+    }
+}
+
+fn units(key: &Key, status: &AllocationStatus) -> impl Iterator<Item = (Name, Name, String)> {
+    let pool = key.id::<AllocationStatus>().map(|id| id.pool);
+    let units = status.units.iter().flat_map(|(of, names)| names.iter().map(move |it| (of, it)));
+    units.filter_map(move |(of, name)| Some((pool.clone()?, of.clone(), name.clone())))
+}
+
+impl State {
+    /// Returns a pool's usage, or `None` if it has no allocations.
+    #[must_use]
+    pub fn pool_use(&self, pool: &Name) -> Option<&PoolUse> {
+        self.in_use.pools.get(pool)
+    }
+
+    /// Returns the total demand of a worker's partitions, including those it is releasing.
+    #[must_use]
+    pub fn worker_use(&self, worker: &Name) -> Option<&Sums> {
+        self.in_use.workers.get(worker).map(Arc::as_ref)
+    }
+
+    /// The allocations that a partition holds, or waits for.
+    pub fn allocations_of(&self, partition: &PartitionId) -> impl Iterator<Item = &AllocationId> {
+        self.in_use.partitions.get(partition).into_iter().flatten()
+    }
+
+    /// The networks whose policy names a pool.
+    pub fn networks_of(&self, pool: &Name) -> impl Iterator<Item = &Name> {
+        self.in_use.networks.get(pool).into_iter().flatten()
+    }
+
+    /// The pools that networks name.
+    pub fn pools_named(&self) -> impl Iterator<Item = &Name> {
+        self.in_use.networks.keys()
+    }
+
+    /// Returns the number of pools.
+    #[must_use]
+    pub fn pools(&self) -> usize {
+        self.in_use.count
+    }
+}

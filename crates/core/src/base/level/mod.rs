@@ -1,0 +1,276 @@
+//! Feature levels (the cluster version): a feature may be used only once every member supports it.
+//!
+//! During a rolling upgrade, members run different releases. A log entry that a member cannot
+//! decode stops that member, and one that it applies by a different rule makes its state diverge.
+//! So everything that members must agree on (commands, record kinds, settings, rules of apply)
+//! declares the level that introduced it, and the state holds the level in effect:
+//!
+//! ```text
+//! members report their levels -> all support a higher one -> Command::RaiseLevel -> its features are enabled
+//! ```
+//!
+//! A level's number is the format version that prefixes everything stored ([`crate::codec`]). It is
+//! not a record in the state, because an older member would have to decode newer records before
+//! reaching it. As the version it is read first, and even a release that predates levels rejects it
+//! with a clear error.
+//!
+//! To add something that members must agree on:
+//!
+//! 1. Add a level to [`LEVELS`], unless the newest one is not released yet.
+//! 2. Declare it where the compiler asks: in `since.rs` for commands and their contents, or in the
+//!    definition of a record kind or a setting. Stored types keep their layout: new variants go at
+//!    the end of their enum, and only a struct declared with `extensible!` (`extensible.rs`) can
+//!    gain a field.
+//! 3. A changed rule of apply checks [`State::level`] and keeps the old behavior at lower levels.
+//!
+//! A setting's default and bounds never change: an unset value means the same in every release, so
+//! an upgrade does not change behavior. A better value for new clusters is written explicitly by
+//! the founding member, like the values in its configuration.
+//!
+//! Invariants: the level in effect never decreases; nothing newer is proposed, stored or applied.
+//! Must not know how members report their supported levels to each other.
+
+mod since;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::codec,
+    registry::policy::{PolicyId, PolicyRecord},
+    store::{
+        command::Command,
+        kind::Kind,
+        rejection::{Reason, Rejection},
+        state::State,
+    },
+};
+
+/// A feature level (cluster version). A higher level includes the features of all lower ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Level(u8);
+
+/// The features that each level introduced, lowest level first.
+pub const LEVELS: &[(Level, &str)] = &[
+    (Level::RELEASED, "the features of the release at commit 380bb4d"),
+    (
+        Level(6),
+        "feature level upgrades; correction of a clock that is ahead; placement by component; \
+         partitions list the processes that their owners must still stop; a connection that is \
+         reported up is no longer failed",
+    ),
+    (
+        Level(7),
+        "roles and accounts; the author of each change; connection backlog and process \
+         throughput; the requested partition count after automatic splits; grants that follow \
+         their partitions' requirements",
+    ),
+    (
+        Level(8),
+        "a network and its options are applied and deleted atomically; writing the options entry needs the permissions that \
+         applying needs; quotas; evictions; the commands of etcd's API; allocations and tenants of pools are protected from other accounts",
+    ),
+    (
+        Level(9),
+        "every leader confirms reads and keep-alives with heartbeats sent after they arrived; disks limit the \
+         store; only workers may use the quota reserve for spilled messages; the time of the last backup is recorded; \
+         members report graceful stops, and pass on their votes; removed members can be kept out; the leader drains a \
+         network before it applies a change that affects messages in flight; workers may use a reserve to free space; \
+         ownership policies; workers declare the networks that they serve; a watch that missed nothing resumes \
+         after its revision has left the history; keys with a time to live; etcd's API deletes ranges of any size",
+    ),
+    (
+        Level(10),
+        "a large change leaves the history of other keys intact; owners report whether they serve their partitions, and \
+         announce their stops and crashes; probation of partitions that kill their owners; leases and \
+         named units in pools, which can shrink while they are busy; links between workers, which placement avoids \
+         while they are down; standbys, shard sets that grow, and one member of an anti-affinity group in motion at a time",
+    ),
+    (
+        Level(11),
+        "a network loses the pools that its team loses; \
+         accounts share sessions and cached responses fairly; \
+         the state records the last write of data, which decides between rival clusters; the history of ownership \
+         outlives that of keys; operators' actions are recorded; a failed save postpones a \
+         move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
+         splits pass a gate; a lease can name its job",
+    ),
+    (Level(12), "the features of 0.6.0"),
+];
+
+/// From this level, workers declare their components and placement checks them.
+pub(crate) const WITH_COMPONENTS: Level = Level(6);
+/// From this level, processes that moved to another partition stay listed until their former owner
+/// has stopped them.
+pub(crate) const WITH_LEAVING: Level = Level(6);
+/// From this level, a failed connection recovers when it is reported up.
+pub(crate) const WITH_RECOVERY: Level = Level(6);
+
+/// From this level, roles and accounts exist, and changes and sessions record their account.
+pub(crate) const WITH_ACCESS: Level = Level(7);
+/// The feature level from which connection loads are reported.
+pub const WITH_CONNECTION_LOADS: Level = Level(7);
+/// The feature level from which process throughput is reported.
+pub const WITH_THROUGHPUT: Level = Level(7);
+/// The feature level from which the partitioning that a network's author asked for is stored.
+pub const WITH_DESCRIPTIONS: Level = Level(7);
+/// The feature level from which a grant is resized to its partition's demand, if the pool has the
+/// capacity.
+pub const WITH_RESIZED_GRANTS: Level = Level(7);
+
+/// From this level, a network and its options are one definition.
+pub(crate) const WITH_DEFINITIONS: Level = Level(8);
+/// From this level, quotas exist.
+pub(crate) const WITH_QUOTAS: Level = Level(8);
+/// From this level, sessions can be evicted.
+pub(crate) const WITH_EVICTIONS: Level = Level(8);
+/// From this level, the commands of etcd's API exist.
+pub(crate) const WITH_ETCD: Level = Level(8);
+/// From this level, apply checks the rules of `access::isolation`.
+pub(crate) const WITH_ISOLATION: Level = Level(8);
+
+/// From this level, members report their disks and backups.
+pub(crate) const WITH_DISKS: Level = Level(9);
+/// From this level, a key's name alone does not exempt it from a quota.
+pub(crate) const WITH_BOUNDED_SPILLS: Level = Level(9);
+/// From this level, members report their starts and stops.
+pub(crate) const WITH_PRESENCE: Level = Level(9);
+/// From this level, networks can have pending definitions.
+pub(crate) const WITH_DEPLOYMENTS: Level = Level(9);
+/// From this level, the ownership policies exist, and workers can declare their networks.
+pub(crate) const WITH_POLICIES: Level = Level(9);
+/// From this level, the state summarizes the deletions that leave the history.
+pub(crate) const WITH_DELETIONS: Level = Level(9);
+/// From this level, entries can have a time to live.
+pub(crate) const WITH_EXPIRY: Level = Level(9);
+/// From this level, deletions through etcd's API do not count against the limits of a command.
+pub(crate) const WITH_LARGE_DELETES: Level = Level(9);
+
+/// From this level, a large change leaves a gap in the history instead of displacing the other changes.
+pub(crate) const WITH_GAPS: Level = Level(10);
+/// From this level, holders report what they serve, and how they end.
+pub(crate) const WITH_REPORTS: Level = Level(10);
+/// From this level, pools have leases and named units, and may be granted more than their capacity after they shrank.
+pub(crate) const WITH_LEASES: Level = Level(10);
+/// From this level, links exist, and a connection is up only while neither end says otherwise.
+pub(crate) const WITH_LINKS: Level = Level(10);
+/// From this level, partitions have standbys, shard sets grow, and the members of a group move one at a time.
+pub(crate) const WITH_REPLICAS: Level = Level(10);
+
+/// From this level, cached replies have a budget of their own, and no account can take the last of it or the last sessions.
+/// A resize that is too large is rejected before its shards are built.
+pub(crate) const WITH_SHARES: Level = Level(11);
+/// From this level, the state records the last write of data.
+pub(crate) const WITH_LAST_WRITE: Level = Level(11);
+/// From this level, the history of ownership outlives that of keys.
+pub(crate) const WITH_ARCHIVE: Level = Level(11);
+/// From this level, operators' actions are recorded.
+pub(crate) const WITH_ACTIONS: Level = Level(11);
+/// From this level, a failed save postpones a move that it cannot cancel, and is recorded outside of moves too.
+pub(crate) const WITH_POSTPONED_MOVES: Level = Level(11);
+/// From this level, a shard set that is deleted and created again keeps its lineage.
+pub(crate) const WITH_KEPT_LINEAGE: Level = Level(11);
+/// From this level, a network loses the pools that its team loses, and apply ignores workers that may not run a network.
+pub(crate) const WITH_TEAMS: Level = Level(11);
+/// From this level, planned moves and drains wait for the scheduler's gate, and only its own operation splits a shard.
+pub(crate) const WITH_GATE: Level = Level(11);
+/// The first release that knows views. They are not stored, so its coordinators serve them at any feature level.
+pub(crate) const WITH_VIEWS: Level = Level(11);
+/// The feature level from which a lease can name its job.
+pub const WITH_JOBS: Level = Level(11);
+
+impl Level {
+    /// The level of the first release. Assumed for a member or client that does not report its
+    /// level.
+    pub const RELEASED: Self = Self(codec::FORMAT);
+
+    /// The highest level that this build supports.
+    pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
+
+    /// Returns the level with this number. A level above [`Level::NEWEST`] belongs to a newer
+    /// release.
+    #[must_use]
+    pub const fn new(number: u8) -> Self {
+        Self(number)
+    }
+
+    /// Returns the level's number, which is the format version of values that require it.
+    #[must_use]
+    pub const fn get(self) -> u8 {
+        self.0
+    }
+
+    /// Converts the level that a member or client reported. `None` or 0 (not reported) means the
+    /// first release's level.
+    #[must_use]
+    pub fn told(number: Option<u32>) -> Self {
+        let number = u8::try_from(number.unwrap_or(0)).unwrap_or(u8::MAX);
+        Self(number).max(Self::RELEASED)
+    }
+}
+
+impl Default for Level {
+    /// Returns the level of the first release.
+    fn default() -> Self {
+        Self::RELEASED
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl State {
+    /// Returns the feature level in effect, which every member supports.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Checks that the feature level in effect allows `command`. Call it before proposing a command
+    /// that not all members may support.
+    ///
+    /// # Errors
+    /// [`Reason::LevelTooLow`]: some member may not know it.
+    pub fn admits(&self, command: &Command) -> Result<(), Rejection> {
+        let needed = command.since();
+        // `RaiseLevel` is exempt: it is proposed only once all members support the new level.
+        if needed <= self.level || matches!(command, Command::RaiseLevel { .. }) {
+            return Ok(());
+        }
+        Err(too_low(needed, self.level))
+    }
+
+    /// Raises the level in effect to `to`, unless it is already higher.
+    pub(crate) fn raise_level(&mut self, to: Level) {
+        let is_in_use = || self.records_of(Kind::Network).next().is_some();
+        if self.level < WITH_POLICIES && to >= WITH_POLICIES && is_in_use() && !self.is_new() {
+            let marked = PolicyRecord { is_marked: true, ..PolicyRecord::default() };
+            self.set_policy(&PolicyId::Upgraded, marked);
+        }
+        self.level = self.level.max(to);
+    }
+
+    /// Returns whether the cluster's first revision is at most a minute old. A new cluster serves for a moment before its
+    /// level is raised.
+    fn is_new(&self) -> bool {
+        let first = self.history.from(self.history.oldest()).next();
+        first.is_some_and(|it| it.revision.0 == 1 && self.time_ms.abs_diff(it.time_ms) <= 60_000)
+    }
+}
+
+/// Returns the rejection for a feature that needs a higher level than the one in effect.
+#[must_use]
+pub fn too_low(needed: Level, in_force: Level) -> Rejection {
+    let message = format!(
+        "this needs level {needed} and the cluster is at level {in_force}: some members may not know \
+         it; `quorate status` shows which"
+    );
+    Rejection { rule: format!("level {needed}"), ..Rejection::new(Reason::LevelTooLow, message) }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,234 @@
+//! The feature level that each command requires, including its contents.
+//!
+//! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
+
+use super::{
+    Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
+    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS,
+    WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+};
+use crate::{
+    allocations::{grant::PoolCommand, pool::Holder},
+    base::{
+        extensible::Since as _,
+        key::{Key, Kind, LoadId},
+    },
+    cluster::{
+        alert::{AlertContent, Severity},
+        setting::{self, SETTINGS},
+    },
+    connections::connection::{ConnectionAction, ConnectionObservation},
+    keys::expiry::ExpiryCommand,
+    registry::{plan::Basis, policy::PolicyCommand},
+    store::command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
+};
+
+const RELEASED: Level = Level::RELEASED;
+
+/// The number of settings in the first release.
+const RELEASED_SETTINGS: usize = 76;
+
+// A setting that was added later must declare its feature level.
+const _: () = {
+    let (mut at, mut released) = (0, 0);
+    while at < SETTINGS.len() {
+        released += (SETTINGS[at].since.get() == RELEASED.get()) as usize;
+        at += 1;
+    }
+    assert!(released == RELEASED_SETTINGS, "a new setting goes under `added`, with a later level");
+};
+
+impl Command {
+    /// Returns the lowest feature level that supports this command and all its contents.
+    #[must_use]
+    pub fn since(&self) -> Level {
+        match self {
+            Self::Transaction(transaction) => transaction.since(),
+            Self::ReportLoads { loads } => newest(loads.iter().map(|(of, _)| of.since())),
+            Self::MovePartitions { moves: _, basis } => basis.since(),
+            Self::ScaleProcesses(command) => command.basis.since(),
+            Self::ReportConnections { session: _, reports } => {
+                newest(reports.iter().map(|report| report.seen.since()))
+            }
+            Self::ManageConnections { steps } => newest(steps.iter().map(|step| step.due.since())),
+            Self::RequestAllocation(command) => command.holder.since(),
+            Self::EndAllocations { ends } => newest(ends.iter().map(|end| end.why.since())),
+            Self::SetAlerts { raise, clear: _ } => {
+                newest(raise.iter().map(|(_, raised)| raised.since()))
+            }
+            Self::ApplyNetwork(_)
+            | Self::DeleteNetwork { .. }
+            | Self::OpenSession { .. }
+            | Self::CloseSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::RegisterWorker(_)
+            | Self::DrainWorker { .. }
+            | Self::LeaveWorker { .. }
+            | Self::AssignPartitions { .. }
+            | Self::ReleasePartition { .. }
+            | Self::AddMember { .. }
+            | Self::RetireMember { .. }
+            | Self::RetryConnection { .. }
+            | Self::PutPool { .. }
+            | Self::DeletePool { .. }
+            | Self::GrantAllocations { .. }
+            | Self::ReleaseAllocation { .. }
+            | Self::RevokeAllocations { .. }
+            | Self::RequireAllocations { .. } => RELEASED,
+            Self::RaiseLevel { to } => (*to).max(Level::new(6)),
+            Self::SetClockBack { to_ms: _ } => Level::new(6),
+            Self::SetAccess(_) => WITH_ACCESS,
+            Self::ReportThroughput { seen: _ } => WITH_THROUGHPUT,
+            Self::ReshapeNetwork(_) => WITH_DESCRIPTIONS,
+            Self::DefineNetwork(command) => command.options.since().max(WITH_DEFINITIONS),
+            Self::SetQuota(command) => command.since(),
+            Self::Evict(_) => WITH_EVICTIONS,
+            Self::Etcd(_) => WITH_ETCD,
+            Self::Policy(command) => command.since(),
+            Self::Expiry(ExpiryCommand::Write(it, _)) => it.since().max(WITH_EXPIRY),
+            Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
+            Self::Pool(command) => command.since(),
+            Self::Link(_) => WITH_LINKS,
+            Self::RecordAction(_) => WITH_ACTIONS,
+        }
+    }
+}
+
+/// Returns the highest of `levels`, or the first release's level if there are none.
+fn newest(levels: impl Iterator<Item = Level>) -> Level {
+    levels.fold(RELEASED, Level::max)
+}
+
+impl PoolCommand {
+    fn since(&self) -> Level {
+        match self {
+            Self::Create(..)
+            | Self::Set(..)
+            | Self::Acquire(_)
+            | Self::Report(..)
+            | Self::Restore(_)
+            | Self::Enforce(_) => WITH_LEASES,
+            Self::AcquireFor(..) => WITH_JOBS,
+        }
+    }
+}
+
+impl PolicyCommand {
+    fn since(&self) -> Level {
+        match self {
+            Self::Cordon(_)
+            | Self::Uncordon(_)
+            | Self::Pin(..)
+            | Self::Unpin(_)
+            | Self::Resume(_)
+            | Self::Ready(..)
+            | Self::Advance(_)
+            | Self::Enforce(_) => WITH_POLICIES,
+            Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
+            Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
+            Self::Declare(..) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
+                WITH_REPORTS
+            }
+        }
+    }
+}
+
+impl Transaction {
+    fn since(&self) -> Level {
+        let Self { preconditions, success, failure, guards } = self;
+        let conditions = preconditions.iter().map(Precondition::since);
+        let operations = success.iter().chain(failure).map(Operation::since);
+        newest(conditions.chain(operations).chain(guards.iter().map(Guard::since)))
+    }
+}
+
+impl Precondition {
+    fn since(&self) -> Level {
+        let test = match self.test {
+            Test::Exists | Test::Absent | Test::ModifiedAt(_) | Test::Value(_) => RELEASED,
+        };
+        test.max(self.target.kind().since())
+    }
+}
+
+impl Operation {
+    fn since(&self) -> Level {
+        match self {
+            Self::Get { range, limit: _ } | Self::Delete { range, return_previous: _ } => {
+                range.kind().since()
+            }
+            Self::Put { key, record, return_previous: _ } => key.since().max(record.kind().since()),
+        }
+    }
+}
+
+impl Key {
+    /// Returns the level required by the key's kind and, for a setting, by that setting.
+    fn since(&self) -> Level {
+        let setting = (self.kind == Kind::Setting).then(|| setting::definition_of(&self.bytes));
+        setting.flatten().map_or(RELEASED, |setting| setting.since).max(self.kind.since())
+    }
+}
+
+impl Guard {
+    fn since(&self) -> Level {
+        match self {
+            Self::Session(_) | Self::Partition { .. } => RELEASED,
+        }
+    }
+}
+
+impl Basis {
+    fn since(&self) -> Level {
+        newest(self.records.iter().map(|(key, _)| key.kind.since()))
+    }
+}
+
+impl LoadId {
+    fn since(&self) -> Level {
+        match self {
+            Self::Worker(_) | Self::Partition(_) | Self::Allocation(_) => RELEASED,
+            Self::Connection(_) => WITH_CONNECTION_LOADS,
+        }
+    }
+}
+
+impl ConnectionObservation {
+    fn since(&self) -> Level {
+        match self {
+            Self::Up | Self::Broken(_) => RELEASED,
+        }
+    }
+}
+
+impl ConnectionAction {
+    fn since(self) -> Level {
+        match self {
+            Self::Retry | Self::TimeOut => RELEASED,
+        }
+    }
+}
+
+impl Holder {
+    fn since(&self) -> Level {
+        match self {
+            Self::Session(_) | Self::Partition(_) => RELEASED,
+        }
+    }
+}
+
+impl EndReason {
+    fn since(self) -> Level {
+        match self {
+            Self::GraceOver | Self::Idle => RELEASED,
+        }
+    }
+}
+
+impl AlertContent {
+    fn since(&self) -> Level {
+        match self.severity {
+            Severity::Warning | Severity::Critical => RELEASED,
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Checks of the invariants of connections and links. They share no code with `apply`, so that they
+//! catch its bugs.
+
+pub(crate) mod connection;
+pub(crate) mod link;

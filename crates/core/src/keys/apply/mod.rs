@@ -1,0 +1,6 @@
+//! The commands that read and write keys.
+
+pub(crate) mod etcd;
+pub(crate) mod expiry;
+pub(crate) mod transaction;
+pub(crate) mod validate;

@@ -1,0 +1,142 @@
+//! Past ranges, leases and the floor, against states that were saved on the way.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::{
+    ClusterId, Command, Identity, Kind, Level, Reply, RestoreEpoch, Stamp, State, apply,
+    store::checkpoint::Builder,
+};
+
+fn state() -> State {
+    let mut state =
+        State::new(Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(0) });
+    apply(&mut state, Stamp::at(0), &Command::RaiseLevel { to: Level::NEWEST });
+    state
+}
+
+fn run(state: &mut State, command: EtcdCommand) -> Result<EtcdReply, Option<Fault>> {
+    let result = apply(state, Stamp::at(0), &Command::Etcd(command)).outcome.result;
+    assert_eq!(state.check(), Ok(()));
+    match result.map_err(|it| Fault::of_rule(&it.rule))? {
+        Reply::Etcd(reply) => Ok(reply),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn write(state: &mut State, op: Op) -> Result<EtcdReply, Option<Fault>> {
+    run(state, EtcdCommand::Txn(Txn::new(vec![], vec![op], vec![])))
+}
+
+fn put(key: &str, lease: i64) -> Op {
+    let (key, value) = (Bytes::from(key.to_owned()), Some("v".into()));
+    Op::Put { key, value, lease: Some(lease), return_previous: false }
+}
+
+fn all(state: &State, revision: Option<Revision>) -> Result<Vec<KeyValue>, Option<Fault>> {
+    let op = Op::Range(KeyRange::all(Kind::Entry), Selection { revision, ..Selection::default() });
+    match read(state, &Txn::new(vec![], vec![op], vec![])).map_err(|it| Fault::of_rule(&it.rule))? {
+        EtcdReply::Txn { mut replies, .. } => match replies.remove(0) {
+            EtcdReply::Range { found, .. } => Ok(found),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+fn grant(state: &mut State, id: i64) -> Result<i64, Option<Fault>> {
+    match run(state, EtcdCommand::Grant { id, ttl_seconds: 0 })? {
+        EtcdReply::Grant { id, ttl_seconds: 2 } => Ok(id),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn revoke(state: &mut State, id: i64) {
+    let id = session_of_lease(state, id).unwrap();
+    apply(state, Stamp::at(0), &Command::CloseSession { id }).outcome.result.unwrap();
+}
+
+/// The state as a checkpoint brings it back.
+fn reloaded(state: &State) -> State {
+    let mut builder = Builder::new(state.summary()).at_level(state.level());
+    for (key, record) in state.records_from(&Key::entry("")) {
+        builder.record(key, record).unwrap();
+    }
+    for event in state.history().from(state.history().oldest()) {
+        builder.event(Arc::clone(event)).unwrap();
+    }
+    builder.finish().unwrap()
+}
+
+#[test]
+fn past_ranges_equal_the_states_that_were_also_after_their_leases_have_ended() {
+    let (mut state, mut saved) = (state(), Vec::new());
+    for step in 0..200_u64 {
+        let (draw, key) =
+            (crate::store::hash::fold(1, [step]), |draw: u64| format!("k{}", draw % 7));
+        let lease = -(draw >> 8 & 1).cast_signed() - 1;
+        match (draw >> 16) % 8 {
+            0 if session_of_lease(&state, lease).is_some() => revoke(&mut state, lease),
+            0 | 1 => drop(grant(&mut state, lease)),
+            2 => {
+                let (start, end) = (key(draw).into(), key(draw >> 24).into());
+                let keys = KeyRange::Bounds { kind: Kind::Entry, start, end };
+                write(&mut state, Op::Delete { keys, return_previous: false }).unwrap();
+            }
+            3 | 4 => drop(write(&mut state, put(&key(draw), lease))),
+            _ => drop(write(&mut state, put(&key(draw), 0)).unwrap()),
+        }
+        saved.push((state.revision(), all(&state, None).unwrap()));
+    }
+    assert!(saved.iter().any(|(_, found)| found.iter().any(|it| it.lease == -2)));
+    for state in [reloaded(&state), state] {
+        for (revision, found) in &saved {
+            assert_eq!(all(&state, Some(*revision)).as_ref(), Ok(found), "{revision}");
+        }
+    }
+}
+
+#[test]
+fn the_floor_hides_revisions_drops_none_and_survives_a_checkpoint() {
+    let mut state = state();
+    (0..3).for_each(|_| drop(write(&mut state, put("k", 0)).unwrap()));
+    let mut compact = |to| run(&mut state, EtcdCommand::Compact(Revision(to)));
+    assert_eq!(compact(4), Err(Some(Fault::FutureRevision)));
+    assert_eq!(compact(2), Ok(EtcdReply::Compact));
+    assert_eq!(compact(2), Err(Some(Fault::Compacted)));
+    let state = reloaded(&state);
+    assert_eq!((state.revision(), state.history().len()), (Revision(3), 3));
+    assert_eq!(all(&state, Some(Revision(1))), Err(Some(Fault::Compacted)));
+    assert_eq!(all(&state, Some(Revision(2))).unwrap()[0].version, 2);
+    assert_eq!(oldest_start(&state), Revision(2));
+}
+
+#[test]
+fn a_lease_id_names_one_session_and_is_free_when_that_has_ended() {
+    let mut state = state();
+    let derived = grant(&mut state, 0).unwrap();
+    assert_eq!(grant(&mut state, derived + 1_000), Err(Some(Fault::LeaseExists)));
+    assert_eq!(grant(&mut state, 5), Ok(5));
+    assert_eq!(session_of_lease(&state, derived + 1), None, "it has the id 5 alone");
+    let mut state = reloaded(&state);
+    assert_eq!(grant(&mut state, 5), Err(Some(Fault::LeaseExists)));
+    let session = state.session(session_of_lease(&state, 5).unwrap()).unwrap();
+    assert_eq!(session.own_label(), "etcd lease 0000000000000005");
+    revoke(&mut state, 5);
+    assert_eq!(write(&mut state, put("k", 5)), Err(Some(Fault::LeaseNotFound)));
+    assert_eq!(grant(&mut state, 5), Ok(5));
+    assert_eq!(leases(&state).map(|it| lease_id(&state, it)).collect::<Vec<_>>(), [derived, 5]);
+}
+
+#[test]
+fn an_imported_state_keeps_its_revisions_and_can_be_watched_from_the_raised_one() {
+    let (key, value) = ("k".into(), "v".into());
+    let entry =
+        KeyValue { key, value, created: Revision(3), modified: Revision(8), version: 2, lease: 0 };
+    let copy = imported(state().identity(), Revision(9), [entry.clone()]);
+    assert_eq!((copy.check(), copy.revision()), (Ok(()), Revision(9)));
+    let raised = reloaded(&with_raised_revision(copy));
+    assert_eq!((raised.check(), all(&raised, None)), (Ok(()), Ok(vec![entry])));
+    assert_eq!(all(&raised, Some(Revision(1_000_000))), Err(Some(Fault::Compacted)));
+    assert!(oldest_start(&raised) <= raised.revision() && raised.sessions().len() == 0);
+}

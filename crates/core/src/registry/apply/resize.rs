@@ -1,0 +1,213 @@
+//! Multiplies the count of a shard set.
+//!
+//! ```text
+//! resize: the children exist, and wait --> their parent is released for its split --> parent and children can be granted
+//! ```
+//!
+//! Invariant: a shard's keys change only while it has no owner, in the revision that frees its children. So every key is
+//! in exactly one shard that can be owned. Once its split has begun, any end of the ownership completes it, so a crash leaves
+//! nothing to undo. Below feature level 11, any end of an ownership splits.
+
+use super::{network, standbys};
+use crate::{
+    access::quota::check_process_bytes,
+    base::{
+        key::{Key, PartitionId},
+        level::{WITH_KEPT_LINEAGE, WITH_SHARES},
+        name::Name,
+    },
+    registry::{
+        labels::shard_set_label,
+        policy::{DeletedSet, Purpose},
+        standbys::{
+            Replicas, of_partition,
+            resize::{RESIZABLE_LABEL, SHARDS_MAX, process_id},
+        },
+    },
+    store::{
+        apply::draft::Draft,
+        command::ApplyNetwork,
+        record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
+        rejection::{Reason, Rejection},
+        reply::Reply,
+        size,
+        state::State,
+    },
+};
+
+/// Starts a resize. Idempotent. Counts the shards that are added.
+pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<Reply, Rejection> {
+    let (state, key) = (draft.state(), Key::network(name));
+    let Some(Network { spec, .. }) = state.value(&key) else {
+        return Err(Rejection::new(Reason::NotFound, format!("no shard set {name}")));
+    };
+    let model = model(state, name, spec)?;
+    let before = spec.policy.partitions;
+    if count == before {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    if count == 0 || !count.is_multiple_of(before) || count > SHARDS_MAX {
+        let rule = format!(
+            "must be a multiple of the present {before}, and at most {SHARDS_MAX}, not {count}"
+        );
+        return Err(Rejection::invalid("count", rule));
+    }
+    if let Some((id, _)) = state.all_in::<Replicas>(name).find(|(_, it)| it.splits_into.is_some()) {
+        return Err(refusal(
+            name,
+            &format!("it is still growing to {before} shards, and {id} has yet to split"),
+        ));
+    }
+    check_copies(state, name, model, count)?;
+    if state.level() >= WITH_SHARES {
+        check_process_bytes(state, size::process(model) * u64::from(count))?;
+    }
+    let basis = state.get(&key).map(|it| it.modified);
+    network::make(draft, &ApplyNetwork { basis, ..grown(name, spec, count) })?;
+    let counts = shard_counts(state, name).map_or(vec![before], <[u32]>::to_vec);
+    for index in 0..count {
+        let id = PartitionId { network: name.clone(), index };
+        let mut record = Replicas { shard_counts: counts.clone(), ..standbys::get(draft, &id) };
+        if index < before {
+            record.splits_into = Some(count);
+            // A split of the last resize says nothing about this one.
+            draft.remember(&id, |it| {
+                if let Some(split) = it.handoff.as_mut().filter(|it| it.purpose == Purpose::Split) {
+                    split.purpose = Purpose::Move;
+                }
+            });
+        } else {
+            record.shard_counts.push(count);
+            record.parent = Some(index % before);
+        }
+        standbys::put(draft, &id, record);
+    }
+    Ok(Reply::Changed { changed: count - before })
+}
+
+/// Describes a set with another count. It requires copies that follow a resize.
+fn grown(name: &Name, spec: &NetworkSpec, count: u32) -> ApplyNetwork {
+    let mut model = spec.processes[0].clone();
+    model.requires.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
+    let mut spec = spec.clone();
+    spec.processes = (0..count).map(|it| Process { id: process_id(it), ..model.clone() }).collect();
+    spec.policy.partitions = count;
+    ApplyNetwork { name: name.clone(), spec, assignment: (0..count).collect(), basis: None }
+}
+
+/// Remembers the resizes of a set that is being deleted. Its saved state outlives it, and is named after them.
+pub(crate) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
+    let first = standbys::get(draft, &PartitionId { network: name.clone(), index: 0 });
+    draft.remember_since(WITH_KEPT_LINEAGE, &DeletedSet(name), |it| {
+        *it = first.shard_counts.into_iter().chain(first.splits_into).collect();
+    });
+}
+
+/// Returns what to create instead, if `network` creates a resized set again. With a new lineage, its shards would load
+/// the state that their parents saved before the resize. A count that the resizes cannot explain starts a new lineage.
+pub(crate) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<ApplyNetwork> {
+    let ApplyNetwork { name, spec, basis, .. } = network;
+    let mut counts = draft.policy(&DeletedSet(name));
+    draft.forget(&DeletedSet(name));
+
+    spec.processes.first()?.requires.get(&shard_set_label(name))?;
+    let wanted = spec.policy.partitions;
+    let last = *counts.last()?;
+    if wanted > last && wanted <= SHARDS_MAX && wanted.is_multiple_of(last) {
+        counts.push(wanted);
+    } else if !last.is_multiple_of(wanted) || !wanted.is_multiple_of(counts[0]) {
+        return None;
+    }
+    let count = wanted.max(last);
+    for index in 0..count {
+        let record = Replicas { shard_counts: counts.clone(), ..Replicas::default() };
+        standbys::put(draft, &PartitionId { network: name.clone(), index }, record);
+    }
+    Some(ApplyNetwork { basis: *basis, ..grown(name, spec, count) })
+}
+
+/// Splits a shard that has no owner, if a resize waits for that. Its standbys follow keys that it no longer has.
+pub(crate) fn split(draft: &mut Draft<'_>, id: &PartitionId, record: &mut Replicas) {
+    let Some((count, &before)) = record.splits_into.take().zip(record.shard_counts.last()) else {
+        return;
+    };
+    record.shard_counts.push(count);
+    record.standbys.clear();
+    for index in (id.index + before..count).step_by(before as usize) {
+        let child = PartitionId { index, ..id.clone() };
+        let parent = draft.policy(id);
+        draft.remember(&child, |it| {
+            it.handoff = parent.handoff_in_progress().cloned();
+            it.pinned = it.pinned.take().or(parent.pinned);
+        });
+        standbys::put(draft, &child, Replicas { parent: None, ..standbys::get(draft, &child) });
+    }
+}
+
+/// Rejects a new description of a resized set, in which a key could have two shards.
+pub(crate) fn refuse_if_resized(state: &State, name: &Name) -> Result<(), Rejection> {
+    shard_counts(state, name).map_or(Ok(()), |_| {
+        let message =
+            format!("shard set {name} was resized, so only its options and its count can change");
+        Err(Rejection::new(Reason::PreconditionFailed, message))
+    })
+}
+
+fn shard_counts<'a>(state: &'a State, name: &Name) -> Option<&'a [u32]> {
+    let first = of_partition(state, &PartitionId { network: name.clone(), index: 0 })?;
+    Some(first.shard_counts.as_slice()).filter(|it| !it.is_empty())
+}
+
+/// Returns the process of a set's first shard, if every shard is the partition of its number.
+fn model<'a>(state: &State, name: &Name, spec: &'a NetworkSpec) -> Result<&'a Process, Rejection> {
+    let first =
+        spec.processes.first().filter(|it| it.requires.contains_key(&shard_set_label(name)));
+    let first = first.ok_or_else(|| refusal(name, "it is a network of another kind"))?;
+    let is_odd = |(id, it): &(PartitionId, &Partition)| {
+        it.state == PartitionState::Deleted
+            || !it.processes.iter().map(|it| &it.id).eq([&process_id(id.index)])
+    };
+    match state.all_in::<Partition>(name).find(is_odd) {
+        Some((id, _)) => {
+            Err(refusal(name, &format!("partition {id} was merged, split or deleted")))
+        }
+        None => Ok(first),
+    }
+}
+
+/// Checks that the running copies follow a resize, and have room for its shards.
+fn check_copies(state: &State, name: &Name, model: &Process, count: u32) -> Result<(), Rejection> {
+    let (label, mut room) = (shard_set_label(name), 0_u64);
+    let is_copy =
+        |it: &Worker| it.session.is_some() && it.labels.get(&label) == model.requires.get(&label);
+    for (worker, copy) in
+        state.all::<Worker>().filter(|(_, it)| is_copy(it) && state.counts_for(it, name))
+    {
+        if !copy.labels.contains_key(RESIZABLE_LABEL.0) {
+            let why = format!(
+                "its copy {worker} is of an older release, was started before the cluster's upgrade, or lacks the option `resizable`"
+            );
+            return Err(refusal(name, &why));
+        }
+        let limited = model.needs.iter().filter(|(resource, _)| copy.capacity.get(resource) > 0);
+        let fit = limited
+            .filter_map(|(resource, need)| copy.capacity.get(resource).checked_div(need))
+            .min();
+        if copy.state == WorkerState::Active {
+            room = room.saturating_add(
+                fit.unwrap_or(u64::MAX).min(state.settings().worker_partitions_max),
+            );
+        }
+    }
+    match room {
+        0 => Err(refusal(name, "no copy of it accepts shards")),
+        room if room < count.into() => {
+            Err(refusal(name, &format!("its copies have the capacity for only {room} shards")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn refusal(name: &Name, why: &str) -> Rejection {
+    Rejection::new(Reason::PreconditionFailed, format!("cannot resize the shard set {name}: {why}"))
+}

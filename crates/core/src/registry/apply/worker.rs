@@ -1,0 +1,296 @@
+//! The registration, draining and removal of workers, and their load reports.
+//!
+//! Invariants: a worker that is not down has a live session; while that session lives, no other
+//! session can register the worker's name.
+
+use std::sync::Arc;
+
+use super::{
+    ownership,
+    policy::{self, Ending, Patience, Successors},
+};
+use crate::{
+    base::{
+        id::{Revision, SessionId},
+        key::{Key, LoadId, PartitionId},
+        label,
+        level::{Level, WITH_COMPONENTS, WITH_REPORTS},
+        name::Name,
+    },
+    dataflow::throughput::Throughput,
+    keys::apply::validate::ADDRESS_BYTES_MAX,
+    registry::{
+        policy::{Cordon, WorkerName, is_cordoned},
+        unsettled::owned_by,
+    },
+    sessions::apply::{exactly_once::expired, session},
+    store::{
+        apply::draft::Draft,
+        command::RegisterWorker,
+        record::{Load, PartitionState, Record, Worker, WorkerState},
+        rejection::{Reason, Rejection},
+        reply::Reply,
+    },
+};
+
+/// Registers a worker, or updates its address, capacity and labels. Idempotent.
+pub(crate) fn register(
+    draft: &mut Draft<'_>,
+    command: &RegisterWorker,
+) -> Result<Reply, Rejection> {
+    validate(command, draft.state().level())?;
+    session::require(draft, command.session)?;
+    let RegisterWorker { name, session, address, capacity, labels } = command.clone();
+
+    // A name belongs to one session at a time, so two processes never act as the same worker.
+    let known = worker(draft, &name);
+    if let Some(holder) = known.as_ref().and_then(|worker| worker.session)
+        && holder != session
+    {
+        let message = format!("worker {name} is registered by session {holder}, which is alive");
+        return Err(Rejection {
+            field: "name".into(),
+            ..Rejection::new(Reason::AlreadyExists, message)
+        });
+    }
+    if known.is_none() {
+        let count = draft.workers() as u64 + 1;
+        let max = draft.settings().workers_max;
+        if count > max {
+            return Err(Rejection::limit("name", "workers_max", count, max));
+        }
+    }
+
+    let state = match &known {
+        Some(known) if known.session.is_some() => known.state,
+        _ if is_cordoned(draft.state(), &name) => WorkerState::Draining,
+        _ => WorkerState::Active,
+    };
+    let is_new_incarnation = known.as_ref().is_none_or(|known| known.session.is_none());
+    if is_new_incarnation {
+        let now_ms = draft.state().time_ms();
+        draft.remember_since(WITH_REPORTS, &WorkerName(&name), |facts| facts.registered(now_ms));
+    }
+
+    let worker = Worker { address, capacity, labels, state, session: Some(session) };
+    if known.as_deref() != Some(&worker) {
+        draft.put(&Key::worker(&name), Record::Worker(Arc::new(worker)));
+    }
+    Ok(Reply::Done)
+}
+
+fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
+    let RegisterWorker { address, labels, .. } = command;
+    if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
+        let rule = format!("a host and port, at most {ADDRESS_BYTES_MAX} bytes");
+        return Err(Rejection::invalid("address", rule));
+    }
+    if level < WITH_COMPONENTS {
+        return label::validate("labels", labels);
+    }
+    label::validate_worker(labels)
+}
+
+/// Asks a worker to release its partitions, or lets it accept partitions again. The latter also ends a cordon.
+pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
+    let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
+    if worker.state == WorkerState::Down {
+        return Err(Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")));
+    }
+    if drain {
+        return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
+    }
+
+    draft.forget(&Cordon(name));
+    let has_changed = set_state(draft, name, WorkerState::Active);
+    if has_changed {
+        cancel_drain(draft, name);
+    }
+    Ok(Reply::Changed { changed: 0 })
+}
+
+/// Drains a worker that is about to stop. One that was drained before is not expected back.
+pub(crate) fn stop(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    session: SessionId,
+    warms_up: bool,
+) -> Result<Reply, Rejection> {
+    let Some(worker) = worker(draft, name) else { return Err(expired(session)) };
+    if worker.session != Some(session) {
+        return Err(expired(session));
+    }
+
+    if worker.state == WorkerState::Draining {
+        skip_gate(draft, name);
+        return Ok(Reply::Changed { changed: 0 });
+    }
+
+    draft.remember(&session, |record| record.is_stopping = true);
+    begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
+    Ok(Reply::Changed { changed: 1 })
+}
+
+/// Keeps the partitions that still wait for the gate, or for a save that keeps failing.
+fn cancel_drain(draft: &mut Draft<'_>, name: &Name) {
+    for (key, _, partition) in owned_by(draft.state(), name) {
+        let Some(id) = key.as_partition() else { continue };
+        let facts = draft.policy(&id);
+        let still_waits = partition.state == PartitionState::Assigned || facts.failures.is_unsaved;
+        if facts.is_gated && still_waits {
+            ownership::cancel_move(draft, key, partition);
+        }
+    }
+}
+
+/// Lets the partitions of a worker that cannot stay leave without waiting for the gate.
+pub(crate) fn skip_gate(draft: &mut Draft<'_>, name: &Name) {
+    for id in owned_by(draft.state(), name).filter_map(|(key, ..)| key.as_partition()) {
+        draft.remember(&id, |facts| facts.is_gated = false);
+    }
+}
+
+/// Drains a live worker, unless it drains already. Counts the partitions that are to move.
+pub(crate) fn begin_drain(draft: &mut Draft<'_>, name: &Name, patience: Patience) -> u32 {
+    let is_new = set_state(draft, name, WorkerState::Draining);
+    if !is_new {
+        return 0;
+    }
+    let Some(session) = worker(draft, name).and_then(|worker| worker.session) else { return 0 };
+
+    let mut successors = Successors::default();
+    let mut moving = 0;
+    for key in draft.bound_to(session) {
+        let is_deferred = successors.defer_release(draft, &key, name, patience);
+        if is_deferred {
+            moving += 1;
+        } else {
+            moving += u32::from(ownership::request_release(draft, &key, name, None));
+        }
+    }
+    moving
+}
+
+/// Returns whether the state has changed.
+fn set_state(draft: &mut Draft<'_>, name: &Name, state: WorkerState) -> bool {
+    let Some(worker) = worker(draft, name) else { return false };
+    if worker.state == state {
+        return false;
+    }
+
+    debug_assert!(worker.session.is_some(), "a worker stays down until it registers again");
+    draft.put(&Key::worker(name), Record::Worker(Arc::new(Worker { state, ..(*worker).clone() })));
+    true
+}
+
+/// Removes a worker. Its partitions become unassigned. Without a session, the leave is final: no partition waits for
+/// the name any more.
+pub(crate) fn leave(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    session: Option<SessionId>,
+) -> Result<Reply, Rejection> {
+    let was_expected = session.is_none() && policy::forget_worker(draft, name);
+    let Some(worker) = worker(draft, name) else {
+        return if was_expected { Ok(Reply::Done) } else { Err(unknown(name)) };
+    };
+    match (worker.session, session) {
+        (Some(holder), Some(session)) if holder != session => return Err(expired(session)),
+        (Some(holder), None) => {
+            let message = format!("worker {name} is held by session {holder}, which is alive");
+            return Err(Rejection::new(Reason::PreconditionFailed, message));
+        }
+        _ => {}
+    }
+
+    // Several workers may share the session, so only this worker's partitions are released.
+    if let Some(session) = worker.session {
+        for key in draft.bound_to(session) {
+            if let Some(partition) = ownership::partition(draft, &key)
+                && let Some(owner) = &partition.owner
+                && owner.worker == *name
+            {
+                ownership::relinquish(draft, &key, Ending::Stopped);
+            }
+        }
+    }
+
+    draft.forget(&WorkerName(name));
+    draft.delete(&Key::worker(name));
+    draft.delete(&Key::load(&LoadId::Worker(name.clone())));
+    Ok(Reply::Done)
+}
+
+/// Marks a worker as down because its session has ended.
+pub(crate) fn lost(draft: &mut Draft<'_>, key: &Key) {
+    if let Some(Record::Worker(worker)) = draft.get(key).map(|record| &record.value) {
+        let down = Worker { state: WorkerState::Down, session: None, ..worker.as_ref().clone() };
+        draft.put(key, Record::Worker(Arc::new(down)));
+    }
+}
+
+/// Records observed loads, skipping subjects that do not exist. An unchanged load is rewritten if
+/// its partition has changed since, to show that it describes the current partition.
+pub(crate) fn report(draft: &mut Draft<'_>, loads: &[(LoadId, Load)]) -> Reply {
+    let mut changed = 0;
+    for (id, load) in loads {
+        let Some(since) = measurable_since(draft, id) else { continue };
+
+        let key = Key::load(id);
+        let record = Record::Load(*load);
+        let is_current =
+            draft.get(&key).is_some_and(|known| known.value == record && known.modified >= since);
+        if !is_current {
+            draft.put(&key, record);
+            changed += 1;
+        }
+    }
+    Reply::Changed { changed }
+}
+
+/// Returns the revision from which a load record describes its subject as it is now. `None` if the
+/// subject can have no load: it does not exist, is deleted, or is an allocation that waits.
+fn measurable_since(draft: &Draft<'_>, id: &LoadId) -> Option<Revision> {
+    let key = match id {
+        LoadId::Worker(name) => Key::worker(name),
+        LoadId::Partition(id) => Key::partition(id),
+        LoadId::Allocation(id) => Key::allocation(id),
+        LoadId::Connection(id) => Key::connection_status(id),
+    };
+    let subject = draft.get(&key)?;
+
+    match &subject.value {
+        Record::Partition(partition) if partition.state == PartitionState::Deleted => None,
+        Record::Partition(_) => Some(subject.modified),
+        Record::Allocation(allocation) if allocation.grant().is_none() => None,
+        _ => Some(Revision(0)),
+    }
+}
+
+/// Records the throughput of processes, skipping partitions that do not exist.
+pub(crate) fn report_throughput(
+    draft: &mut Draft<'_>,
+    seen: &[(PartitionId, Arc<Throughput>)],
+) -> Reply {
+    let mut changed = 0;
+    for (id, throughput) in seen {
+        if let Some(partition) = ownership::partition(draft, &Key::partition(id))
+            && partition.state != PartitionState::Deleted
+        {
+            draft.put(&Key::throughput(id), Record::Throughput(throughput.clone()));
+            changed += 1;
+        }
+    }
+    Reply::Changed { changed }
+}
+
+pub(crate) fn worker(draft: &Draft<'_>, name: &Name) -> Option<Arc<Worker>> {
+    match &draft.get(&Key::worker(name))?.value {
+        Record::Worker(worker) => Some(worker.clone()),
+        _ => None,
+    }
+}
+
+pub(crate) fn unknown(name: &Name) -> Rejection {
+    Rejection::new(Reason::NotFound, format!("no worker {name}"))
+}

@@ -1,0 +1,98 @@
+//! The components that a worker can run, declared by labels whose names start with
+//! [`COMPONENT_LABEL`].
+//!
+//! A partition is placed only on a worker that has the components of all its processes. A worker
+//! without such labels accepts any partition; this supports programs that decide for themselves
+//! what they run.
+
+use std::{collections::BTreeMap, ops::Bound};
+
+use crate::{
+    access::permission_text,
+    store::record::{NetworkSpec, PlacedProcess},
+};
+
+/// The name prefix of labels that declare a component.
+pub const COMPONENT_LABEL: &str = "component:";
+
+/// The value of a label that declares a component.
+pub const COMPONENT_VALUE: &str = "known";
+
+/// Returns the name of the label that declares `component`.
+#[must_use]
+pub fn component_label(component: &str) -> String {
+    format!("{COMPONENT_LABEL}{component}")
+}
+
+/// Returns whether `labels` declare any components.
+#[must_use]
+pub fn names_components(labels: &BTreeMap<String, String>) -> bool {
+    let next = labels.range::<str, _>((Bound::Included(COMPONENT_LABEL), Bound::Unbounded)).next();
+    next.is_some_and(|(name, _)| name.starts_with(COMPONENT_LABEL))
+}
+
+/// Returns the first component of `processes` that a worker with these labels lacks. `None` if it
+/// has them all, or declares no components.
+#[must_use]
+pub fn lacked_component<'a>(
+    labels: &BTreeMap<String, String>,
+    spec: &'a NetworkSpec,
+    processes: &[PlacedProcess],
+) -> Option<&'a str> {
+    if !names_components(labels) {
+        return None;
+    }
+    components(spec, processes).find(|component| !labels.contains_key(&component_label(component)))
+}
+
+/// Returns the component of each of `processes`.
+pub fn components<'a>(
+    spec: &'a NetworkSpec,
+    processes: &[PlacedProcess],
+) -> impl Iterator<Item = &'a str> {
+    processes.iter().filter_map(|placed| {
+        let at = spec.processes.binary_search_by(|process| process.id.cmp(&placed.id)).ok()?;
+        Some(spec.processes[at].component.as_str())
+    })
+}
+
+/// Stands for a label in an obstacle: required spread needs a zone without the partition whose id follows.
+pub(crate) const ZONE_WITHOUT_LABEL: &str = "quorate.zone-without=";
+
+/// Describes a label for messages: "label zone=a", or "component score".
+pub(crate) fn label_text(label: &str) -> String {
+    if let Some(permission) = permission_text(label) {
+        return permission.to_owned();
+    }
+    if let Some(other) = label.strip_prefix(ZONE_WITHOUT_LABEL) {
+        return format!("a zone without {other}, of the same anti-affinity group");
+    }
+    if let Some(network) = crate::registry::labels::network_of(label) {
+        return format!("network {network} among those that it serves");
+    }
+    match label.strip_prefix(COMPONENT_LABEL) {
+        Some(component) => {
+            let known = format!("={COMPONENT_VALUE}");
+            format!("component {}", component.strip_suffix(&known).unwrap_or(component))
+        }
+        None => format!("label {label}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_before_and_after_name_no_component() {
+        let labels = |names: &[&str]| -> BTreeMap<String, String> {
+            names.iter().map(|name| ((*name).to_owned(), String::new())).collect()
+        };
+        assert!(!names_components(&labels(&["a", "components", "zone"])));
+        assert!(names_components(&labels(&["a", "component:x", "zone"])));
+        assert_eq!(label_text("component:a=b=known"), "component a=b");
+        assert_eq!(label_text("zone=a"), "label zone=a");
+        let label = crate::access::permission_label(&"n".parse().unwrap());
+        assert_eq!(label_text(&format!("{label}=granted")), "permission for network n");
+    }
+}

@@ -1,0 +1,50 @@
+//! Explanations of placement decisions, as plain data.
+
+use super::Obstacle;
+use crate::base::{key::PartitionId, name::Name};
+
+/// A partition's current placement and its alternatives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The worker that owns the partition, or will own it next. `None` if there is none.
+    pub worker: Option<Name>,
+    /// The worker that still runs the partition while it moves, whether or not it has been asked to
+    /// release it yet. `None` if it is not being moved.
+    pub leaving: Option<Name>,
+    /// The cost of the partition's traffic at its current location, in bytes per second times
+    /// distance.
+    pub traffic: i64,
+    /// The load of its worker, in parts per million.
+    pub load_ppm: u64,
+    /// The fair-share load of every worker, in parts per million.
+    pub fair_ppm: u64,
+    /// All other workers: first the feasible ones, best first, then the rest by name.
+    pub others: Vec<Alternative>,
+}
+
+/// An alternative worker for a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Alternative {
+    /// The worker.
+    pub worker: Name,
+    /// The evaluation of placing the partition there.
+    pub verdict: Verdict,
+}
+
+/// The evaluation of placing a partition on another worker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The placement is infeasible. Holds the first constraint that it violates.
+    Blocked(Obstacle),
+    /// The placement is feasible.
+    Possible {
+        /// The increase in traffic cost. Negative for a decrease.
+        traffic: i64,
+        /// The load that the worker would have, in parts per million.
+        load_ppm: u64,
+        /// The amount by which that load exceeds a worker's intended maximum, in parts per million.
+        over_ppm: u64,
+    },
+}

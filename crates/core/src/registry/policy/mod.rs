@@ -1,0 +1,256 @@
+//! What the ownership policies remember: former owners, crashes, failures, pins and cordons.
+//!
+//! Apply records the facts, and the leader derives its holds from them. The records are of the internal kind
+//! [`Kind::Policy`], so they take no revision and appear in no watch.
+//!
+//! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker, a
+//! session and a connection. A name that never returns is forgotten after an hour, unless an operator has pinned or cordoned it.
+
+mod facts;
+mod handoff;
+mod motion;
+mod partition;
+mod record;
+pub mod timing;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::record::{Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName};
+pub use self::{
+    facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, Standing},
+    handoff::{Handoff, Purpose, has_gate, is_served, needs_gate},
+    motion::Motion,
+    partition::PartitionFacts,
+    record::PolicyRecord,
+};
+use crate::{
+    base::{
+        id::SessionId,
+        key::{Key, Kind, PartitionId},
+        name::Name,
+    },
+    dataflow::definition::OwnershipOptions,
+    registry::{
+        standbys::{ReplicaStep, is_replicated, may_hand_over},
+        status::{Abilities, Report},
+    },
+    sessions::apply::eviction::is_evicted,
+    store::{
+        kind::RecordValue as _,
+        record::{Partition, PartitionState, Session, Worker, WorkerState},
+        state::State,
+    },
+};
+
+/// From this number of crashes, a partition is kept apart from other suspects.
+pub const SUSPECT_CRASHES: u32 = 2;
+/// From this number of crashes, a partition is more than a suspect.
+pub const PROBATION_CRASHES: u32 = 3;
+/// The label of a worker that reports when it has warmed up. All others count as always ready.
+pub const WARM_UP_LABEL: (&str, &str) = ("quorate.warm-up", "1");
+
+/// The payload of [`Command::Policy`](crate::Command::Policy).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PolicyCommand {
+    /// Drains a worker now and whenever it registers.
+    Cordon(Name),
+    /// Ends a cordon, and its drain.
+    Uncordon(Name),
+    /// Moves partitions to a worker and pins them there. `None` pins each to its owner.
+    Pin(Vec<PartitionId>, Option<Name>),
+    /// Removes the pins of partitions.
+    Unpin(Vec<PartitionId>),
+    /// Ends the holds of partitions, and forgets their crashes, former owners and places in the gate.
+    Resume(Vec<PartitionId>),
+    /// The worker of this session has warmed up for a partition.
+    Ready(PartitionId, SessionId),
+    /// Applies what is [`due`] for these partitions, except evictions and releases that must pass the gate.
+    Advance(Vec<PartitionId>),
+    /// Evicts a partition's owner, if that is [`due`].
+    Enforce(PartitionId),
+    /// Adds to what this session's worker can do.
+    Declare(SessionId, Abilities),
+    /// What this session has to say about partitions.
+    Report(SessionId, Vec<(PartitionId, Report)>),
+    /// Drains a worker that is about to stop. Unlike after other drains, its partitions get their restart grace.
+    Stop {
+        /// The worker.
+        worker: Name,
+        /// Its session.
+        session: SessionId,
+        /// Whether it can wait for its successors to warm up.
+        warms_up: bool,
+    },
+    /// Ends a session whose holder is known to have died. That counts as a crash, like an expiry.
+    Crashed(SessionId),
+    /// Changes the copies of partitions.
+    Replicate(Vec<(PartitionId, ReplicaStep)>),
+    /// Grows a shard set to this count.
+    Resize(Name, u32),
+    /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate, and
+    /// names the ready standby that takes over, if there is a choice.
+    Admit(Vec<(PartitionId, Option<Name>)>),
+    /// Cancels the optional moves of these partitions, if they still wait for the gate.
+    Cancel(Vec<PartitionId>),
+}
+
+/// A step that a partition's policies have made due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PolicyStep {
+    /// The target of a warm-up no longer accepts partitions.
+    CancelMove,
+    /// A warm-up is over, or a standby is ready. The release must still wait for the [`Motion`] of its group.
+    Release,
+    /// The owner has missed the release deadline of this many milliseconds.
+    Evict(u64),
+    /// The record holds facts that no longer matter.
+    Forget,
+}
+
+/// Returns whether a partition is to move, and its owner has not been asked to release it yet. On a draining worker, it
+/// may still lack a target.
+#[must_use]
+pub fn is_warming_up(state: &State, partition: &Partition) -> bool {
+    let owner = || state.worker(&partition.owner.as_ref()?.worker);
+    partition.state == PartitionState::Assigned
+        && (partition.target.is_some()
+            || owner().is_some_and(|it| it.state == WorkerState::Draining))
+}
+
+/// Returns the step that is due for a partition. `options` yields those of its network.
+#[must_use]
+pub fn due(
+    state: &State,
+    (id, partition, record): (&PartitionId, &Partition, &PartitionFacts),
+    options: impl FnOnce() -> OwnershipOptions,
+    now_ms: u64,
+) -> Option<PolicyStep> {
+    let step = record.moving_ms.and_then(|since_ms| {
+        let (options, waited_ms) = (options(), now_ms.saturating_sub(since_ms));
+        if partition.state == PartitionState::Releasing {
+            let is_evicted = is_evicted(state, partition.owner.as_ref()?.session);
+            let missed = options.release_deadline_ms.filter(|ms| waited_ms >= *ms && !is_evicted);
+            return missed.map(PolicyStep::Evict);
+        }
+        let target = partition.target.as_ref().map(|name| state.worker(name));
+        match target.map(|it| it.filter(|it| it.state == WorkerState::Active)) {
+            _ if !is_warming_up(state, partition) => None,
+            Some(None) => Some(PolicyStep::CancelMove),
+            _ if record.is_postponed(state, now_ms) => None,
+            _ if is_replicated(state, partition, &options) => {
+                may_hand_over(state, id, partition).then_some(PolicyStep::Release)
+            }
+            _ if record.is_warm => Some(PolicyStep::Release),
+            Some(Some(target)) if !warms_up(target) => Some(PolicyStep::Release),
+            _ => options.warm_up_ms.is_none_or(|ms| waited_ms >= ms).then_some(PolicyStep::Release),
+        }
+    });
+    let pruned = record.pruned(state, (id, partition), now_ms);
+    // Two members of a group that are to move again would otherwise wait for each other.
+    step.filter(|_| pruned.moved_ms == record.moved_ms)
+        .or((pruned != *record).then_some(PolicyStep::Forget))
+}
+
+/// Returns whether a session has declared its worker's abilities, and has yet to register it. Reads all sessions.
+#[must_use]
+pub fn expects_worker(state: &State) -> bool {
+    let mut empty =
+        state.all::<Session>().filter(|(id, _)| state.bound_to(*id).is_none_or(|it| it.is_empty()));
+    empty.any(|(id, _)| state.policy(&id).is_some_and(|it| !it.is_stopping))
+}
+
+pub(crate) fn warms_up(worker: &Worker) -> bool {
+    worker.labels.get(WARM_UP_LABEL.0).is_some_and(|value| value == WARM_UP_LABEL.1)
+}
+
+/// Returns the record of a partition, if there is one.
+#[must_use]
+pub fn of_partition<'a>(state: &'a State, id: &PartitionId) -> Option<&'a PartitionFacts> {
+    state.policy(id)
+}
+
+/// Returns the records of all partitions that have one, grouped by network.
+pub fn of_partitions(state: &State) -> impl Iterator<Item = (PartitionId, &PartitionFacts)> {
+    of_partitions_where(state, |_| true)
+}
+
+/// Like [`of_partitions`], for the records that pass `test`. Skipping one is cheap, since its key is not parsed.
+pub fn of_partitions_where<'a>(
+    state: &'a State,
+    mut test: impl FnMut(&'a PartitionFacts) -> bool,
+) -> impl Iterator<Item = (PartitionId, &'a PartitionFacts)> {
+    state.policies.with_prefix(prefix("partition:")).filter_map(move |(key, record)| {
+        let record = PolicyRecord::of(record).map(PartitionId::facts).filter(|it| test(it))?;
+        let PolicyId::Partition(id) = key.id::<PolicyRecord>()? else { return None };
+        Some((id, record))
+    })
+}
+
+/// Returns the records of the partitions that are moving, were handed off recently, are suspects, or have failed on an
+/// owner or a standby. It reads no others.
+pub fn active(state: &State) -> impl Iterator<Item = (&PartitionId, &PartitionFacts)> {
+    state.active_policies.iter().map(|(id, record)| (id, &record.partition))
+}
+
+/// Returns the records of all subjects.
+pub(crate) fn all(state: &State) -> impl Iterator<Item = (PolicyId, &PolicyRecord)> {
+    let records = state.policies.with_prefix(prefix(""));
+    records.filter_map(|(key, record)| key.id::<PolicyRecord>().zip(PolicyRecord::of(record)))
+}
+
+/// Returns when a worker was alive. All times are 0 for one that registered below feature level 10.
+#[must_use]
+pub fn lifetime(state: &State, worker: &Name) -> Lifetime {
+    state.policy(&WorkerName(worker)).cloned().unwrap_or_default()
+}
+
+/// Returns whether a worker has announced that it stops.
+#[must_use]
+pub fn is_stopping(state: &State, worker: &Worker) -> bool {
+    let record = worker.session.and_then(|id| state.policy(&id));
+    worker.state == WorkerState::Draining && record.is_some_and(|it| it.is_stopping)
+}
+
+/// Returns the workers that fail to load more partitions than they serve.
+pub fn failing_workers(state: &State) -> impl Iterator<Item = (Name, &Loads)> {
+    let sessions = state.policies.with_prefix(prefix("session:")).filter_map(|(key, record)| {
+        let loads = Some(&PolicyRecord::of(record)?.session.loads).filter(|it| it.is_failing())?;
+        let PolicyId::Session(id) = key.id::<PolicyRecord>()? else { return None };
+        Some((state.bound_to(id)?, loads))
+    });
+    sessions.flat_map(|(keys, loads)| {
+        keys.iter().filter_map(Key::id::<Worker>).map(move |name| (name, loads))
+    })
+}
+
+/// Returns the cordoned names, in order.
+pub fn cordons(state: &State) -> impl Iterator<Item = Name> {
+    state.policies.with_prefix(prefix("cordon:")).filter_map(|(key, _)| {
+        match key.id::<PolicyRecord>()? {
+            PolicyId::Cordon(name) => Some(name),
+            _ => None,
+        }
+    })
+}
+
+/// Returns whether a name is cordoned.
+#[must_use]
+pub fn is_cordoned(state: &State, worker: &Name) -> bool {
+    state.policy(&Cordon(worker)).is_some()
+}
+
+/// Interprets a setting that is 0 for off, 1 for on, and 2 for on in new clusters only.
+#[must_use]
+pub fn is_enabled(state: &State, setting: u64) -> bool {
+    setting == 1 || (setting == 2 && state.policy_record(&PolicyId::Upgraded).is_none())
+}
+
+/// Returns a number that changes whenever a record does.
+#[must_use]
+pub fn digest(state: &State) -> u64 {
+    state.policies.sum()
+}
+
+fn prefix(text: &'static str) -> Key {
+    Key { kind: Kind::Policy, bytes: text.into() }
+}

@@ -1,0 +1,133 @@
+//! What the owner of a partition reports about it.
+//!
+//! ```text
+//!             grant               report              the ownership ends
+//!   (none) ----------> loading ------------> serving -------------------> (none)
+//!                       ^   \                 /
+//!                 grant  \   +--> failed <---+   the owner gives it back
+//!                         +--------+
+//! ```
+//!
+//! An owned partition without a status counts as served: its owner has nothing to load, or does not report.
+//!
+//! Invariant: a status is `Failed` exactly while its partition has no owner.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::{
+        extensible::{Since, extensible},
+        id::Epoch,
+        key::{Key, PartitionId},
+        level::{WITH_REPLICAS, WITH_REPORTS},
+        name::Name,
+    },
+    store::state::State,
+};
+
+/// The maximum length of a reported error, in bytes.
+pub const ERROR_BYTES_MAX: usize = 512;
+/// The maximum number of reports in one command.
+pub const REPORTS_MAX: usize = 1_000;
+
+named_enums! {
+    /// How far a partition's owner has got with it.
+    OwnerState {
+        /// The owner serves it.
+        Serving = "serving",
+        /// It was granted, and the owner does not serve it yet.
+        Loading = "loading",
+        /// Its last owner could not serve it, and gave it back.
+        Failed = "failed",
+    }
+}
+
+#[expect(clippy::derivable_impls, reason = "the macro that defines the enum takes no default")]
+impl Default for OwnerState {
+    fn default() -> Self {
+        Self::Serving
+    }
+}
+
+impl Since for OwnerState {}
+
+extensible! {
+    /// Whether a partition is really served. Without one, an owned partition counts as served.
+    pub struct PartitionStatus {
+        /// Its state.
+        1 => state: OwnerState, since WITH_REPORTS;
+        /// Its owner, or the worker that gave it back.
+        2 => worker: Option<Name>, since WITH_REPORTS;
+        /// The last error of an owner. It stays for a minute after a recovery, or ten after a failed save.
+        3 => error: String, since WITH_REPORTS;
+        /// How many owners in a row have given it back.
+        4 => failures: u32, since WITH_REPORTS;
+    }
+}
+
+extensible! {
+    /// What a session declares about its worker.
+    pub struct Abilities {
+        /// Whether the partitions that it is granted are loading until it reports them served.
+        1 => reports_loads: bool, since WITH_REPORTS;
+        /// Whether it can be a standby.
+        2 => keeps_standbys: bool, since WITH_REPLICAS;
+    }
+}
+
+impl Abilities {
+    /// Takes the fields in their order.
+    #[must_use]
+    pub fn new(reports_loads: bool, keeps_standbys: bool) -> Self {
+        Self { reports_loads, keeps_standbys }
+    }
+}
+
+/// One fact that a worker reports about a partition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Report {
+    /// It serves the partition in this epoch.
+    Serving(Epoch),
+    /// It has stopped, and gives the partition back because of this error.
+    Failed(Epoch, String),
+    /// It cannot save the partition, and would rather keep it.
+    SaveFailed(Epoch, String),
+    /// It cannot prepare for the partition that is moving to it, or cannot be its standby.
+    PreloadFailed(String),
+    /// Whether it has caught up, as the standby that it is since this epoch.
+    Standby(Epoch, bool),
+    /// It owns the partition in this epoch, and the standby with this name or address has fallen behind.
+    Lagging(Epoch, String),
+}
+
+impl Report {
+    /// Returns the error, which is empty for a success.
+    #[must_use]
+    pub fn error(&self) -> &str {
+        match self {
+            Self::Serving(_) | Self::Standby(..) | Self::Lagging(..) => "",
+            Self::Failed(_, error) | Self::SaveFailed(_, error) | Self::PreloadFailed(error) => {
+                error
+            }
+        }
+    }
+}
+
+/// Makes any text a valid error: one line without control characters, of at most [`ERROR_BYTES_MAX`].
+#[must_use]
+pub fn error_text(text: &str) -> String {
+    let mut line = String::new();
+    for character in text.trim().chars().map(|it| if it.is_control() { ' ' } else { it }) {
+        if line.len() + character.len_utf8() > ERROR_BYTES_MAX {
+            break;
+        }
+        line.push(character);
+    }
+    line
+}
+
+/// Returns the status of a partition, if it has one.
+#[must_use]
+pub fn of_partition<'a>(state: &'a State, id: &PartitionId) -> Option<&'a PartitionStatus> {
+    state.value(&Key::of::<PartitionStatus>(id))
+}

@@ -1,0 +1,69 @@
+//! The index of unsettled records, and the lookups of a worker's partitions, which replace scans of all partitions.
+//!
+//! A partition is settled while it is assigned and has no target. A connection status is settled unless it has failed,
+//! or is broken and to be retried. Invariant: the index is derived from the records and updated with every change.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+
+use crate::{
+    base::{key::Key, name::Name},
+    connections::connection::ConnectionState,
+    store::{
+        key_map::KeyMap,
+        kind::RecordValue,
+        record::{Partition, PartitionState, Record, Versioned},
+        state::State,
+    },
+};
+
+/// A record with its key and its typed value.
+type Found<'a, T> = (&'a Key, &'a Versioned<Record>, &'a T);
+
+/// The keys of the unsettled records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Unsettled(KeyMap<()>);
+
+impl Unsettled {
+    /// Updates the index when a record is created, changed or deleted.
+    pub(crate) fn note(&mut self, key: &Key, before: Option<&Record>, after: Option<&Record>) {
+        match (before.is_some_and(is_unsettled), after.is_some_and(is_unsettled)) {
+            (false, true) => self.0.insert(Cow::Borrowed(key), ()),
+            (true, false) => self.0.remove(key),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the partitions that are unowned, moving or deleted, or the connection statuses that have failed or
+/// are to be retried, in key order.
+pub fn unsettled<T: RecordValue>(state: &State) -> impl Iterator<Item = Found<'_, T>> {
+    let keys = state.in_use.unsettled.0.iter_from(&Key { kind: T::KIND, bytes: Bytes::new() });
+    keys.take_while(|(key, ())| key.kind == T::KIND).filter_map(|(key, ())| find(state, key))
+}
+
+/// Returns the partitions that a worker owns, including those being released, in key order.
+pub fn owned_by<'a>(state: &'a State, worker: &Name) -> impl Iterator<Item = Found<'a, Partition>> {
+    let keys = state.worker(worker).and_then(|it| state.bound_to(it.session?));
+    let keys = keys.into_iter().flatten().filter(|key| key.kind == Partition::KIND);
+    // Several workers may share a session.
+    keys.filter_map(|key| find::<Partition>(state, key))
+        .filter(move |(.., it)| it.owner.as_ref().is_some_and(|owner| owner.worker == *worker))
+}
+
+fn find<'a, T: RecordValue>(state: &'a State, key: &'a Key) -> Option<Found<'a, T>> {
+    let record = state.get(key)?;
+    Some((key, record.as_ref(), T::of(&record.value)?))
+}
+
+fn is_unsettled(record: &Record) -> bool {
+    match record {
+        Record::Partition(it) => it.state != PartitionState::Assigned || it.target.is_some(),
+        Record::ConnectionStatus(it) => {
+            matches!(it.state, ConnectionState::Broken | ConnectionState::Failed)
+                && !it.awaits_link()
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,277 @@
+//! What a stream selects: the records that match its filter themselves, and *related* records, which
+//! match through their partition or their parent.
+//!
+//! This file says where such records are, and `projection` which of them a subscriber gets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{deletions::missed_nothing, family, topic::Topic, viewer::Viewer};
+use crate::{
+    access::{AccountName, listing::authorize_watch},
+    base::{
+        id::Revision,
+        key::{Key, KeyRange, Kind},
+        level::{Level, WITH_LINKS},
+        name::Name,
+    },
+    connections::link::{Link, incoming, outgoing},
+    store::{
+        history::gaps::oldest_in,
+        kind::KINDS,
+        record::{PartitionState, Record},
+        rejection::Rejection,
+        state::State,
+    },
+    streams::{filter::Filter, place::Place, view::join::View},
+};
+
+/// A filter, resolved for one subscriber.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
+    pub(super) filter: Filter,
+    /// The kinds of related records, in key order.
+    pub(super) related: Vec<Kind>,
+    pub(super) viewer: Option<AccountName>,
+}
+
+impl Selection {
+    /// Resolves the filter of a subscriber that has feature level `known` and may read everything.
+    #[must_use]
+    pub fn new(filter: Filter, known: Level) -> Self {
+        let related = KINDS.into_iter().filter(|kind| is_related(&filter, *kind, known)).collect();
+        let mut filter = with_links(filter, known).at_level(known);
+        filter.kinds.sort_unstable();
+        filter.kinds.dedup();
+        Self { filter, related, viewer: None }
+    }
+
+    /// Narrows the selection to what an account may see.
+    #[must_use]
+    pub fn seen_by(self, account: Option<AccountName>) -> Self {
+        Self { viewer: account.filter(|_| self.depends_on_roles()), ..self }
+    }
+
+    /// Like [`Self::seen_by`], if the account may subscribe.
+    ///
+    /// # Errors
+    /// Fails with a denial that names the missing permission.
+    pub fn authorized(
+        self,
+        state: &State,
+        account: Option<AccountName>,
+    ) -> Result<Self, Rejection> {
+        account.iter().try_for_each(|it| authorize_watch(state, it, &self.filter))?;
+        let account = account.filter(|it| self.is_narrowed_by(&Viewer::current(state, it)));
+        Ok(self.seen_by(account))
+    }
+
+    /// Subscribers that may read a whole listing need no viewer, and so share their messages.
+    pub(super) fn is_narrowed_by(&self, viewer: &Viewer) -> bool {
+        !(self.filter.is_listing() && viewer.covers(&self.filter.needs()))
+    }
+
+    /// Returns whether it can match records that an authorized subscriber may not read.
+    #[must_use]
+    pub fn depends_on_roles(&self) -> bool {
+        self.filter.worker.is_some()
+            || !self.related.is_empty()
+            || self.filter.is_listing()
+            || self.filter.kinds.contains(&Kind::Grant)
+    }
+
+    /// Returns the resolved filter.
+    #[must_use]
+    pub fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    /// Returns the kinds of related records.
+    #[must_use]
+    pub fn related(&self) -> &[Kind] {
+        &self.related
+    }
+
+    /// Returns the account whose roles narrow the selection.
+    #[must_use]
+    pub fn viewer(&self) -> Option<&AccountName> {
+        self.viewer.as_ref()
+    }
+
+    /// Returns false if the filter's conditions exclude every record of a kind.
+    #[must_use]
+    pub fn can_match(&self, kind: Kind) -> bool {
+        let Filter { key_prefix, network, partition, .. } = &self.filter;
+        let is_beside_partition = partition.as_ref().is_some_and(|id| {
+            kind.place() == Some(Place::Network)
+                || network.as_ref().is_some_and(|it| *it != id.network)
+        });
+        let has_prefix = |range: &KeyRange| {
+            range.first().bytes.starts_with(key_prefix)
+                || range.contains(&Key { kind, bytes: key_prefix.clone() })
+        };
+        let rows = self.views().find(|it| it.kind() == kind).map(|it| it.range(&self.filter));
+        !is_beside_partition && self.ranges().get(&kind).or(rows.as_ref()).is_some_and(has_prefix)
+    }
+
+    /// Returns the narrowest topic that covers the selection.
+    #[must_use]
+    pub fn topic(&self) -> Topic {
+        let is_indexed =
+            |kind: &Kind| self.filter.worker.is_some() && Topic::BY_OWNER.contains(kind);
+        match self.related.iter().all(is_indexed) && self.views().next().is_none() {
+            true => Topic::of(&self.filter),
+            false => Topic::Ranges(self.dependencies().into_values().collect()),
+        }
+    }
+
+    /// Returns ranges that hold all selected records of a state, in key order.
+    #[must_use]
+    pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
+        let mut ranges: Vec<_> = match &self.filter.worker {
+            Some(worker) => {
+                self.worker_keys(state, worker).into_iter().map(KeyRange::Single).collect()
+            }
+            None => self.ranges().into_values().collect(),
+        };
+        ranges.extend(self.views().map(|it| it.range(&self.filter)));
+        ranges.sort_by_key(KeyRange::kind);
+        ranges
+    }
+
+    /// Returns whether the history has all that a stream needs from this revision on.
+    #[must_use]
+    pub fn can_start_at(&self, from: Revision, state: &State) -> bool {
+        from >= state.history.oldest()
+            || (missed_nothing(state, self.dependencies().into_values(), from)
+                && missed_nothing(
+                    state,
+                    self.lookups(),
+                    from.max(state.history.first_of(Kind::Session)),
+                ))
+    }
+
+    /// Returns the revision before which the history has nothing for a stream.
+    #[must_use]
+    pub fn first(&self, state: &State) -> Revision {
+        let has_only_keys = self.filter.kinds == [Kind::Entry];
+        state.history.first_of(if has_only_keys { Kind::Entry } else { Kind::Partition })
+    }
+
+    /// Returns the oldest revision from which the history itself has all that a stream needs.
+    #[must_use]
+    pub fn oldest(&self, state: &State) -> Revision {
+        oldest_in(state, self.dependencies().into_values().chain(self.lookups()))
+    }
+
+    /// Returns where the selected records of each kind are.
+    fn ranges(&self) -> BTreeMap<Kind, KeyRange> {
+        let own =
+            self.filter.ranges().filter_map(|range| match (&self.filter.worker, range.kind()) {
+                (None, _) | (_, Kind::Partition | Kind::Link | Kind::Replicas) => Some(range),
+                (Some(worker), Kind::Worker) => Some(KeyRange::Single(Key::worker(worker))),
+                _ => None,
+            });
+        let related =
+            self.related.iter().map(|kind| KeyRange::Prefix(*kind, self.filter.key_prefix.clone()));
+        own.chain(related).map(|range| (range.kind(), range)).collect()
+    }
+
+    /// Like [`Self::ranges`], with the records that decide whether related ones are selected, and those that change rows.
+    fn dependencies(&self) -> BTreeMap<Kind, KeyRange> {
+        let mut ranges = self.ranges();
+        if self.filter.worker.is_some() && !self.related.is_empty() {
+            ranges.insert(Kind::Partition, KeyRange::all(Kind::Partition));
+        }
+        let has = |kind| self.related.contains(&kind);
+        if has(Kind::AllocationStatus) || (has(Kind::Allocation) && has(Kind::Load)) {
+            ranges.insert(Kind::Allocation, KeyRange::all(Kind::Allocation));
+        }
+        for input in self.views().flat_map(|it| it.triggers(&self.filter)) {
+            let known = ranges.entry(input.kind()).or_insert_with(|| input.clone());
+            if *known != input {
+                *known = KeyRange::all(input.kind());
+            }
+        }
+        ranges
+    }
+
+    /// Returns the records whose past versions are read, although their changes may not concern the stream. Past sessions
+    /// say which past records were the viewer's own.
+    fn lookups(&self) -> impl Iterator<Item = KeyRange> {
+        let sessions = self.viewer.as_ref().map(|_| Kind::Session);
+        self.views().flat_map(View::foreign_kinds).copied().chain(sessions).map(KeyRange::all)
+    }
+
+    fn views(&self) -> impl Iterator<Item = View> {
+        View::named_by(&self.filter)
+    }
+
+    /// Returns keys that include all records of a worker, so that its snapshot scans no others.
+    fn worker_keys(&self, state: &State, worker: &Name) -> BTreeSet<Key> {
+        let links = outgoing(state, worker).chain(incoming(state, worker));
+        let mut keys: BTreeSet<_> = links.map(|(id, _)| Key::of::<Link>(&id)).collect();
+        keys.insert(Key::worker(worker));
+        keys.extend(family::companions(&Key::worker(worker)));
+
+        let held = state.worker(worker).and_then(|it| state.bound_to(it.session?));
+        let owned = held.into_iter().flatten().filter(|it| it.kind == Kind::Partition);
+        for key in owned.chain(state.expected_at(worker)) {
+            if let Some(id) = key.as_partition().filter(|_| !self.related.is_empty()) {
+                keys.extend(family::dependents(state, &id));
+            }
+            keys.insert(key.clone());
+        }
+        keys
+    }
+}
+
+/// Returns whether a filter asks for the related records of a kind.
+fn is_related(filter: &Filter, kind: Kind, known: Level) -> bool {
+    let names = |kind| filter.kinds.contains(&kind);
+    let is_by_worker = filter.worker.is_some();
+    let is_by_place = filter.network.is_some() || filter.partition.is_some();
+    match kind {
+        Kind::PartitionStatus if filter.kinds.is_empty() => is_by_worker && kind.since() <= known,
+        _ if !names(kind) => false,
+        Kind::Allocation | Kind::AllocationStatus => is_by_worker || is_by_place,
+        Kind::Load => is_by_worker || (is_by_place && names(Kind::Allocation)),
+        Kind::Connection | Kind::ConnectionStatus | Kind::PartitionStatus | Kind::Throughput => {
+            is_by_worker
+        }
+        _ => false,
+    }
+}
+
+/// Adds links to a filter by worker that names both workers and connections, since they have the addresses of its peers.
+/// `known` is the subscriber's feature level.
+fn with_links(mut filter: Filter, known: Level) -> Filter {
+    let names = |kind| filter.kinds.contains(&kind);
+    let has_peers =
+        names(Kind::Worker) && (names(Kind::Connection) || names(Kind::ConnectionStatus));
+    if filter.worker.is_some() && known >= WITH_LINKS && has_peers && !names(Kind::Link) {
+        filter.kinds.push(Kind::Link);
+    }
+    filter
+}
+
+impl State {
+    /// Returns the keys of the partitions that a worker warms up for, and of the replicas that name it.
+    pub(crate) fn expected_at<'a>(&'a self, worker: &'a Name) -> impl Iterator<Item = &'a Key> {
+        let found = self.targets.range((worker.clone(), Key::entry(""))..);
+        found.take_while(move |(name, _)| name == worker).map(|(_, key)| key)
+    }
+
+    /// Updates the index behind [`State::expected_at`].
+    pub(crate) fn index_target(&mut self, key: &Key, old: Option<&Record>, new: Option<&Record>) {
+        let entry = |worker: &Name| (worker.clone(), key.clone());
+        let entries = |record: Option<&Record>| match record {
+            Some(Record::Partition(it)) if it.state == PartitionState::Assigned => {
+                it.target.iter().map(entry).collect()
+            }
+            Some(Record::Replicas(it)) => it.workers().map(entry).collect(),
+            _ => Vec::new(),
+        };
+        entries(old).iter().for_each(|it| _ = self.targets.remove(it));
+        self.targets.extend(entries(new));
+    }
+}
