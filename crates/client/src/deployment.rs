@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{ApplyOutcome, Name, digest, internal::deployment::deploy_prefix};
+use quorate_platform::log;
 use quorate_proto::{ConvertError, v1};
 use tokio::time::{Instant, sleep};
 
@@ -209,7 +210,7 @@ pub async fn submit_once(
     let applied = submit(client, name, definition, false).await?;
     // Not fatal: running the worker may be what frees a full quota.
     if let Err(error) = client.put(key, "").await {
-        tracing::warn!(%error, "cannot record the definition: a restart will apply it again");
+        log::warn!(%error, "cannot record the definition: a restart will apply it again");
     }
     Ok(Some(applied))
 }

@@ -3,6 +3,7 @@
 use std::{any::Any, fmt, sync::Arc};
 
 use futures::future::{BoxFuture, join_all};
+use quorate_platform::log;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
@@ -68,7 +69,7 @@ pub fn has_seen_cluster(client: &Client) -> bool {
 pub async fn close_sessions(client: &Client) {
     let closing = client.keeper().end_all().into_iter().map(|id| async move {
         if let Err(error) = session::close(client, id).await {
-            tracing::debug!(session = %id, %error, "the session expires instead of closing");
+            log::debug!(session = %id, %error, "the session expires instead of closing");
         }
     });
     join_all(closing).await;

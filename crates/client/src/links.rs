@@ -16,7 +16,7 @@ use quorate_core::{
     ConnectionObservation, Epoch, Filter, Kind, Link, LinkEnd, LinkId, LinkReport, LinkState, Name,
     Record, SessionId, internal::link::LINKS_MAX,
 };
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_proto::{ConvertError, Reason, convert::Start, v1};
 use tokio::{
     sync::{Notify, watch},
@@ -196,7 +196,7 @@ impl Task {
                 }
                 Err(error) if error.reason() == Some(Reason::SessionExpired) => return,
                 Err(error) if log.is_due() => {
-                    tracing::warn!(%error, "cannot report on links; retrying")
+                    log::warn!(%error, "cannot report on links; retrying")
                 }
                 Err(_) => {}
             }
@@ -242,7 +242,7 @@ impl Task {
                 }
             };
             if log.is_due() {
-                tracing::warn!(%error, "cannot follow the worker's links; retrying");
+                log::warn!(%error, "cannot follow the worker's links; retrying");
             }
             mirror.reset_snapshot();
             sleep(PAUSE).await;
@@ -276,7 +276,7 @@ impl Task {
                 match self.client.report_links(self.session, reports).await {
                     Err(error) if error.reason() == Some(Reason::SessionExpired) => return,
                     Err(error) if log.is_due() => {
-                        tracing::warn!(%error, "cannot report on links; retrying")
+                        log::warn!(%error, "cannot report on links; retrying")
                     }
                     _ => {}
                 }

@@ -9,6 +9,7 @@ use std::{
 
 use http::HeaderValue;
 use parking_lot::Mutex;
+use quorate_platform::log;
 use quorate_tls_core::{Secret, TlsError};
 
 /// How long a token is cached before the file is read again.
@@ -42,7 +43,7 @@ impl TokenFile {
                 Ok(new) if new != *read.1 => read.1 = Arc::new(new),
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "cannot reload the token; keeping the previous one")
+                    log::warn!(%error, "cannot reload the token; keeping the previous one")
                 }
             }
         }

@@ -21,6 +21,7 @@ use quorate_core::{
     Filter, Level, Revision,
     internal::{KINDS, watch::Selection},
 };
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError,
     convert::{Header, ResumeToken, Start, WatchEvent, WatchSpec},
@@ -96,7 +97,7 @@ impl Client {
     #[must_use]
     pub fn watch(&self, options: WatchOptions) -> Watch {
         if let Some(problem) = filter_problem(&options.filter) {
-            tracing::warn!(filter = ?options.filter, problem, "a watch waits for changes that cannot come");
+            log::warn!(filter = ?options.filter, problem, "a watch waits for changes that cannot come");
         }
         Watch::new(self.clone(), options)
     }
@@ -355,7 +356,7 @@ impl Watch {
             }
             None => error,
         };
-        tracing::debug!(%error, start = ?self.cursor.start(), "change stream lost");
+        log::debug!(%error, start = ?self.cursor.start(), "change stream lost");
 
         if !may_go_on {
             self.ended = Some(error.clone());

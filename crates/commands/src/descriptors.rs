@@ -1,6 +1,6 @@
 //! Raises the file descriptor limit: each connection takes one. The coordinator keeps its listeners within the limit.
 
-use quorate_replica::log;
+use quorate_platform::log;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Raises this process's soft limit to its hard limit.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{
     runtime::Builder,
     signal::unix::{Signal, SignalKind, signal},

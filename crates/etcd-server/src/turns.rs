@@ -25,8 +25,8 @@ use quorate_grpc::{
     service::caller::Caller,
     watch::WatchesExt,
 };
-use quorate_platform::task::inherit;
-use quorate_replica::{log, outcome::Freshness};
+use quorate_platform::{log, task::inherit};
+use quorate_replica::outcome::Freshness;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 

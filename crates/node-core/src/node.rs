@@ -19,7 +19,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use quorate_plan::Strategies;
-use quorate_platform::task;
+use quorate_platform::{log, task};
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
 use quorate_tls_core::Acceptor;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
@@ -51,7 +51,7 @@ use quorate_control::{
 use quorate_replica::{
     clock::SystemClock,
     config::{Config, Listeners, ServerConfig, ServerConfigExt},
-    log, memory,
+    memory,
     outcome::Freshness,
     rejoin,
     security::Security,

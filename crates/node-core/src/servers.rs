@@ -26,10 +26,13 @@ use quorate_grpc::{
         startup::Startup,
     },
 };
-use quorate_platform::task::{self, inherit};
+use quorate_platform::{
+    log,
+    task::{self, inherit},
+};
 use quorate_replica::{
     config::{self, Config, EtcdLimits},
-    log, memory,
+    memory,
     overload::Descriptors,
     security::Security,
     tasks::Tasks,

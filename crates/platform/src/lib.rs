@@ -1,5 +1,5 @@
-//! The system calls that the standard library lacks, the backoff between retries, and the tasks and randomness
-//! that a simulation controls. Not a public API.
+//! The system calls that the standard library lacks, the backoff between retries, the tasks and randomness
+//! that a simulation controls, and the logging macros. Not a public API.
 //!
 //! Each Linux-only call has a fallback that needs only the standard library. Other systems use the fallback, and
 //! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested. File locks and disk
@@ -22,6 +22,7 @@ pub mod heap;
 pub mod lifeline;
 #[cfg(target_os = "linux")]
 mod linux;
+pub mod log;
 pub mod memory;
 pub mod net;
 mod portable;

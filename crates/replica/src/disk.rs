@@ -11,11 +11,11 @@ use quorate_core::{
         DiskBudget, disk_budget, disk_history_bytes_max, report_disk, reported_disks, store_quota,
     },
 };
-use quorate_platform::task;
+use quorate_platform::{log, task};
 use quorate_storage::{View, disk::Space};
 use tokio::time::{Instant, sleep};
 
-use crate::{log, outcome::Committed, store::Store};
+use crate::{outcome::Committed, store::Store};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while the disk is far from full.

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     config::InitialSettings,
-    log,
     outcome::Freshness,
     store::{Store, initial_settings_origin},
 };
+use quorate_platform::log;
 
 /// Timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -15,7 +15,6 @@
 //!
 //! | module | what it holds |
 //! | --- | --- |
-//! | `log` | logging macros that keep the released log targets |
 //! | `opaque` | a shared pointer that saves compile time |
 //! | `clock` | the wall clock, as a trait |
 //! | `tasks` | the tasks of a coordinator; a critical one that exits early is fatal |
@@ -49,7 +48,6 @@ pub mod bootstrap;
 pub mod clock;
 pub mod config;
 pub mod header;
-pub mod log;
 pub mod members;
 pub mod memory;
 mod opaque;

@@ -10,13 +10,15 @@ use quorate_core::{
     MemberId, Origin, Request,
     internal::{check_memory, has_presences, report_memory, reported_memory},
 };
-use quorate_platform::memory::{self, MemoryLimit};
+use quorate_platform::{
+    log,
+    memory::{self, MemoryLimit},
+};
 use quorate_storage::View;
 use tokio::time::Instant;
 
 use crate::{
     config::{Config, Raft, Storage},
-    log,
     store::{CATCHING_UP, RIVAL, Store},
 };
 

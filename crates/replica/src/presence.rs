@@ -25,13 +25,13 @@ use crate::{
         policy::{self, Action, Liveness, Policy, SILENCE_MIN},
         spares,
     },
-    log,
     members::{self, Standing},
     other_members::OtherMembers,
     outcome::{Freshness, Role},
     seeds::Context,
     store::{CATCHING_UP, RIVAL, Store},
 };
+use quorate_platform::log;
 
 /// What a member waits for. Each text completes "waiting for".
 const LEVEL: &str = "the leader to raise the feature level";

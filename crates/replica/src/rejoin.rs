@@ -8,13 +8,10 @@
 use std::{fs, io, io::Write, path::Path};
 
 use quorate_core::MemberId;
-use quorate_platform::private;
+use quorate_platform::{log, private};
 use serde::Deserialize;
 
-use crate::{
-    config::{Config, ConfigError},
-    log,
-};
+use crate::config::{Config, ConfigError};
 
 /// The name of the rejoin file in the data directory.
 pub const FILE: &str = "member.toml";

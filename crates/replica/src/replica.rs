@@ -36,7 +36,7 @@ use crate::{
         removal::Removal,
         roles::Inner,
     },
-    initial_settings, log,
+    initial_settings,
     presence::Lifecycle,
     seeds::{self, SeededMember},
     store::{Parts, Store},
@@ -47,6 +47,7 @@ use crate::{
         seed::Seed,
     },
 };
+use quorate_platform::log;
 
 /// How long consensus, and then the tasks, may take to end when a coordinator stops.
 const END_MAX: Duration = Duration::from_secs(5);

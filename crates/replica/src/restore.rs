@@ -48,9 +48,9 @@ use crate::{
     bootstrap::lineage,
     clock::{Clock as _, SystemClock},
     config::Config,
-    log,
     seeds::FOUNDING_FILE,
 };
+use quorate_platform::log;
 
 /// Optional overrides of the restored cluster's identity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use std::{
 
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::AccountName;
-use quorate_platform::task;
+use quorate_platform::{log, task};
 use quorate_storage::Published;
 use quorate_tls_core::{
     Acceptor, Certificate, Connector, Mode, TlsError,
@@ -22,10 +22,7 @@ use quorate_tls_core::{
 use tokio::time::sleep;
 
 pub use self::{denials::Denials, token_uses::TokenUses};
-use crate::{
-    config::{ServerConfig, open_certificates},
-    log,
-};
+use crate::config::{ServerConfig, open_certificates};
 
 /// How often the files are reloaded in the background. New TLS connections reload them as often as
 /// every second.

@@ -6,15 +6,13 @@
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_storage::Fatal;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::{
     sync::CancellationToken,
     task::{TaskTracker, task_tracker::TaskTrackerWaitFuture},
 };
-
-use crate::log;
 
 /// How long to wait for a root cause before blaming the task: one of its dependencies may have
 /// failed first.

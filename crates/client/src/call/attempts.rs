@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Revision, mutation::InternalMutation};
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError, Reason,
     convert::{Consistency, Header},
@@ -149,7 +150,7 @@ impl<'a> Attempts<'a> {
             };
 
             self.failed_at(index, sent_at, &error);
-            tracing::debug!(endpoint = %pool.endpoint(index), %error, "attempt failed");
+            log::debug!(endpoint = %pool.endpoint(index), %error, "attempt failed");
             match self.next(&error) {
                 Next::Retry => {}
                 Next::RetryInNewSession => self.ticket = None,

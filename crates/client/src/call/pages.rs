@@ -8,6 +8,7 @@
 //! Invariant: a result never has items of two revisions.
 
 use quorate_core::{Key, KeyRange, KeyedRecord};
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError, Reason, sort_by_id,
     v1::{self, list_page_request, list_page_response, list_service_client::ListServiceClient},
@@ -183,7 +184,7 @@ async fn at_one_revision<O: Operation<Answer: Paged<O::Request>>>(
             result => return result.map(Some),
         }
     }
-    tracing::debug!("a listing's revision expired repeatedly; reading without page tokens");
+    log::debug!("a listing's revision expired repeatedly; reading without page tokens");
     Ok(None)
 }
 

@@ -14,6 +14,7 @@
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
+use quorate_platform::log;
 use quorate_proto::convert::Consistency;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -55,7 +56,7 @@ pub(super) async fn find(
                 }
                 Err(error) => {
                     let pause = pool.failed(index).max(error.retry_after().unwrap_or_default());
-                    tracing::debug!(%error, "endpoint is unreachable");
+                    log::debug!(%error, "endpoint is unreachable");
                     failure = Some(error.or_more_informative(failure));
                     probes.push(probe(index, pause));
                 }

@@ -11,6 +11,7 @@ use quorate_core::{
     Versioned,
     internal::view::{Source, View, row},
 };
+use quorate_platform::log;
 use quorate_proto::convert::{Header, WatchEvent, WatchedChange};
 use tonic::Code;
 
@@ -135,7 +136,7 @@ impl LocalView {
         if let Some(error) = event.as_ref().err().filter(|it| it.code() == Code::PermissionDenied) {
             self.foreign.narrow();
             if self.foreign.watches.is_empty() {
-                tracing::warn!(%error, "addresses and holders are unknown until the cluster is upgraded");
+                log::warn!(%error, "addresses and holders are unknown until the cluster is upgraded");
                 self.foreign.mirror = Mirror::default();
                 self.foreign.is_loaded = true;
             }

@@ -19,6 +19,7 @@ use std::sync::{
 
 use parking_lot::Mutex;
 use quorate_core::{Serial, SessionId};
+use quorate_platform::log;
 use quorate_proto::v1;
 use tokio::{
     sync::Notify,
@@ -146,7 +147,7 @@ impl Writes {
         dedup.lease.end(SessionLoss::Closed);
         client.keeper().forget(dedup.lease.id());
         if let Err(error) = close(client, dedup.lease.id()).await {
-            tracing::debug!(%error, "cannot close the client's session");
+            log::debug!(%error, "cannot close the client's session");
         }
     }
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use quorate_core::{AllocationId, Job};
+use quorate_platform::log;
 use quorate_proto::v1;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -103,7 +104,7 @@ impl Acquire {
             retries.has_queued = true;
             match self.wait(&session, id, retries.deadline).await {
                 Ok(Some(grant)) => return Ok(grant),
-                Ok(None) => tracing::warn!(
+                Ok(None) => log::warn!(
                     pool = self.pool.name,
                     "the request lost its session, and queues again"
                 ),
@@ -190,7 +191,7 @@ pub fn for_job(mut acquire: Acquire, job: Job) -> Acquire {
 /// Closes the session of a request that has failed.
 async fn abandon(session: &Session, error: AcquireError) -> AcquireError {
     if let Err(error) = session.close().await {
-        tracing::debug!(%error, "the request is withdrawn when its session expires");
+        log::debug!(%error, "the request is withdrawn when its session expires");
     }
     error
 }

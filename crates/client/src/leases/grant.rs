@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{AllocationId, Epoch, LoadId, RevocationCause, internal::lease::Units};
+use quorate_platform::log;
 use tokio::{sync::watch, time::Instant};
 
 use super::{feed::Follower, view::Observed};
@@ -169,7 +170,7 @@ async fn listen(mut follower: Follower, notice: watch::Sender<Option<RevocationN
             }
             Ok(None) => return,
             Err(error) if log.is_due() => {
-                tracing::warn!(allocation = %follower.id, %error, "cannot listen for a revocation");
+                log::warn!(allocation = %follower.id, %error, "cannot listen for a revocation");
             }
             Err(_) => {}
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_platform::log;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Lock, LockError, LockLoss, queue::QueueEntry};
@@ -44,7 +45,7 @@ pub async fn lock_in_new_session(
             // Nothing shows that the lock is still held.
             LockError::Timeout => return Err(closed.err().map_or(error, LockError::Call)),
             LockError::Gone(LockLoss::Session(SessionLoss::Unheard)) => {
-                tracing::warn!(name, "the waiter lost its session, and queues again");
+                log::warn!(name, "the waiter lost its session, and queues again");
                 retries.has_queued = true;
             }
             LockError::Call(error) => retries.pause(error).await?,

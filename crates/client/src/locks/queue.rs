@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quorate_core::{
     Epoch, Filter, Key, KeyedRecord, OperationReply, Record, RestoreEpoch, Revision, SessionId,
 };
-use quorate_platform::{backoff::Backoff, task::inherit};
+use quorate_platform::{backoff::Backoff, log, task::inherit};
 use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent},
@@ -194,9 +194,9 @@ async fn withdraw(client: Client, lease: Arc<Lease>, key: Key, creation: Option<
             Ok(_) if is_last_write => return,
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::Rejected => {
-                return tracing::warn!(%key, %error, "cannot leave a lock's queue until the session ends");
+                return log::warn!(%key, %error, "cannot leave a lock's queue until the session ends");
             }
-            Err(error) => tracing::debug!(%key, %error, "cannot leave a lock's queue; retrying"),
+            Err(error) => log::debug!(%key, %error, "cannot leave a lock's queue; retrying"),
         }
         backoff.wait().await;
     }
@@ -236,7 +236,7 @@ async fn removed(client: &Client, key: &Key, after: Revision) {
             // A different cluster, or one from before a restore: treat the entry as gone.
             Err(error) if error.kind() == ErrorKind::Rejected => return,
             Err(error) => {
-                tracing::debug!(%error, ?watched, "cannot check whether the queue position is still held");
+                log::debug!(%error, ?watched, "cannot check whether the queue position is still held");
                 tokio::time::sleep(RETRY).await;
             }
         }

@@ -14,6 +14,7 @@ use quorate_core::{
     Name,
     internal::status::{Abilities, Report},
 };
+use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -165,11 +166,11 @@ impl Holder {
                 match event {
                     Ok(Change::Event(event)) => self.apply(event),
                     Ok(Change::Suspended) => {
-                        tracing::warn!(worker = %self.worker(), "no keep-alive was acknowledged in time; suspended until a coordinator confirms the session");
+                        log::warn!(worker = %self.worker(), "no keep-alive was acknowledged in time; suspended until a coordinator confirms the session");
                         self.lifecycle.suspend();
                     }
                     Ok(Change::Resumed) => {
-                        tracing::warn!(worker = %self.worker(), "the session has survived; resuming");
+                        log::warn!(worker = %self.worker(), "the session has survived; resuming");
                         self.lifecycle.resume(Instant::now());
                     }
                     Err(error) => self.excuse(error)?,
@@ -212,7 +213,7 @@ impl Holder {
                 announced => announced,
             };
             is_drained
-                .inspect_err(|error| tracing::debug!(%worker, %error, "the stop was not announced"))
+                .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))
         };
         let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(true))));
         self.announcing = Some(announce.boxed());
@@ -267,7 +268,7 @@ impl Holder {
     fn apply(&mut self, event: OwnershipEvent) {
         match &event {
             OwnershipEvent::Registered(id) => {
-                tracing::info!(worker = %self.worker(), session = %id, "the worker is registered");
+                log::info!(worker = %self.worker(), session = %id, "the worker is registered");
                 let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
                 self.registered = self.ownership.session().cloned().map(|it| (it, outbox));
                 if let Some(session) = self.session() {
@@ -276,7 +277,7 @@ impl Holder {
                 (self.name_taken_since, self.ownership.registration.predecessor) = (None, None);
             }
             OwnershipEvent::SessionLost(loss) => {
-                tracing::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
+                log::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
                 self.lost = self.registered.take().map(|(session, _)| session);
             }
             // It was given back, or its session is about to be reported lost.
@@ -310,7 +311,7 @@ impl Holder {
                 Notice::Report(id, report) => (id, report, None),
                 Notice::GiveBack(partition, error) => {
                     if self.log.is_due() {
-                        tracing::warn!(partition = %partition.id(), error, "giving a partition back");
+                        log::warn!(partition = %partition.id(), error, "giving a partition back");
                     }
                     partition.revoke();
                     let report = Report::Failed(partition.epoch(), error);
@@ -340,7 +341,7 @@ impl Holder {
             if waited >= limit {
                 return Err(error);
             } else if self.log.is_due() {
-                tracing::warn!(%worker, gives_up_in = ?limit - waited, "the name is taken, by a crashed run or by another process; waiting for its session to expire");
+                log::warn!(%worker, gives_up_in = ?limit - waited, "the name is taken, by a crashed run or by another process; waiting for its session to expire");
             }
             return Ok(());
         }
@@ -349,7 +350,7 @@ impl Holder {
         if error.reason() != Some(Reason::SessionExpired) {
             return Err(error);
         }
-        tracing::warn!(%worker, %error, "the session ended before it was registered; opening another");
+        log::warn!(%worker, %error, "the session ended before it was registered; opening another");
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_core::{Filter, Kind, Name, PartitionId, mutation::InternalMutation};
+use quorate_platform::log;
 use quorate_proto::convert::{Start, WatchEvent};
 
 use super::{
@@ -157,7 +158,7 @@ impl Incarnation {
             loop {
                 lease.confirmed(Duration::ZERO).await;
                 let Err(error) = Call::new(&client, Count::nothing()).await else { return };
-                tracing::warn!(%error, "cannot catch up after a suspension; retrying");
+                log::warn!(%error, "cannot catch up after a suspension; retrying");
                 tokio::time::sleep(RETRY_AFTER).await;
             }
         }))
@@ -204,7 +205,7 @@ impl Incarnation {
         self.reports.push(Box::pin(async move {
             while let Err(error) = Call::new(&client, call.clone()).await {
                 if !is_in_doubt(&error) {
-                    tracing::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
+                    log::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
                     return;
                 }
                 tokio::time::sleep(RETRY_AFTER).await;
@@ -237,7 +238,7 @@ impl Incarnation {
 /// Closes a session. If that fails, the session expires after its TTL.
 pub(super) async fn close(session: &Session) {
     if let Err(error) = session.close().await {
-        tracing::debug!(%error, "the session could not be closed");
+        log::debug!(%error, "the session could not be closed");
     }
 }
 

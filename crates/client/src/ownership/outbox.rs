@@ -14,6 +14,7 @@ use quorate_core::{
     LoadId, PartitionId, SessionId,
     internal::status::{REPORTS_MAX, Report},
 };
+use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::{
     sync::Notify,
@@ -68,7 +69,7 @@ impl Loads {
                 if let Err(error) = client.report_loads(session, loads.to_vec()).await
                     && log.is_due()
                 {
-                    tracing::warn!(%error, "cannot report the loads of partitions");
+                    log::warn!(%error, "cannot report the loads of partitions");
                 }
             }
         }
@@ -142,12 +143,12 @@ async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact>
             Err(error) if error.reason() == Some(Reason::SessionExpired) => return Vec::new(),
             Err(error) if is_in_doubt(&error) => {
                 if log.is_due() {
-                    tracing::warn!(%error, "cannot report on partitions; retrying");
+                    log::warn!(%error, "cannot report on partitions; retrying");
                 }
                 sleep_until(retry_at).await;
             }
             Err(error) => {
-                tracing::warn!(%error, "the cluster refuses the reports on partitions");
+                log::warn!(%error, "the cluster refuses the reports on partitions");
                 return batch;
             }
         }

@@ -7,6 +7,7 @@ use quorate_core::{
     Name,
     internal::{policy::WARM_UP_LABEL, replicas::RESIZABLE_LABEL, status::Abilities},
 };
+use quorate_platform::log;
 use quorate_proto::Reason;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -99,7 +100,7 @@ impl Registration {
                     return Err(error);
                 } else if is_taken && Instant::now() < give_up {
                     if !std::mem::replace(&mut logged, true) {
-                        tracing::info!(%worker, "waiting for the lost session to expire");
+                        log::info!(%worker, "waiting for the lost session to expire");
                     }
                     sleep(RETRY_AFTER).await;
                 } else if is_in_doubt(&error) {

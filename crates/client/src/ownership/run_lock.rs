@@ -17,7 +17,7 @@ use std::{
 };
 
 use quorate_core::{ClusterId, SessionId};
-use quorate_platform::{lock_identity, private, share_with_children, try_lock};
+use quorate_platform::{lock_identity, log, private, share_with_children, try_lock};
 use serde::{Deserialize, Serialize};
 
 use super::{Ownership, calls::end_crashed};
@@ -58,7 +58,7 @@ impl RunLock {
         };
         let lock = dir.and_then(|dir| dir.map_or(Ok(None), |dir| Self::create(&dir, scope)));
         let lock = lock.inspect_err(|error| {
-            tracing::warn!(scope, %error, "cannot lock a file, so a restart after a crash waits for the TTL; set QUORATE_RUN_DIR");
+            log::warn!(scope, %error, "cannot lock a file, so a restart after a crash waits for the TTL; set QUORATE_RUN_DIR");
         });
         lock.ok().flatten().map(Arc::new)
     }
@@ -86,7 +86,7 @@ impl RunLock {
         let claim = serde_json::to_vec(&Claim { file, cluster, session }).expect("it has no map");
         // No fsync: the claim is void after a reboot.
         if let Err(error) = self.file.set_len(0).and_then(|()| self.file.write_all_at(&claim, 0)) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot write the lock file, so a restart after a crash waits for the TTL");
+            log::warn!(path = %self.path.display(), %error, "cannot write the lock file, so a restart after a crash waits for the TTL");
         }
     }
 
@@ -103,9 +103,9 @@ impl RunLock {
         for Orphan { path, claim, is_old, _lock } in self.orphans() {
             let is_done = match claim {
                 Some(Claim { session, cluster: of, .. }) if of == cluster => {
-                    tracing::info!(%session, "an earlier run is dead; ending its session");
+                    log::info!(%session, "an earlier run is dead; ending its session");
                     let ended = end_crashed(client, session).await;
-                    ended.inspect_err(|error| tracing::warn!(%session, %error, "cannot end the session of a dead run")).is_ok()
+                    ended.inspect_err(|error| log::warn!(%session, %error, "cannot end the session of a dead run")).is_ok()
                 }
                 other => other.is_none(),
             };

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::channel::mpsc;
 use parking_lot::Mutex;
 use quorate_core::{SessionId, mutation::InternalMutation};
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_proto::{
     ConvertError, Reason,
     convert::Header,
@@ -266,11 +266,11 @@ impl Task {
         let is_denied =
             matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));
         if is_denied && self.rounds == 0 {
-            tracing::warn!(%error, "a keep-alive was refused");
+            log::warn!(%error, "a keep-alive was refused");
         }
         let pool = &self.link.pool;
         if let Some(stream) = self.stream.take() {
-            tracing::debug!(endpoint = %pool.endpoint(stream.index), %error, "keep-alive failed");
+            log::debug!(endpoint = %pool.endpoint(stream.index), %error, "keep-alive failed");
             pool.failed(stream.index);
             self.tried.add(stream.index);
         }

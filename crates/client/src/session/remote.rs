@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_core::SessionId;
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_proto::{
     ConvertError,
     v1::{self, session_service_client::SessionServiceClient},
@@ -131,7 +131,7 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
         let request = v1::CloseSessionRequest { session: Some(id.into()), context };
         let closed = timeout(link.config.attempt_timeout, service.close(request)).await;
         if !matches!(closed, Ok(Ok(_))) {
-            tracing::debug!(session = %id, "cannot close the session; it will expire");
+            log::debug!(session = %id, "cannot close the session; it will expire");
         }
     }));
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use quorate_platform::log;
 use tokio::time::{Instant, sleep};
 
 use super::{Lease, Session, SessionLoss};
@@ -41,7 +42,7 @@ impl Retries {
             return Err(error);
         }
         if self.log.is_due() {
-            tracing::warn!(%error, "waiting for the cluster");
+            log::warn!(%error, "waiting for the cluster");
         }
         sleep(RETRY).await;
         Ok(())
@@ -63,7 +64,7 @@ impl Session {
         let resume = async {
             loop {
                 lease.within(Duration::ZERO).await;
-                tracing::warn!(session = %self.id(), "no keep-alive was acknowledged; the request keeps its place in the queue");
+                log::warn!(session = %self.id(), "no keep-alive was acknowledged; the request keeps its place in the queue");
                 lease.confirmed(Duration::ZERO).await;
                 lease.resume();
             }

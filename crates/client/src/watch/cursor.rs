@@ -5,6 +5,7 @@
 //! at [`Cursor::start`] skips nothing.
 
 use quorate_core::{Revision, mutation::InternalMutation};
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError,
     convert::{ResumeToken, Start, WatchEvent},
@@ -116,7 +117,7 @@ impl Cursor {
             }
             (WatchEvent::Changes { revision, .. }, Phase::Following) => {
                 if self.has(*revision) {
-                    tracing::warn!(%revision, "skipping a change that was already delivered");
+                    log::warn!(%revision, "skipping a change that was already delivered");
                     return Ok(());
                 }
                 self.advance_to(identity, *revision);

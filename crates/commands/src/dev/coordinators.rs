@@ -3,7 +3,7 @@
 use anyhow::Result;
 use quorate_core::MemberId;
 use quorate_node::{Node, config::ServerConfig};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{sync::oneshot, task::JoinSet, time};
 
 use super::{

@@ -14,7 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use quorate_replica::log;
+use quorate_platform::log;
 use rustix::{
     fs::{FlockOperation, flock},
     io::{Errno, retry_on_intr},

@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_client::{Client, Start, WatchOptions};
 use quorate_core::{Filter, Kind, Name};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::time::{self, Instant, MissedTickBehavior};
 
 use self::{

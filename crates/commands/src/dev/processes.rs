@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use quorate_core::MemberId;
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{
     process::{Child, ChildStdin, Command},
     task::JoinSet,

@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use quorate_replica::log;
+use quorate_platform::log;
 
 /// The unit of work that a caught panic aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

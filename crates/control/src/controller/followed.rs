@@ -8,7 +8,7 @@ use quorate_plan::{
     cluster::{ClusterError, ClusterView},
     internal::FleetViews,
 };
-use quorate_replica::log;
+use quorate_platform::log;
 
 use super::changes;
 

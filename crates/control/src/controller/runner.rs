@@ -21,7 +21,8 @@ use quorate_core::{
     internal::policy::PolicyCommand, rejection::Reason,
 };
 use quorate_plan::Strategies;
-use quorate_replica::{clock::Clock, log, periodic::Periodic};
+use quorate_platform::log;
+use quorate_replica::{clock::Clock, periodic::Periodic};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 

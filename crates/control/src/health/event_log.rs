@@ -1,7 +1,7 @@
 //! Logs cluster events. The leader logs each event that it applies.
 
 use quorate_core::{State, notice};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio_util::sync::CancellationToken;
 
 use super::new_events::EventCursor;

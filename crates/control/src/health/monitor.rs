@@ -11,11 +11,11 @@ use quorate_core::{
     AlertContent, AlertId, Command, Name, Origin, Request, Severity, State, Term,
     internal::ACTION_PREFIX,
 };
-use quorate_platform::task;
+use quorate_platform::{log, task};
 use quorate_replica::{
     clock::Clock,
     config::{RecoveryAction, RecoveryActions},
-    log, members,
+    members,
 };
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;

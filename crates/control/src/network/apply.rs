@@ -6,8 +6,9 @@ use quorate_core::{
     ApplyOutcome, Call, Command, Generation, Name, NetworkSpec, Rejection, Reply,
     definition::NetworkOptions, rejection::Reason,
 };
+use quorate_platform::log;
 use quorate_proto::convert::NetworkNumbers;
-use quorate_replica::{log, outcome::Committed};
+use quorate_replica::outcome::Committed;
 use quorate_storage::View;
 use tokio::time::Instant;
 

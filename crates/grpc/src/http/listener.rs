@@ -16,8 +16,8 @@ use hyper_util::{
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
+use quorate_platform::log;
 use quorate_replica::{
-    log,
     overload::Descriptor,
     security::AuthPolicy,
     unauthenticated::{Control, Guarded, PendingConnection, UnauthenticatedConnections},

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Opts, Registry};
+use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason};
-use quorate_replica::log;
 use tokio::time::Instant;
 use tonic::Status;
 

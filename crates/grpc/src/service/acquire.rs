@@ -14,9 +14,9 @@ use quorate_core::{
         watch::Topic,
     },
 };
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_proto::{ErrorDetails, convert::Header, v1};
-use quorate_replica::{header, log, outcome::Freshness, watch::index::Interest};
+use quorate_replica::{header, outcome::Freshness, watch::index::Interest};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Status, Streaming};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_replica::log;
+use quorate_platform::log;
 use tonic::{Code, Status};
 
 use super::connection_limit::ConnectionContext;

@@ -7,6 +7,7 @@ use quorate_control::coordinator::HasStore;
 use quorate_core::{
     Area, Command, KeyRange, Kind, LogIndex, MemberId, Need, Origin, Right, internal::MemberAction,
 };
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     convert::write::origin,
@@ -15,7 +16,7 @@ use quorate_proto::{
 };
 use quorate_replica::{
     consensus::membership::to_member,
-    header, log,
+    header,
     members::{self, MemberChange, MemberContact},
     vitals::{Vitals, leader_id, role},
 };

@@ -8,10 +8,10 @@ use std::{
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_control::activity::{PanicPlace, Panics, PanicsExt};
+use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::{
     config::Limits,
-    log,
     overload::{Descriptor, Descriptors},
     security::AuthPolicy,
     unauthenticated::{

@@ -28,8 +28,8 @@ use quorate_core::{
     RecordValue as _, Request, Revision, SessionId, State, Throughput,
     level::WITH_CONNECTION_LOADS,
 };
-use quorate_platform::task::inherit;
-use quorate_replica::{log, outcome::Unanswered, periodic::Periodic};
+use quorate_platform::{log, task::inherit};
+use quorate_replica::{outcome::Unanswered, periodic::Periodic};
 use tokio::{sync::Notify, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 

@@ -15,8 +15,8 @@ use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, explain},
     internal::{plan_without, risks},
 };
+use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason, convert::Header, v1};
-use quorate_replica::log;
 use quorate_storage::View;
 use tokio::time::Instant;
 use tonic::Status;

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_control::coordinator::Coordinator;
 use quorate_core::internal::{limit_prefix, report_backup, store_capacity};
+use quorate_platform::log;
 use quorate_proto::v1::{self, quota_service_server::QuotaService};
-use quorate_replica::{log, outcome::Unanswered};
+use quorate_replica::outcome::Unanswered;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
 

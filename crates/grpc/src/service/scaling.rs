@@ -8,8 +8,9 @@ use quorate_control::{
     planner::PLANS_MAX,
 };
 use quorate_core::{Key, KeyRange, Name, Need, Reply, Right, rejection::Reason::StalePlan};
+use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason, convert::header::Header};
-use quorate_replica::{header, log};
+use quorate_replica::header;
 use quorate_storage::View;
 use tokio::time::Instant;
 use tonic::Status;

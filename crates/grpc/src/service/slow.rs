@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::{KeyRange, Kind};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::time::Instant;
 use tonic::Code;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream, stream::BoxStream};
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, LogIndex, Need, Right};
-use quorate_platform::task::inherit;
+use quorate_platform::{log, task::inherit};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::Header,
@@ -20,7 +20,6 @@ use quorate_proto::{
 use quorate_replica::{
     clock::{Clock as _, SystemClock},
     config::Limits,
-    log,
 };
 use quorate_storage::{BackupPiece, BackupPieces, View, backup::Origin};
 use tokio::{

@@ -12,6 +12,7 @@ use quorate_core::{
         expiry::{Ttls, transaction_of},
     },
 };
+use quorate_platform::log;
 use quorate_proto::{
     ConvertError, ErrorDetails,
     convert::{Header, write::write_context},
@@ -19,7 +20,7 @@ use quorate_proto::{
 };
 use quorate_replica::{
     config::Limits,
-    header, log,
+    header,
     outcome::{Committed, Freshness, Unanswered},
 };
 use quorate_storage::View;

@@ -4,10 +4,11 @@
 
 use std::{path::Path, sync::Arc};
 
+use quorate_platform::log;
 use quorate_replica::{
     bootstrap::BootstrapError,
     config::{Seeds, ServerConfig, ServerConfigExt},
-    log, memory,
+    memory,
     security::Security,
     tasks::Tasks,
     transport::{seed, server},

@@ -21,10 +21,8 @@ use quorate_proto::v1::{self, JoinRefusalReason, join_response::Result as Answer
 use quorate_storage::NodeIdentity;
 
 use super::{ASK_AGAIN, BootstrapError, LocalIdentity, SAY_AGAIN};
-use crate::{
-    log,
-    transport::{Lane, Peer, Transport},
-};
+use crate::transport::{Lane, Peer, Transport};
+use quorate_platform::log;
 
 /// The placeholder id of a peer that is known only by its address.
 const ANYBODY: MemberId = MemberId(0);

@@ -8,7 +8,7 @@ use std::io;
 use quorate_core::ClusterId;
 use quorate_storage::{Disk, internal::FORMER_CLUSTERS};
 
-use crate::log;
+use quorate_platform::log;
 
 /// Reads the ids. An unreadable file is logged and does not prevent a start: members of other clusters never take part anyway.
 pub(crate) fn read(disk: &dyn Disk) -> Vec<ClusterId> {

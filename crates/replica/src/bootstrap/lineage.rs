@@ -10,7 +10,7 @@ use quorate_proto::v1::Lineage;
 use quorate_storage::{Disk, NodeIdentity, internal::LINEAGE};
 
 use super::former_clusters;
-use crate::log;
+use quorate_platform::log;
 
 /// Reads the lineage of this member's cluster. If only the former ids are stored, the result has
 /// cluster id 0, and a start at the time of the restore.

@@ -13,10 +13,10 @@ use super::BootstrapError;
 use crate::{
     clock::Clock,
     config::{Cluster, Member},
-    log,
     members::{self, Standing},
     transport::{PeerError, PeerErrorKind},
 };
+use quorate_platform::log;
 
 /// The local identity, which serves the `Identify` and `Prepare` requests.
 pub(crate) struct LocalIdentity {

@@ -31,9 +31,9 @@ pub(crate) use local_identity::{LocalIdentity, fnv1a, members_hash};
 
 use crate::{
     config::Member,
-    log,
     transport::{Lane, Peer, PeerError, Transport},
 };
+use quorate_platform::log;
 
 /// Delay before the peers are queried again.
 const ASK_AGAIN: Duration = Duration::from_millis(200);

@@ -7,7 +7,7 @@ use quorate_core::ClusterId;
 use quorate_proto::v1::Rivalry;
 use quorate_storage::{Disk, internal::RIVALRY};
 
-use crate::log;
+use quorate_platform::log;
 
 /// Reads the record of a member of `cluster`. An unreadable one is logged, and rebuilt from those of the peers.
 pub(crate) fn read(disk: &dyn Disk, cluster: ClusterId) -> Rivalry {

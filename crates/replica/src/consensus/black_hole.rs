@@ -12,7 +12,8 @@ use quorate_proto::v1;
 use tokio::time::{sleep, timeout};
 
 use super::{acknowledgements::is_quorum, leader_of, membership::Members};
-use crate::{log, transport::Lane};
+use crate::transport::Lane;
+use quorate_platform::log;
 
 /// The fault, as the log and `quorate status` describe it.
 pub(crate) const CAUSE: &str = "small messages reach the leader but large ones do not, so forwarded writes fail; check the MTU";

@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use super::{membership::Members, proposer};
 use crate::{
     clock::{Clock as _, LeaderClock, agreed},
-    log,
     transport::{Lane, Peer},
 };
+use quorate_platform::log;
 
 /// How often a leader compares its clock with those of the others.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);

@@ -34,7 +34,8 @@ use super::{
     deliveries::Deliveries,
     retention::{Demand, Receiver, Retention},
 };
-use crate::{config, log};
+use crate::config;
+use quorate_platform::log;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Poll interval while a checkpoint is being built, so that the purge follows soon.

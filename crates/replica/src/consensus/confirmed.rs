@@ -24,10 +24,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Raft, wire};
-use crate::{
-    log,
-    transport::{PeerError, PeerErrorKind},
-};
+use crate::transport::{PeerError, PeerErrorKind};
+use quorate_platform::log;
 
 /// How often the known positions are persisted.
 const SAVE_EVERY: Duration = Duration::from_secs(10);

@@ -28,10 +28,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Raft, acknowledgements::Acknowledgements, leading_term};
 use crate::{
-    log,
     tasks::Tasks,
     transport::{PeerError, PeerErrorKind},
 };
+use quorate_platform::log;
 
 /// Whether this member can connect to its leader: see `reachability`.
 #[derive(Debug, Clone, PartialEq, Eq)]

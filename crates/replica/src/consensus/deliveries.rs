@@ -9,10 +9,8 @@ use parking_lot::Mutex;
 use quorate_core::MemberId;
 use tokio::sync::watch;
 
-use crate::{
-    log,
-    transport::{PeerError, PeerErrorKind},
-};
+use crate::transport::{PeerError, PeerErrorKind};
+use quorate_platform::log;
 
 /// The state of replication to all members.
 #[derive(Debug, Default)]

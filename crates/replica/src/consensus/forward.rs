@@ -32,11 +32,11 @@ use super::{
     while_leader,
 };
 use crate::{
-    log,
     outcome::{Committed, Fate, Unanswered},
     tasks::Tasks,
     transport::{Lane, Peer, PeerStream, Transport},
 };
+use quorate_platform::log;
 
 /// Grace period for a replaced leader's outstanding responses. Short, since its machine may be
 /// gone.

@@ -24,10 +24,8 @@ use quorate_storage::{
 use tokio::time::{Instant, timeout};
 
 use super::{deliveries::Deliveries, pace, wire};
-use crate::{
-    log,
-    transport::{Peer, PeerError, PeerErrorKind},
-};
+use crate::transport::{Peer, PeerError, PeerErrorKind};
+use quorate_platform::log;
 
 /// Bytes that a transport may buffer before the receiver reads them.
 const BUFFERED_MAX: usize = 4 << 20;

@@ -15,10 +15,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::proposer::{self, Proposer};
-use crate::{
-    clock::{Clock as _, LeaderClock},
-    log,
-};
+use crate::clock::{Clock as _, LeaderClock};
+use quorate_platform::log;
 
 /// The pause between rounds without a backlog, so that close deadlines share a log entry.
 const EVERY: Duration = Duration::from_millis(50);

@@ -13,10 +13,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::membership::Members;
-use crate::{
-    log,
-    transport::{Lane, PeerError},
-};
+use crate::transport::{Lane, PeerError};
+use quorate_platform::log;
 
 /// The interval at which broken connections are reopened, if no call does it sooner.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -44,11 +44,11 @@ use super::{
 };
 use crate::{
     bootstrap::LocalIdentity,
-    log,
     outcome::Unanswered,
     tasks::Tasks,
     transport::{Peer, PeerError, PeerErrorKind, PeerStream},
 };
+use quorate_platform::log;
 
 /// The leader's handler of session keep-alives. A trait, so that consensus does not depend on
 /// sessions.

@@ -25,10 +25,8 @@ use super::{
     leader_of,
     membership::Members,
 };
-use crate::{
-    log,
-    transport::{Lane, Peer, PeerError, PeerErrorKind},
-};
+use crate::transport::{Lane, Peer, PeerError, PeerErrorKind};
+use quorate_platform::log;
 
 /// The interval of probes while nothing fails, in contact timeouts.
 const INTERVAL: u32 = 2;

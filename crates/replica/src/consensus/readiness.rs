@@ -10,7 +10,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{confirmed::Confirmed, deliveries::Deliveries, membership::Members};
-use crate::log;
+use quorate_platform::log;
 
 /// The readiness condition, as text that completes "waiting for".
 pub(crate) const STALLED: &str = "replication, which has stalled: the leader's log has the cause";

@@ -30,9 +30,9 @@ use super::{
 };
 use crate::{
     config::Member,
-    log,
     transport::{Lane, Peer, Transport},
 };
+use quorate_platform::log;
 
 /// Delay before retrying the members that did not respond.
 const ASK_AGAIN: Duration = Duration::from_millis(100);

@@ -28,7 +28,8 @@ use super::{
     responses::in_contact,
     ticker::Ticker,
 };
-use crate::{config, log};
+use crate::config;
+use quorate_platform::log;
 
 /// How many times longer than a quorum the leader may take to store an entry, beyond [`Limits::lag_max`]. With equal
 /// disks it takes up to twice as long: an entry can just miss an fsync.

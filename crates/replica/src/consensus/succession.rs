@@ -35,7 +35,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Raft, contact::LeaderLiveness, membership::Members, step_down::NOBODY};
-use crate::{log, transport::Lane};
+use crate::transport::Lane;
+use quorate_platform::log;
 
 /// The head start of each voter over the next one.
 const TURN: Duration = Duration::from_millis(25);

@@ -30,7 +30,7 @@ use super::{
     membership::{Members, transfer_leadership},
     reachability::{Direction, reachable},
 };
-use crate::log;
+use quorate_platform::log;
 
 /// The longest pause between takeovers. After twice as long without one, it starts again from the shortest.
 const PAUSE_MAX: Duration = Duration::from_secs(600);

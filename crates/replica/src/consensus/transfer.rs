@@ -11,10 +11,8 @@ use super::{
     peer_errors::not_leader,
     responses::{in_contact, never_heard},
 };
-use crate::{
-    log,
-    outcome::{Fate, Unanswered},
-};
+use crate::outcome::{Fate, Unanswered};
+use quorate_platform::log;
 
 pub(super) fn check_voter(raft: &Raft, target: Option<MemberId>) -> Result<(), Unanswered> {
     match target.filter(|target| !raft.voter_ids().any(|voter| voter == target.get())) {

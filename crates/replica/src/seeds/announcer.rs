@@ -9,7 +9,8 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use quorate_core::ClusterId;
 
 use super::Context;
-use crate::{consensus::contact::Contact, log};
+use crate::consensus::contact::Contact;
+use quorate_platform::log;
 
 /// Probe interval of a member that is not a seed, or has no leader.
 pub(super) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(400);

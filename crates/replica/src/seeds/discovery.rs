@@ -20,9 +20,9 @@ use super::{
 use crate::{
     bootstrap::{BootstrapError, former_clusters},
     config::{Config, Seeds},
-    log,
     transport::{Transport, seed::SeedClient},
 };
+use quorate_platform::log;
 
 /// The [`FoundingRecord`] in the data directory.
 pub(crate) const FOUNDING_FILE: &str = "founding";

@@ -38,9 +38,9 @@ use crate::{
         peer_errors::not_leader,
         proposer::{self, Answer},
     },
-    log,
     outcome::{Fate, Unanswered},
 };
+use quorate_platform::log;
 
 /// Number of sessions processed before yielding to other tasks.
 const CHUNK: usize = 1_000;

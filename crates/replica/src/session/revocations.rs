@@ -10,7 +10,7 @@ use quorate_core::{
     internal::{authorize_renewal, is_evicted},
 };
 
-use crate::log;
+use quorate_platform::log;
 
 /// Number of cached verdicts on ended sessions that may accumulate, beyond one for each live
 /// session.

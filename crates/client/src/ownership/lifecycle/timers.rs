@@ -11,6 +11,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use quorate_core::{PartitionId, internal::status::error_text};
+use quorate_platform::log;
 use tokio::time::Instant;
 
 use super::{Departure, Entry, Lifecycle, Phase, Step, Stop};
@@ -127,7 +128,7 @@ impl Lifecycle {
             self.readiness.failed(id, now);
             self.discard(id, cause.to_owned(), now);
         } else if is_slow {
-            tracing::warn!(partition = %id, after = ?SLOW_LOAD, "a partition is still loading");
+            log::warn!(partition = %id, after = ?SLOW_LOAD, "a partition is still loading");
             entry.loading = Some((began, true));
             self.readiness.stalled(id);
         }

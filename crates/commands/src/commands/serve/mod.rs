@@ -11,7 +11,7 @@ use quorate_node::{
     config::{self, Listeners, ServerConfig},
     internal,
 };
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{
     runtime::{Builder, Handle},
     sync::{oneshot, watch},

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Error, Result};
 use quorate_core::{setting::section_of, text_file};
 use quorate_node::{Node, internal};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     task::spawn_blocking,

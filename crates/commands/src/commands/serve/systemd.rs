@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorate_node::{Node, internal};
-use quorate_replica::log;
+use quorate_platform::log;
 
 /// Reports what the node waits for, until it is ready. So `systemctl restart` returns when the next member may stop.
 pub(super) async fn report_readiness(node: &Node) -> Infallible {

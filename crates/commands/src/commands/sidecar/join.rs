@@ -8,7 +8,7 @@ use quorate_client::{
     internal::{HolderOptions, RunLock},
 };
 use quorate_core::internal::policy::shard_set_label;
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::{runtime::Handle, time::sleep};
 
 use super::{

@@ -7,7 +7,7 @@ use quorate_client::{
     internal::{LinkKeeper, when_some},
 };
 use quorate_core::{ConnectionObservation, Epoch, LinkId, Name, SessionId, internal::link::broken};
-use quorate_replica::log;
+use quorate_platform::log;
 
 use super::protocol::{Event, LinkLine, parse_epoch};
 

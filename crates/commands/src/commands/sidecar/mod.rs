@@ -29,7 +29,7 @@ use quorate_client::{
     Client,
     internal::{HolderOptions, RunLock, when_some},
 };
-use quorate_replica::log;
+use quorate_platform::log;
 use quorate_worker::guard::{How, Pace};
 use rustix::process::Signal;
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -22,7 +22,7 @@ use quorate_client::{
     session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::time::{Instant, timeout};
 
 use super::{

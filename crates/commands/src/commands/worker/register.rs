@@ -16,7 +16,7 @@ use quorate_client::{
     session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId};
-use quorate_replica::log;
+use quorate_platform::log;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{

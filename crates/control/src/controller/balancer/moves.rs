@@ -14,7 +14,7 @@ use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
     internal::{Gate, Restraints, rebalance_within},
 };
-use quorate_replica::log;
+use quorate_platform::log;
 
 use super::ledger::Ledger;
 use crate::{

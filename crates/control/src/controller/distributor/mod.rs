@@ -32,7 +32,7 @@ use quorate_core::{
     internal::lease::{PoolCommand, is_lease},
 };
 use quorate_plan::{Strategies, internal::PoolDecision};
-use quorate_replica::log;
+use quorate_platform::log;
 
 use self::{ledger::Ledger, requirements::Requirements};
 use super::runner::{Action, ActionCount, Batch, Controller, Now, Outcome, Pace, Plan, items};

@@ -22,7 +22,7 @@ use std::{
 
 use quorate_core::{DescribedPartitions, Key, Name, PartitionId, Settings, State};
 use quorate_plan::Strategies;
-use quorate_replica::log;
+use quorate_platform::log;
 
 use self::sizes::{Size, free_workers, sizes};
 use super::{

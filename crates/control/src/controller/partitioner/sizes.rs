@@ -10,7 +10,7 @@ use quorate_core::{
     Key, Load, LoadId, Name, Network, Partition, PartitionId, PartitionState, RecordValue as _,
     Resources, Settings, State, Throughput, Worker, WorkerState,
 };
-use quorate_replica::log;
+use quorate_platform::log;
 
 use crate::{
     controller::scaler::{load, needed, throughput},

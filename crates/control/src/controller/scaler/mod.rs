@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{Name, Network, Settings, State};
 use quorate_plan::{ScaleHistory, Strategies};
-use quorate_replica::log;
+use quorate_platform::log;
 
 pub(super) use self::instances::needed;
 pub use self::instances::{ScalePlan, plan_now};

@@ -6,7 +6,7 @@ use quorate_core::{
     Key, Name, Network, RecordValue as _, State,
     internal::{SCALE_TARGET_PPM_MAX, logical_name},
 };
-use quorate_replica::log;
+use quorate_platform::log;
 
 use crate::network::stored_options;
 

@@ -20,8 +20,8 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use quorate_core::State;
 use quorate_http::{Endpoint, PostError, RequestOptions};
-use quorate_platform::backoff::Backoff;
-use quorate_replica::{config::Config, log};
+use quorate_platform::{backoff::Backoff, log};
+use quorate_replica::config::Config;
 use tokio::{
     sync::mpsc::{self, error::TrySendError},
     time::sleep,

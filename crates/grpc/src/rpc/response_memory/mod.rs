@@ -19,7 +19,8 @@ use std::{num::NonZero, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use prometheus::{IntCounter, IntGauge};
-use quorate_replica::{config::Limits, log, overload::Flow};
+use quorate_platform::log;
+use quorate_replica::{config::Limits, overload::Flow};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 //! Invariant: bytes leave in their order and number. Whatever is malformed is left to the server.
 
 use bytes::BytesMut;
-use quorate_replica::log;
+use quorate_platform::log;
 
 use super::authority;
 

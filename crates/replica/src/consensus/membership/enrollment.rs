@@ -16,7 +16,8 @@ use quorate_proto::v1;
 use quorate_storage::MemberAddress;
 
 use super::{Members, steps::FormerVoters};
-use crate::{consensus::leader_of, log, members, outcome::Unanswered};
+use crate::{consensus::leader_of, members, outcome::Unanswered};
+use quorate_platform::log;
 
 impl Members {
     /// The peer address of the leader that this member is in contact with.

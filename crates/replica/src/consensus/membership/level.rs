@@ -22,9 +22,9 @@ use tokio_util::sync::CancellationToken;
 use super::Members;
 use crate::{
     consensus::{leading_term, proposer},
-    log,
     transport::{Lane, Peer},
 };
+use quorate_platform::log;
 
 /// How often the leader polls the members.
 const ASK_EVERY: Duration = Duration::from_secs(1);

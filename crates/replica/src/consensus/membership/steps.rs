@@ -23,10 +23,10 @@ use super::{Changed, Members, conditions};
 use crate::{
     config::is_address,
     consensus::{leader_of, peer_errors, proposer, transfer},
-    log,
     members::{self, MemberChange, MemberInfo, Standing},
     outcome::{Fate, Unanswered},
 };
+use quorate_platform::log;
 
 /// Delay before rechecking a change that is in progress.
 const RECHECK_AFTER: Duration = Duration::from_millis(20);

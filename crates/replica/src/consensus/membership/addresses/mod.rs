@@ -34,9 +34,9 @@ use self::{recorder::Recorder, search::Search};
 use super::{Members, in_contact};
 use crate::{
     config::OwnAddress,
-    log,
     transport::{Transport, directory::Directory},
 };
+use quorate_platform::log;
 
 /// Interval between reconcile passes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

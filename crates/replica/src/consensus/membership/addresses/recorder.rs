@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use openraft::ChangeMembers;
 
 use super::{Announced, Members, POLL_INTERVAL, Recorded, Search, recorded};
-use crate::{consensus::leading_term, log};
+use crate::consensus::leading_term;
+use quorate_platform::log;
 
 /// The part of the address keeper that changes the membership.
 pub(super) struct Recorder {

@@ -9,9 +9,9 @@ use quorate_storage::{MemberAddress, StoredMembership};
 use super::Recorded;
 use crate::{
     consensus::wire,
-    log,
     transport::{Lane, Transport},
 };
+use quorate_platform::log;
 
 /// A client that probes for the members of one cluster.
 #[derive(Clone)]

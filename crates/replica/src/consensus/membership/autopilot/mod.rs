@@ -30,10 +30,10 @@ use super::{
 use crate::{
     config::Seeds,
     consensus::{leading_term, transfer},
-    log,
     outcome::Unanswered,
     transport::seed::SeedClient,
 };
+use quorate_platform::log;
 
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 

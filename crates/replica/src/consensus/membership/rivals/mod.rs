@@ -44,9 +44,9 @@ use super::Members;
 use crate::{
     bootstrap::{lineage, rivalry},
     clock::Clock,
-    log,
     transport::{PeerError, PeerErrorKind, Transport},
 };
+use quorate_platform::log;
 
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a rival's request counts as a sign that its sender runs.

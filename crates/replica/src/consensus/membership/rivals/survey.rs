@@ -14,7 +14,8 @@ use super::{
     side::is_quorum,
     verdict::Verdict,
 };
-use crate::{bootstrap::BootstrapError, consensus::responses::in_contact, log, transport::Lane};
+use crate::{bootstrap::BootstrapError, consensus::responses::in_contact, transport::Lane};
+use quorate_platform::log;
 
 /// Interval between the rounds of a new cluster that does not serve yet.
 const START_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,10 +1,30 @@
-//! `tracing`'s macros, with the log targets of `quorate-node` and of the `quorate` command.
+//! `tracing`'s macros, with the log targets that were released.
 //!
 //! Operators filter by target, as in `info,quorate_node::consensus=debug`. A target is normally the
-//! module path, which begins with the name of the internal crate. These macros replace that name.
+//! module path, which changes when a file moves. These macros replace the name of an internal crate
+//! with the released one, and leave out the folder of a subject.
 
-/// The beginning of a module path, and the beginning of its target.
-const PREFIXES: [(&str, &str); 7] = [
+/// The beginning of a module path, and the beginning of its target. The first match counts.
+const PREFIXES: &[(&str, &str)] = &[
+    ("quorate_client::access::", "quorate_client::"),
+    ("quorate_client::allocations::", "quorate_client::"),
+    ("quorate_client::cluster::", "quorate_client::"),
+    ("quorate_client::connections::", "quorate_client::"),
+    ("quorate_client::dataflow::", "quorate_client::"),
+    ("quorate_client::keys::", "quorate_client::"),
+    ("quorate_client::registry::", "quorate_client::"),
+    ("quorate_client::sessions::", "quorate_client::"),
+    ("quorate_client::streams::", "quorate_client::"),
+    ("quorate_grpc::service::access::", "quorate_node::service::"),
+    ("quorate_grpc::service::allocations::", "quorate_node::service::"),
+    ("quorate_grpc::service::call::", "quorate_node::service::"),
+    ("quorate_grpc::service::cluster::", "quorate_node::service::"),
+    ("quorate_grpc::service::connections::", "quorate_node::service::"),
+    ("quorate_grpc::service::dataflow::", "quorate_node::service::"),
+    ("quorate_grpc::service::keys::", "quorate_node::service::"),
+    ("quorate_grpc::service::registry::", "quorate_node::service::"),
+    ("quorate_grpc::service::sessions::", "quorate_node::service::"),
+    ("quorate_grpc::service::streams::", "quorate_node::service::"),
     ("quorate_commands", "quorate"),
     ("quorate_replica", "quorate_node"),
     ("quorate_control", "quorate_node"),
@@ -32,6 +52,7 @@ impl Target {
             if let Some(path) = strip_prefix(module.as_bytes(), from.as_bytes()) {
                 target.push(to.as_bytes());
                 rest = path;
+                break;
             }
             at += 1;
         }
@@ -109,9 +130,18 @@ mod tests {
     use super::Target;
 
     #[test]
-    fn targets_are_those_of_the_released_crate() {
-        assert_eq!(log_target!(), "quorate_node::log::tests");
-        assert_eq!(Target::of("quorate_web::data").as_str(), "quorate_node::http::data");
-        assert_eq!(Target::of("host::a").as_str(), "host::a");
+    fn targets_are_the_released_ones() {
+        assert_eq!(log_target!(), "quorate_platform::log::tests");
+        for (module, target) in [
+            ("quorate_replica::consensus", "quorate_node::consensus"),
+            ("quorate_web::data", "quorate_node::http::data"),
+            ("quorate_grpc::service::call::slow", "quorate_node::service::slow"),
+            ("quorate_grpc::service::cluster", "quorate_node::service::cluster"),
+            ("quorate_client::sessions::locks::queue", "quorate_client::locks::queue"),
+            ("quorate_client::call::attempts", "quorate_client::call::attempts"),
+            ("host::a", "host::a"),
+        ] {
+            assert_eq!(Target::of(module).as_str(), target);
+        }
     }
 }
