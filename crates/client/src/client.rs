@@ -5,16 +5,16 @@ use std::sync::Arc;
 use quorate_core::Revision;
 
 use crate::{
-    call::direct::thread_number,
+    access::security::Security,
+    allocations::leases::feed::Feeds,
+    call::{direct::thread_number, endpoint_pool::EndpointPool, watermark::Watermark},
     config::{ClientConfig, Endpoint},
-    endpoint_pool::EndpointPool,
     error::Error,
-    exactly_once::Writes,
     internal::Embedding,
-    leases::feed::Feeds,
-    security::Security,
-    session::{Keeper, Link},
-    watermark::Watermark,
+    sessions::{
+        exactly_once::Writes,
+        session::{Keeper, Link},
+    },
 };
 
 /// The number of threads that can create calls without sharing a reference count.

@@ -6,7 +6,7 @@ use quorate_proto::v1;
 
 use crate::{
     error::Error,
-    session::{BootClock, Clock},
+    sessions::session::{BootClock, Clock},
 };
 
 /// The default of `ClientConfig::exactly_once`.

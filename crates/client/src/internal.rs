@@ -7,48 +7,58 @@ use quorate_platform::log;
 use tokio::runtime::Handle;
 use tonic::body::Body;
 
+use crate::{
+    access::security::Security,
+    call::watermark::{Identity, Watermark},
+    client::Client,
+    config::{ClientConfig, Endpoint},
+    error::Error,
+    sessions::session,
+};
 pub use crate::{
-    call::direct::{Direct, Responses, get_direct},
-    cluster::{GetStall, GetStatusWithLog, replication_stall, status_with_log},
-    deployment::{
-        STALLED_AFTER, Waited, await_pause, await_switch, is_outdated, status as deployment_status,
-        submit, submit_once,
-    },
-    endpoint_pool::delay,
-    error::is_denial,
-    export::{Export, ExportEntries, export},
-    leases::{
+    access::tokens::token_uses,
+    allocations::leases::{
         acquire::for_job,
         calls::report_use,
         view::{GrantView, Observed},
     },
-    left_behind::state_warnings,
-    links::LinkKeeper,
-    loads::{Observations, partition_loads, worker_loads},
-    locks::own_session::{lock_in_new_session, lock_in_own_session},
-    log_limit::LogLimit,
-    mirror::{Mirror, Records, Update},
-    ownership::{
-        detached::DetachedHolder,
-        event::{Following, following, incoming_counts},
-        holder::{Holder, HolderOptions},
-        lifecycle::{Directive, Lifecycle, Notice, Step},
-        outbox::Loads,
-        partition::{fenced_transaction, has_ended, owner_read_revision, resumed, shard_counts},
-        run_lock::RunLock,
+    call::{
+        direct::{Direct, Responses, get_direct},
+        endpoint_pool::delay,
+        log_limit::LogLimit,
     },
-    replicas::{preview_loss, resize},
-    tokens::token_uses,
-    views::watch::{ViewWatch, view_filter},
-    watch::filter_problem,
-};
-use crate::{
-    client::Client,
-    config::{ClientConfig, Endpoint},
-    error::Error,
-    security::Security,
-    session,
-    watermark::{Identity, Watermark},
+    cluster::{GetStall, GetStatusWithLog, replication_stall, status_with_log},
+    connections::links::LinkKeeper,
+    dataflow::{
+        deployment::{
+            STALLED_AFTER, Waited, await_pause, await_switch, is_outdated,
+            status as deployment_status, submit, submit_once,
+        },
+        left_behind::state_warnings,
+    },
+    error::is_denial,
+    keys::export::{Export, ExportEntries, export},
+    registry::{
+        loads::{Observations, partition_loads, worker_loads},
+        ownership::{
+            detached::DetachedHolder,
+            event::{Following, following, incoming_counts},
+            holder::{Holder, HolderOptions},
+            lifecycle::{Directive, Lifecycle, Notice, Step},
+            outbox::Loads,
+            partition::{
+                fenced_transaction, has_ended, owner_read_revision, resumed, shard_counts,
+            },
+            run_lock::RunLock,
+        },
+        standbys::{preview_loss, resize},
+    },
+    sessions::locks::own_session::{lock_in_new_session, lock_in_own_session},
+    streams::{
+        mirror::{Mirror, Records, Update},
+        views::watch::{ViewWatch, view_filter},
+        watch::filter_problem,
+    },
 };
 
 /// Waits for a future, or forever if there is none.

@@ -17,92 +17,52 @@
 //! coordinators work.
 
 pub mod access;
-pub mod alerts;
-mod authorized;
-pub mod balance;
+mod allocations;
 pub mod call;
 pub mod client;
 pub mod cluster;
 mod compat;
 pub mod config;
 pub mod connections;
-pub mod definition;
-mod deployment;
-mod endpoint_pool;
+mod dataflow;
 pub mod error;
-pub mod evictions;
-mod exactly_once;
-pub mod expiry;
-mod export;
-mod in_flight;
 #[doc(hidden)]
 pub mod internal;
-pub mod leases;
-mod left_behind;
-mod links;
-mod loads;
-pub mod locks;
-mod log_limit;
-mod mirror;
-pub mod network;
-pub mod network_file;
-pub mod ownership;
-mod pipeline;
-pub mod plan;
-pub mod policies;
-pub mod pools;
-pub mod quotas;
-pub mod records;
-mod replicas;
-pub mod reshape;
-#[doc(hidden)]
-pub mod roster;
-pub mod scale;
-pub mod security;
-#[doc(hidden)]
-pub mod senders;
-mod sent_mark;
-pub mod session;
+mod keys;
+mod registry;
+mod released;
 pub mod sessions;
-mod silence;
-pub mod snapshot;
-mod token_file;
-mod tokens;
-pub mod transaction;
-pub mod views;
-#[doc(hidden)]
-pub mod vitals;
-pub mod watch;
-mod watermark;
-pub mod workers;
+mod streams;
+
+pub use released::*;
 
 pub use access::{Caller, FoundAccess};
-pub use alerts::FoundAlert;
-pub use balance::BalanceOutcome;
+pub use allocations::leases::{AcquireError, PoolGrant, PoolHandle, RevocationNotice};
+pub use allocations::pools::{AllocationPage, FoundAllocation, FoundPool, FoundTenant};
 pub use call::{Call, Response};
 pub use client::Client;
+pub use cluster::alerts::FoundAlert;
+pub use cluster::snapshot::{SnapshotDownload, SnapshotPart};
 pub use cluster::{Member, MemberContact, MemberState, MemberStatus, Members, Removal, Role};
 pub use config::{Backoff, ClientConfig, Endpoint, FirstEndpoint};
 pub use connections::{FoundConnection, ReportedConnections};
 pub use error::{Error, ErrorKind};
-pub use leases::{AcquireError, PoolGrant, PoolHandle, RevocationNotice};
-pub use locks::{Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss};
-pub use network::{AppliedNetwork, DeletedNetwork, FoundNetwork, FoundPartition};
-pub use ownership::{IncomingPartition, OwnedPartition, Ownership, OwnershipEvent};
-pub use plan::{PlannedNetwork, SupposedWorker};
-pub use pools::{AllocationPage, FoundAllocation, FoundPool, FoundTenant};
+pub use keys::records::{DeletedRecords, FoundRecord, IntoKey, IntoRange, KeyPage, Page};
+pub use keys::transaction::{Previous, TransactionBuilder, entries};
 pub use quorate_proto::{
     Reason, WriteOutcome,
     convert::{Consistency, Header, NetworkNumbers, ResumeToken, Start, WatchEvent, WatchedChange},
 };
-pub use records::{DeletedRecords, FoundRecord, IntoKey, IntoRange, KeyPage, Page};
-pub use session::{Session, SessionLoss, SessionOptions};
+pub use registry::balance::BalanceOutcome;
+pub use registry::network::{AppliedNetwork, DeletedNetwork, FoundNetwork, FoundPartition};
+pub use registry::ownership::{IncomingPartition, OwnedPartition, Ownership, OwnershipEvent};
+pub use registry::plan::{PlannedNetwork, SupposedWorker};
+pub use registry::workers::{FoundWorker, WorkerProfile};
 pub use sessions::FoundSession;
-pub use snapshot::{SnapshotDownload, SnapshotPart};
+pub use sessions::locks::{Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss};
+pub use sessions::session::{Session, SessionLoss, SessionOptions};
+pub use streams::watch::{Position, Watch, WatchOptions};
 pub use tonic::Code;
-pub use transaction::{Previous, TransactionBuilder, entries};
-pub use watch::{Position, Watch, WatchOptions};
-pub use workers::{FoundWorker, WorkerProfile};
 
 pub use compat::flow_options::{self, FlowOptions};
 #[expect(deprecated, reason = "released paths")]

@@ -73,7 +73,8 @@ fn the_partition_test_of_the_manual_is_run() -> Result<()> {
 #[test]
 fn the_network_file_reference_has_every_key() -> Result<()> {
     let page = fs::read_to_string(root().join("docs/reference/network-file.md"))?;
-    let parser = fs::read_to_string(root().join("crates/client/src/network_file/from_toml.rs"))?;
+    let parser =
+        fs::read_to_string(root().join("crates/client/src/dataflow/network_file/from_toml.rs"))?;
     let lists = parser.split("field.only(&[").skip(1).filter_map(|it| it.split("])").next());
     let keys: Vec<_> = lists.flat_map(|list| list.split('"').skip(1).step_by(2)).collect();
     assert!(keys.len() > 25, "{keys:?}");

@@ -27,11 +27,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{Carried, Options, Safety, exchange::Exchange, probe};
 use crate::{
+    call::{
+        endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
+        sent_mark::{MarkingChannel, SentMark},
+    },
     client::Client,
-    endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
     error::{DedupError, Effect, Error, ErrorKind},
-    exactly_once::Ticket,
-    sent_mark::{MarkingChannel, SentMark},
+    sessions::exactly_once::Ticket,
 };
 
 /// `attempt_timeout` divided by this is the delay before other endpoints are probed: 250 ms by

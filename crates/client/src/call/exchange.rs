@@ -5,7 +5,7 @@ use quorate_proto::{ConvertError, v1};
 use tonic::Status;
 
 use super::{Carried, Operation, Safety};
-use crate::sent_mark::MarkingChannel;
+use crate::call::sent_mark::MarkingChannel;
 
 /// An operation, and room for its response.
 pub(super) trait Exchange: Send {

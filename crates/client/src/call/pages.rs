@@ -18,8 +18,8 @@ use tonic::{Code, Status};
 
 use super::{Call, Carried, Operation, Response, Safety, snapshot_read};
 use crate::{
+    call::sent_mark::MarkingChannel,
     error::{Effect, Error},
-    sent_mark::MarkingChannel,
 };
 
 const PAGE_SIZE: u32 = 5_000;

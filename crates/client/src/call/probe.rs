@@ -20,11 +20,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Carried, Operation as _};
 use crate::{
+    call::{
+        endpoint_pool::{EndpointIndex, TriedEndpoints},
+        sent_mark::{MarkingChannel, SentMark},
+    },
     client::Client,
-    endpoint_pool::{EndpointIndex, TriedEndpoints},
     error::{Effect, Error},
-    records::Count,
-    sent_mark::{MarkingChannel, SentMark},
+    keys::records::Count,
 };
 
 /// Finds a responsive endpoint, preferring `first`. Each endpoint gets `stagger` before the next

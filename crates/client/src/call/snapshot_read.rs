@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Call, Response, pages::Continued};
 use crate::{
-    endpoint_pool::delay,
+    call::endpoint_pool::delay,
     error::{Effect, Error},
-    records::prefix_end,
-    watch::{Watch, WatchOptions},
+    keys::records::prefix_end,
+    streams::watch::{Watch, WatchOptions},
 };
 
 /// How often the read starts. A coordinator ends snapshots if too many have fallen behind its history.

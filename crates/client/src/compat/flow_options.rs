@@ -17,9 +17,9 @@ use super::older_cluster::{decode, entry, value_of};
 use crate::{
     call::Response,
     client::Client,
-    definition::{self, NetworkDefinition, NetworkOptions},
+    dataflow::definition::{self, NetworkDefinition, NetworkOptions},
     error::Error,
-    network::AppliedNetwork,
+    registry::network::AppliedNetwork,
 };
 
 /// A network's options in the format of release 0.1. Omitted fields have their defaults.

@@ -19,9 +19,11 @@ use crate::{
     client::Client,
     error::Error,
     internal::when_some,
-    mirror::{Mirror, Records},
-    views::watch::from_snapshot,
-    watch::Watch,
+    streams::{
+        mirror::{Mirror, Records},
+        views::watch::from_snapshot,
+        watch::Watch,
+    },
 };
 
 /// A view whose rows are joined in this process.

@@ -7,14 +7,18 @@ pub(crate) mod network_file;
 mod older_cluster;
 
 use crate::{
-    balance::BalanceOutcome,
-    locks::{LockError, LockLoss},
-    network::ApplyNetwork,
-    pools::{AllocationRequest, ReleaseAllocation},
-    records::DeletedRecords,
-    scale::ScaleOutcome,
-    session::SessionLoss,
-    workers::{ReleasePartition, WorkerRegistration},
+    allocations::pools::{AllocationRequest, ReleaseAllocation},
+    dataflow::scale::ScaleOutcome,
+    keys::records::DeletedRecords,
+    registry::{
+        balance::BalanceOutcome,
+        network::ApplyNetwork,
+        workers::{ReleasePartition, WorkerRegistration},
+    },
+    sessions::{
+        locks::{LockError, LockLoss},
+        session::SessionLoss,
+    },
 };
 
 /// The former name of [`BalanceOutcome`].
@@ -56,7 +60,7 @@ pub type Release = ReleasePartition;
 /// The former name of [`crate::locks`].
 #[deprecated(note = "use `locks`")]
 pub mod recipe {
-    pub use crate::locks::{
+    pub use crate::sessions::locks::{
         Leader, LeaderWatch, Leadership, Lock, LockError as NotTaken, LockLoss as Gone,
     };
 }

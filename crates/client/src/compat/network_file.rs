@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_core::NetworkSpec;
 
 use super::flow_options::FlowOptions;
-use crate::{
+use crate::dataflow::{
     definition::{NetworkDefinition, NetworkOptions},
     network_file::{FileError, Format, definition_to_toml, parse_definition, read_definition},
 };

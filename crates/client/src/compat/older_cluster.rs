@@ -13,7 +13,7 @@ use super::flow_options::NotApplied;
 use crate::{
     AppliedNetwork, Call, Code, Error, PlannedNetwork, Reason, Response, WriteOutcome,
     call::Operation,
-    definition::{
+    dataflow::definition::{
         AppliedDefinition, ApplyDefinition, GetDefinition, NetworkDefinition, NetworkOptions,
         PlanDefinition, PlannedDefinition, ShardCount, options_key,
     },

@@ -1,0 +1,6 @@
+//! Keys: reads, writes, transactions, times to live and exports.
+
+pub mod expiry;
+pub(crate) mod export;
+pub mod records;
+pub mod transaction;

@@ -1,0 +1,138 @@
+//! The calls of `HolderService`, with what they come to on a cluster below feature level 10.
+
+use quorate_core::{
+    Name, PartitionId, SessionId,
+    internal::status::{Abilities, Report},
+};
+use quorate_proto::{
+    ConvertError, Reason,
+    v1::{self, ReportType},
+};
+use tonic::Code;
+
+use crate::{
+    call::{Call, Carried, Operation, rpc},
+    client::Client,
+    error::Error,
+    sessions::session,
+};
+
+/// Makes a call. Returns false if the cluster is too old for it.
+pub(crate) async fn if_supported<O: Operation>(client: &Client, call: O) -> Result<bool, Error> {
+    match Call::new(client, call).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.code() == Code::Unimplemented => Ok(false),
+        Err(error) if error.reason() == Some(Reason::LevelTooLow) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Ends the session of a dead holder. Succeeds if it has already ended.
+pub(super) async fn end_crashed(client: &Client, id: SessionId) -> Result<(), Error> {
+    match if_supported(client, Crashed(id)).await {
+        Ok(false) => session::close(client, id).await,
+        Err(error) if error.reason() != Some(Reason::SessionExpired) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Declares what a session's worker can do.
+#[derive(Debug, Clone)]
+pub(super) struct Declare(pub(super) SessionId, pub(super) Abilities);
+
+impl Operation for Declare {
+    type Output = ();
+    rpc!(Repeatable, holder_service_client::HolderServiceClient.declare(DeclareRequest) -> HolderResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::DeclareRequest::default();
+        (request.serves_at_once, request.keeps_standbys) =
+            (!self.1.reports_loads, self.1.keeps_standbys);
+        (request.session, request.context) = (Some(self.0.into()), carried.context);
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+/// Reports on partitions.
+#[derive(Debug, Clone)]
+pub(super) struct ReportPartitions(pub(super) SessionId, pub(super) Vec<(PartitionId, Report)>);
+
+impl Operation for ReportPartitions {
+    type Output = ();
+    rpc!(Repeatable, holder_service_client::HolderServiceClient.report(ReportPartitionsRequest) -> HolderResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let message = |(id, report): &(PartitionId, Report)| {
+            let (kind, epoch) = match report {
+                Report::Serving(epoch) => (ReportType::Serving, Some(*epoch)),
+                Report::Failed(epoch, _) => (ReportType::Failed, Some(*epoch)),
+                Report::SaveFailed(epoch, _) => (ReportType::SaveFailed, Some(*epoch)),
+                Report::PreloadFailed(_) => (ReportType::PreloadFailed, None),
+                Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
+                Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
+                Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
+            };
+            let mut message = v1::PartitionReport::default();
+            (message.partition, message.error) = (id.to_string(), report.error().to_owned());
+            (message.r#type, message.epoch) = (kind.into(), epoch.map(Into::into));
+            if let Report::Lagging(_, standby) = report {
+                message.standby.clone_from(standby);
+            }
+            message
+        };
+        let mut request = v1::ReportPartitionsRequest::default();
+        (request.session, request.context) = (Some(self.0.into()), carried.context);
+        request.reports = self.1.iter().map(message).collect();
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+/// Announces a worker's stop.
+#[derive(Debug, Clone)]
+pub(super) struct AnnounceStop {
+    pub(super) worker: Name,
+    pub(super) session: SessionId,
+    pub(super) warms_up: bool,
+}
+
+impl Operation for AnnounceStop {
+    type Output = ();
+    rpc!(Repeatable, holder_service_client::HolderServiceClient.stop(StopRequest) -> HolderResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::StopRequest::default();
+        (request.session, request.context) = (Some(self.session.into()), carried.context);
+        (request.worker, request.warm_up) = (self.worker.to_string(), self.warms_up);
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Crashed(SessionId);
+
+impl Operation for Crashed {
+    type Output = ();
+    rpc!(Repeatable, holder_service_client::HolderServiceClient.crashed(CrashedRequest) -> HolderResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::CrashedRequest::default();
+        (request.session, request.context) = (Some(self.0.into()), carried.context);
+        request
+    }
+
+    fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,363 @@
+//! Connects a [`Lifecycle`] to the cluster and the clock.
+//!
+//! ```text
+//!   cluster <-> Ownership, Outbox <-> Lifecycle --directives--> host
+//!                                         ^-------answers--------+
+//! ```
+//!
+//! Invariant: a lost session is closed, and a new one opened, only after the host has stopped all that it held.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate_core::{
+    Name,
+    internal::status::{Abilities, Report},
+};
+use quorate_platform::log;
+use quorate_proto::Reason;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::{
+    Ownership, OwnershipEvent, Stage,
+    calls::{AnnounceStop, end_crashed, if_supported},
+    incarnation::Change,
+    lifecycle::{Directive, Lifecycle, Notice},
+    outbox::{Fact, Loads, Outbox},
+    partition::has_ended,
+    registration::RETRY_AFTER,
+    run_lock::{RunLock, with_run_lock},
+};
+use crate::{
+    call::log_limit::LogLimit, client::Client, error::Error, internal::when_some,
+    sessions::session::Session,
+};
+
+/// How many TTLs a previous run's session may hold the name. A new leader restarts its TTL.
+const PREVIOUS_RUN_TTLS: u32 = 3;
+/// The timeout for announcing a stop, which never succeeds for the last member of a cluster.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(3);
+
+/// How long a stop waits for its last reports.
+const FLUSH_MAX: Duration = Duration::from_secs(1);
+/// How long a stop waits for standbys that are not ready. It leaves time to save within Kubernetes' default grace of 30 s.
+const STANDBY_WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// How a host behaves.
+#[derive(Debug, Clone)]
+pub struct HolderOptions {
+    /// Whether it answers `Step::Load`.
+    pub reports_loads: bool,
+    /// Whether it can be a standby.
+    pub keeps_standbys: bool,
+    /// Whether a stop waits for standbys even if none has been placed yet.
+    pub expects_standbys: bool,
+    /// Whether it keeps its state through a suspension and an overdue save: it handles `Directive::Suspend` and `Step::GiveUp`.
+    pub keeps_state: bool,
+    /// How long a load may take.
+    pub load_timeout: Option<Duration>,
+    /// How long each step of a handoff may take.
+    pub handoff_timeout: Duration,
+    /// How long its stop waits for its successors to warm up.
+    pub stop_warm_up: Option<Duration>,
+    /// Whether it drains itself before a stop on a cluster below feature level 10, which ends a restart grace.
+    pub drains_older_cluster: bool,
+    /// The lock that proves its death.
+    pub lock: Option<Arc<RunLock>>,
+    /// Where it puts the loads of its partitions.
+    pub loads: Loads,
+}
+
+impl Default for HolderOptions {
+    fn default() -> Self {
+        Self {
+            reports_loads: false,
+            keeps_standbys: false,
+            expects_standbys: false,
+            keeps_state: false,
+            load_timeout: None,
+            handoff_timeout: Duration::from_secs(10),
+            stop_warm_up: None,
+            drains_older_cluster: false,
+            lock: None,
+            loads: Loads::default(),
+        }
+    }
+}
+
+/// A worker that holds partitions for a host. Dropping it frees them, so the host must have stopped them or be dead.
+pub struct Holder {
+    /// Takes the host's answers.
+    pub lifecycle: Lifecycle,
+    options: HolderOptions,
+    ownership: Ownership,
+    /// The session under which the worker is registered, with its reports.
+    registered: Option<(Session, Outbox)>,
+    /// A lost session, until the host has stopped its partitions.
+    lost: Option<Session>,
+    announcing: Option<BoxFuture<'static, bool>>,
+    name_taken_since: Option<Instant>,
+    retry_at: Option<Instant>,
+    log: LogLimit,
+}
+
+impl Holder {
+    /// Takes an ownership loop that has not started.
+    #[must_use]
+    pub fn new(ownership: Ownership, options: HolderOptions) -> Self {
+        let mut ownership = with_run_lock(ownership, options.lock.clone());
+        ownership.registration.abilities =
+            Abilities::new(options.reports_loads, options.keeps_standbys);
+        Self {
+            lifecycle: Lifecycle::new(&options),
+            options,
+            ownership,
+            registered: None,
+            lost: None,
+            announcing: None,
+            name_taken_since: None,
+            retry_at: None,
+            log: LogLimit::default(),
+        }
+    }
+
+    /// Returns the session under which the worker is registered.
+    #[must_use]
+    pub fn session(&self) -> Option<&Session> {
+        self.registered.as_ref().map(|(session, _)| session)
+    }
+
+    /// Returns what the host must do next, if anything.
+    pub fn directive(&mut self) -> Option<Directive> {
+        self.lifecycle.directives.pop_front()
+    }
+
+    /// Talks to the cluster until something has happened. Take the directives before and after. Without
+    /// `takes_events`, it only reports and keeps time. Cancel safe.
+    ///
+    /// # Errors
+    /// Fails like [`Ownership::next`], but waits for three TTLs while the name is taken. The next call retries.
+    pub async fn advance(&mut self, takes_events: bool) -> Result<(), Error> {
+        self.notify();
+        if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.holds_any()) {
+            self.ownership.registration.predecessor = Some(lost);
+        }
+        let (ownership, retry_at) = (&mut self.ownership, self.retry_at);
+        let event = async move {
+            if let Some(at) = retry_at {
+                sleep_until(at).await;
+            }
+            ownership.next_change().await
+        };
+        let refused = self.registered.as_mut().map(|(_, outbox)| outbox.refused());
+        tokio::select! {
+            biased;
+            () = when_some(self.lifecycle.wake_at().map(sleep_until)) => self.lifecycle.tick(Instant::now()),
+            facts = when_some(refused) => facts.into_iter().for_each(|it| self.do_without(it)),
+            is_drained = when_some(self.announcing.as_mut()) => {
+                self.announcing = None;
+                let has_standbys = self.options.expects_standbys
+                    || matches!(&self.ownership.stage, Stage::Registered(it) if it.holdings.has_standbys);
+                let wait = self.options.stop_warm_up.map(|it| it + ANNOUNCE_MAX);
+                let wait = wait.or(has_standbys.then_some(STANDBY_WAIT_MAX));
+                self.lifecycle.announced(is_drained, wait, Instant::now());
+            }
+            event = event, if takes_events && self.lost.is_none() => {
+                self.retry_at = event.is_err().then(|| Instant::now() + RETRY_AFTER);
+                match event {
+                    Ok(Change::Event(event)) => self.apply(event),
+                    Ok(Change::Suspended) => {
+                        log::warn!(worker = %self.worker(), "no keep-alive was acknowledged in time; suspended until a coordinator confirms the session");
+                        self.lifecycle.suspend();
+                    }
+                    Ok(Change::Resumed) => {
+                        log::warn!(worker = %self.worker(), "the session has survived; resuming");
+                        self.lifecycle.resume(Instant::now());
+                    }
+                    Err(error) => self.excuse(error)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a suspension end only with a lease that lasts beyond this clock reading.
+    pub fn require_lease_until(&mut self, until: Duration) {
+        if let Stage::Registered(registered) = &mut self.ownership.stage {
+            registered.lease_min = until;
+        }
+    }
+
+    /// Like [`Holder::vacate`], but discards what is not saved within the handoff timeout.
+    pub fn stop(&mut self) {
+        self.lifecycle.insist(Instant::now());
+        self.vacate();
+    }
+
+    /// Starts to hand everything off, once the cluster knows that this worker takes nothing more.
+    pub fn vacate(&mut self) {
+        if !self.lifecycle.begin_stop() {
+            return;
+        }
+        let Some(session) = self.session().map(Session::id) else {
+            return self.lifecycle.announced(false, None, Instant::now());
+        };
+        let (client, worker) = (self.client().clone(), self.worker().clone());
+        let HolderOptions { stop_warm_up, drains_older_cluster, .. } = self.options;
+        let stop =
+            AnnounceStop { worker: worker.clone(), session, warms_up: stop_warm_up.is_some() };
+        let announce = async move {
+            let is_drained = match if_supported(&client, stop).await {
+                Ok(false) if drains_older_cluster => {
+                    client.drain_worker(&worker).await.map(|_| true)
+                }
+                announced => announced,
+            };
+            is_drained
+                .inspect_err(|error| log::debug!(%worker, %error, "the stop was not announced"))
+        };
+        let announce = timeout(ANNOUNCE_MAX, announce).map(|it| matches!(it, Ok(Ok(true))));
+        self.announcing = Some(announce.boxed());
+    }
+
+    /// Frees all partitions and removes the worker. The first poll ends every epoch that the host still holds.
+    ///
+    /// # Errors
+    /// Fails like [`Ownership::leave`].
+    pub async fn leave(mut self) -> Result<(), Error> {
+        self.notify();
+        // The last reports may say that state was lost.
+        if let Some((_, outbox)) = self.registered.as_mut().filter(|_| self.lifecycle.is_finished())
+        {
+            drop(timeout(FLUSH_MAX, outbox.flush()).await);
+        }
+        let left = self.ownership.leave().await;
+        if let Some(lost) = self.lost {
+            lost.close().await?;
+        }
+        left
+    }
+
+    /// Frees all partitions because the host has died, which counts against them.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unavailable. The session then expires.
+    pub async fn crashed(self) -> Result<(), Error> {
+        let session = self.session().or(self.lost.as_ref());
+        let Some(session) = session.filter(|_| self.lifecycle.holds_any()) else {
+            return self.leave().await;
+        };
+        session.abandon();
+        end_crashed(self.client(), session.id()).await?;
+        self.options.lock.iter().for_each(|lock| lock.clear());
+        Ok(())
+    }
+
+    /// Frees the partitions only when the session expires.
+    pub fn abandon(self) {
+        self.ownership.session().into_iter().for_each(Session::abandon);
+    }
+
+    fn client(&self) -> &Client {
+        &self.ownership.registration.client
+    }
+
+    fn worker(&self) -> &Name {
+        &self.ownership.registration.worker
+    }
+
+    fn apply(&mut self, event: OwnershipEvent) {
+        match &event {
+            OwnershipEvent::Registered(id) => {
+                log::info!(worker = %self.worker(), session = %id, "the worker is registered");
+                let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
+                self.registered = self.ownership.session().cloned().map(|it| (it, outbox));
+                if let Some(session) = self.session() {
+                    session.lease().allow_suspension(self.options.keeps_state);
+                }
+                (self.name_taken_since, self.ownership.registration.predecessor) = (None, None);
+            }
+            OwnershipEvent::SessionLost(loss) => {
+                log::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
+                self.lost = self.registered.take().map(|(session, _)| session);
+            }
+            // It was given back, or its session is about to be reported lost.
+            OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if has_ended(it) => return,
+            _ => {}
+        }
+        let is_deletion = matches!(event, OwnershipEvent::Deleted(_));
+        self.lifecycle.apply(event, Instant::now());
+
+        // The host stops them together, since they may send to each other.
+        while is_deletion
+            && let Stage::Registered(registered) = &mut self.ownership.stage
+            && let Some(partition) = registered.take_deleted()
+        {
+            self.lifecycle.apply(OwnershipEvent::Deleted(partition), Instant::now());
+        }
+    }
+
+    /// Acts on the host's answers now, as the next [`Holder::advance`] would. What it has stopped may no longer act.
+    pub fn notify(&mut self) {
+        for notice in std::mem::take(&mut self.lifecycle.notices) {
+            let fact = match notice {
+                Notice::Ready(id) => {
+                    self.ownership.ready(&id);
+                    continue;
+                }
+                Notice::Release(partition) => {
+                    self.ownership.release(&partition);
+                    continue;
+                }
+                Notice::Report(id, report) => (id, report, None),
+                Notice::GiveBack(partition, error) => {
+                    if self.log.is_due() {
+                        log::warn!(partition = %partition.id(), error, "giving a partition back");
+                    }
+                    partition.revoke();
+                    let report = Report::Failed(partition.epoch(), error);
+                    (partition.id().clone(), report, Some(partition))
+                }
+            };
+            if let Some((_, outbox)) = &mut self.registered {
+                outbox.push(fact);
+            }
+        }
+    }
+
+    /// Does what comes closest to a report that the cluster does not take.
+    fn do_without(&mut self, (id, report, partition): Fact) {
+        partition.iter().for_each(|it| self.ownership.release(it));
+        if matches!(report, Report::PreloadFailed(_)) {
+            self.ownership.ready(&id);
+        }
+    }
+
+    /// Passes on an error, unless it is part of waiting for the worker's name.
+    fn excuse(&mut self, error: Error) -> Result<(), Error> {
+        let (worker, options) = (self.worker().clone(), &self.ownership.registration.options);
+        if error.reason() == Some(Reason::AlreadyExists) {
+            let limit = options.ttl * PREVIOUS_RUN_TTLS;
+            let waited = self.name_taken_since.get_or_insert_with(Instant::now).elapsed();
+            if waited >= limit {
+                return Err(error);
+            } else if self.log.is_due() {
+                log::warn!(%worker, gives_up_in = ?limit - waited, "the name is taken, by a crashed run or by another process; waiting for its session to expire");
+            }
+            return Ok(());
+        }
+        // An outage has also extended the previous run's session.
+        self.name_taken_since = None;
+        if error.reason() != Some(Reason::SessionExpired) {
+            return Err(error);
+        }
+        log::warn!(%worker, %error, "the session ended before it was registered; opening another");
+        Ok(())
+    }
+}
+
+impl std::fmt::Debug for Holder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Holder").field(&self.ownership).finish()
+    }
+}

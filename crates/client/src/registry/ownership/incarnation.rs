@@ -1,0 +1,251 @@
+//! A worker during one session: watches the partitions it owns and releases stopped ones.
+
+use std::{collections::VecDeque, time::Duration};
+
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use quorate_core::{Filter, Kind, Name, PartitionId, mutation::InternalMutation};
+use quorate_platform::log;
+use quorate_proto::convert::{Start, WatchEvent};
+
+use super::{
+    OwnedPartition, OwnershipEvent, holdings::Holdings, is_in_doubt, registration::RETRY_AFTER,
+};
+use crate::{
+    call::Call,
+    client::Client,
+    error::Error,
+    keys::records::Count,
+    registry::policies::ReportReady,
+    sessions::session::Session,
+    streams::watch::{Watch, WatchOptions},
+};
+
+/// The ownership state of a registered worker, for the lifetime of one session.
+pub(super) struct Incarnation {
+    client: Client,
+    worker: Name,
+    session: Session,
+    watch: Watch,
+    has_replicas: bool,
+    pub(super) holdings: Holdings,
+    releases: FuturesUnordered<BoxFuture<'static, (OwnedPartition, Result<(), Error>)>>,
+    /// Reports of finished warm-ups.
+    reports: FuturesUnordered<BoxFuture<'static, ()>>,
+    /// Events not yet delivered to the caller: at most those from one watch message.
+    events: VecDeque<OwnershipEvent>,
+    suspension: Option<Suspension>,
+    /// A suspension ends only with a lease that lasts beyond this clock reading.
+    pub(super) lease_min: Duration,
+}
+
+/// What has happened to a worker. Only one whose lease allows it is suspended.
+pub(super) enum Change {
+    Event(OwnershipEvent),
+    Suspended,
+    Resumed,
+}
+
+/// The steps back from a suspension. A live session proves that nobody else was granted its partitions, but they may have
+/// been deleted or changed meanwhile.
+enum Suspension {
+    /// Waits for an acknowledged keep-alive, then for a linearizable read.
+    Confirming(BoxFuture<'static, ()>),
+    /// Waits for a snapshot, which is no older than that read.
+    CatchingUp,
+    CaughtUp,
+}
+
+impl Incarnation {
+    /// Starts watching for a worker that is registered under `session`.
+    pub(super) fn new(
+        client: Client,
+        worker: Name,
+        session: Session,
+        warms_up: bool,
+        has_replicas: bool,
+    ) -> Self {
+        let watch = watch(&client, &worker, has_replicas);
+        let mut holdings = Holdings::new(worker.clone(), session.lease().clone());
+        holdings.warms_up = warms_up;
+
+        Self {
+            client,
+            worker,
+            session,
+            watch,
+            has_replicas,
+            holdings,
+            releases: FuturesUnordered::new(),
+            reports: FuturesUnordered::new(),
+            events: VecDeque::new(),
+            suspension: None,
+            lease_min: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Waits for the next change. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Change, Error> {
+        let lease = self.session.lease().clone();
+        loop {
+            // Buffered events may be stale after a process pause, so check the lease first.
+            let has_run_out = lease.remaining().is_err();
+            if let Some(why) = lease.loss() {
+                return Ok(Change::Event(OwnershipEvent::SessionLost(why)));
+            }
+            if has_run_out && self.suspension.is_none() {
+                self.suspension = Some(self.suspend());
+                return Ok(Change::Suspended);
+            }
+            if let Some(event) = self.events.pop_front() {
+                return Ok(Change::Event(event));
+            }
+
+            let is_suspended = self.suspension.is_some();
+            let lease_step = async {
+                match &mut self.suspension {
+                    None => lease.within(Duration::ZERO).await,
+                    Some(Suspension::Confirming(confirming)) => confirming.await,
+                    Some(Suspension::CatchingUp) => std::future::pending().await,
+                    Some(Suspension::CaughtUp) => lease.confirmed(self.lease_min).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = lease.lost(), if is_suspended => {}
+                () = lease_step => match self.suspension.take() {
+                    None => {}
+                    Some(Suspension::CaughtUp) => {
+                        lease.resume();
+                        return Ok(Change::Resumed);
+                    }
+                    Some(_) => {
+                        self.suspension = Some(Suspension::CatchingUp);
+                        self.restart_watch();
+                    }
+                },
+                Some((partition, released)) = self.releases.next() => {
+                    if let Err(error) = released {
+                        self.send_release(partition);
+                        return Err(error);
+                    }
+                    self.events.extend(self.holdings.released(partition));
+                }
+                Some(()) = self.reports.next() => {}
+                event = self.watch.next() => match event {
+                    Ok(event) => self.apply(event),
+                    Err(error) => {
+                        self.restart_watch();
+                        return Err(error);
+                    }
+                },
+            }
+        }
+    }
+
+    fn suspend(&self) -> Suspension {
+        let client = self.client.clone();
+        let lease = self.session.lease().clone();
+        if InternalMutation::ResumesUnconfirmed.is_planted() {
+            lease.extend(lease.now());
+            return Suspension::CaughtUp;
+        }
+
+        Suspension::Confirming(Box::pin(async move {
+            loop {
+                lease.confirmed(Duration::ZERO).await;
+                let Err(error) = Call::new(&client, Count::nothing()).await else { return };
+                log::warn!(%error, "cannot catch up after a suspension; retrying");
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }))
+    }
+
+    fn apply(&mut self, event: WatchEvent) {
+        if let (WatchEvent::SnapshotEnd { .. }, Some(Suspension::CatchingUp)) =
+            (&event, &self.suspension)
+        {
+            self.suspension = Some(Suspension::CaughtUp);
+        }
+        self.events.extend(self.holdings.apply(event));
+    }
+
+    fn restart_watch(&mut self) {
+        self.watch = watch(&self.client, &self.worker, self.has_replicas);
+        self.holdings.reset_snapshot();
+    }
+
+    /// Takes the next event if it is buffered already, and is a deletion.
+    pub(super) fn take_deleted(&mut self) -> Option<OwnedPartition> {
+        let OwnershipEvent::Deleted(partition) = self.events.front()? else { return None };
+        let partition = partition.clone();
+        self.events.pop_front().map(|_| partition)
+    }
+
+    /// Starts releasing a partition that the caller has stopped.
+    pub(super) fn release(&mut self, partition: &OwnedPartition) {
+        if self.holdings.stopped(partition) {
+            self.send_release(partition.clone());
+        }
+    }
+
+    /// Starts reporting that the caller has warmed up for a partition.
+    pub(super) fn ready(&mut self, id: &PartitionId) {
+        if !self.holdings.incoming.contains_key(id) {
+            return;
+        }
+
+        let partition = id.clone();
+        let client = self.client.clone();
+        let call = ReportReady { partition: partition.clone(), session: self.session.id() };
+
+        self.reports.push(Box::pin(async move {
+            while let Err(error) = Call::new(&client, call.clone()).await {
+                if !is_in_doubt(&error) {
+                    log::warn!(%partition, %error, "cannot report the warm-up; the move waits for its timeout");
+                    return;
+                }
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }));
+    }
+
+    fn send_release(&mut self, partition: OwnedPartition) {
+        let client = self.client.clone();
+        let release = async move {
+            let released = client.release_for_certain(partition.id(), partition.epoch()).await;
+            (partition, released)
+        };
+        self.releases.push(release.boxed());
+    }
+
+    /// Deregisters the worker and closes its session. All processes must have stopped.
+    pub(super) async fn leave(self) -> Result<(), Error> {
+        self.holdings.revoke_all();
+        let left = self.client.leave_worker(&self.worker, Some(self.session.id())).await;
+        match &left {
+            // Closing would only wait for a second timeout.
+            Err(error) if super::is_in_doubt(error) => self.session.abandon(),
+            _ => close(&self.session).await,
+        }
+        left.map(|_| ())
+    }
+}
+
+/// Closes a session. If that fails, the session expires after its TTL.
+pub(super) async fn close(session: &Session) {
+    if let Err(error) = session.close().await {
+        log::debug!(%error, "the session could not be closed");
+    }
+}
+
+fn watch(client: &Client, worker: &Name, has_replicas: bool) -> Watch {
+    let kinds =
+        [Kind::Partition].into_iter().chain(has_replicas.then_some(Kind::Replicas)).collect();
+    let filter = Filter { kinds, worker: Some(worker.clone()), ..Filter::default() };
+    let start = Start::Snapshot;
+    client.watch(WatchOptions { start, filter, resync: true, ..WatchOptions::default() })
+}

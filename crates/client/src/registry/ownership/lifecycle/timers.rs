@@ -1,0 +1,169 @@
+//! The lifecycle's retries and timeouts.
+//!
+//! | what is late | the host may stay | the host insists on leaving |
+//! | --- | --- | --- |
+//! | a load | given back, if there is a load timeout | interrupted |
+//! | the work in flight | the save fails | saved anyway |
+//! | a save | it fails | discarded |
+//!
+//! A host that does not keep state cannot give up a save, and is stopped by force instead.
+
+use std::{collections::VecDeque, time::Duration};
+
+use quorate_core::{PartitionId, internal::status::error_text};
+use quorate_platform::log;
+use tokio::time::Instant;
+
+use super::{Departure, Entry, Lifecycle, Phase, Step, Stop};
+
+/// A load that takes longer is logged.
+const SLOW_LOAD: Duration = Duration::from_secs(60);
+
+/// The steps that the host has finished. It may work through its steps one at a time, so each that ends restarts the
+/// timeouts of the others. Only those count that began before a step's first timeout: otherwise a busy host would never
+/// give up on one that hangs.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// When steps began, if that is known, and when they ended. Invariant: both increase.
+    steps: VecDeque<(Option<Instant>, Instant)>,
+}
+
+impl Progress {
+    pub(super) fn record(&mut self, began: Option<Instant>, now: Instant) {
+        self.steps.truncate(self.steps.partition_point(|it| it.0 < began));
+        self.steps.push_back((began, now));
+    }
+
+    fn deadline(&self, since: Instant, timeout: Duration) -> Instant {
+        let count = self.steps.partition_point(|it| it.0 < Some(since + timeout));
+        let last = count.checked_sub(1).map_or(since, |at| self.steps[at].1);
+        last.max(since) + timeout
+    }
+
+    /// Forgets the steps that ended too long ago to delay any timeout.
+    fn prune(&mut self, timeout_max: Duration, now: Instant) {
+        self.steps.drain(..self.steps.partition_point(|it| now - it.1 > timeout_max));
+    }
+}
+
+impl Lifecycle {
+    /// Returns when [`Self::tick`] may have work.
+    pub(in crate::registry::ownership) fn wake_at(&self) -> Option<Instant> {
+        self.wake_at.into_iter().chain(self.readiness.wake_at()).min()
+    }
+
+    /// Starts the retries that are due, and ends the waits that have timed out.
+    pub(in crate::registry::ownership) fn tick(&mut self, now: Instant) {
+        self.readiness.tick(now);
+        if self.wake_at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        match self.stop {
+            Some(Stop::WarmingUp(until)) if until <= now => self.hand_off_all(now),
+            Some(Stop::WarmingUp(until)) => self.wake(until),
+            _ => {}
+        }
+        let busy = self.entries.iter().filter(|(_, it)| it.phase != Phase::Serving);
+        let busy: Vec<_> = busy.map(|(id, _)| id.clone()).collect();
+        let timeout_max = self.handoff_timeout.max(self.load_timeout.unwrap_or_default());
+        self.progress.prune(if busy.is_empty() { Duration::ZERO } else { timeout_max }, now);
+
+        for id in &busy {
+            if self.is_due(self.handoff_deadline(&self.entries[id]), now) {
+                self.time_out(id, now);
+            } else if !self.is_suspended {
+                self.check_load(id, now);
+                self.check_retry(id, now);
+            }
+        }
+    }
+
+    pub(super) fn wake(&mut self, at: Instant) {
+        self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
+    }
+
+    /// Sets the timer for a load that begins now.
+    pub(super) fn time_load(&mut self, now: Instant) {
+        self.wake(now + self.load_timeout.map_or(SLOW_LOAD, |it| it.min(SLOW_LOAD)));
+    }
+
+    /// Returns whether the time has come, and otherwise sets the timer for it.
+    fn is_due(&mut self, at: Option<Instant>, now: Instant) -> bool {
+        at.filter(|at| *at > now).into_iter().for_each(|at| self.wake(at));
+        at.is_some_and(|at| at <= now)
+    }
+
+    fn handoff_deadline(&self, entry: &Entry) -> Option<Instant> {
+        let since = entry.since?;
+        match entry.phase {
+            // Only a stop cannot wait for the cluster to return.
+            phase if self.is_suspended && !self.insists && phase != Phase::Lost => None,
+            Phase::Saving if entry.retry_at.is_some() && !self.must_leave(entry) => None,
+            Phase::Quiescing => Some(since + self.handoff_timeout),
+            _ => Some(self.progress.deadline(since, self.handoff_timeout)),
+        }
+    }
+
+    fn check_retry(&mut self, id: &PartitionId, now: Instant) {
+        if !self.is_due(self.entries[id].retry_at, now) {
+            return;
+        }
+        let entry = &self.entries[id];
+        match entry.phase {
+            Phase::Loading => self.load(id, now),
+            // If it must leave, all attempts share one deadline.
+            _ => self.save(id, entry.since.filter(|_| self.must_leave(entry)).unwrap_or(now)),
+        }
+    }
+
+    fn check_load(&mut self, id: &PartitionId, now: Instant) {
+        let Some((began, is_reported)) = self.entries[id].loading else { return };
+        let is_slow = !is_reported && self.is_due(Some(began + SLOW_LOAD), now);
+        let is_overdue =
+            self.is_due(self.load_timeout.map(|it| self.progress.deadline(began, it)), now);
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        if is_overdue {
+            let cause = "load did not finish within the load timeout";
+            entry.departure = Some(Departure::GiveBack(cause.to_owned()));
+            self.readiness.failed(id, now);
+            self.discard(id, cause.to_owned(), now);
+        } else if is_slow {
+            log::warn!(partition = %id, after = ?SLOW_LOAD, "a partition is still loading");
+            entry.loading = Some((began, true));
+            self.readiness.stalled(id);
+        }
+    }
+
+    fn time_out(&mut self, id: &PartitionId, now: Instant) {
+        let may_give_up = self.keeps_state && !self.must_leave(&self.entries[id]);
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        let cause = entry.error.clone().unwrap_or_else(|| "save did not finish in time".to_owned());
+        match entry.phase {
+            Phase::Lost => self.direct(id, Phase::Lost, Step::Overdue(cause), None),
+            _ if self.is_suspended => {
+                self.discard(
+                    id,
+                    "it was stopped while no coordinator confirmed its session".to_owned(),
+                    now,
+                );
+            }
+            Phase::Quiescing => self.save(id, now),
+            Phase::Saving if may_give_up && !entry.is_given_up => {
+                self.direct(id, Phase::Saving, Step::GiveUp, Some(now));
+            }
+            Phase::Saving => {
+                if entry.error.is_some() || self.keeps_state {
+                    let error = error_text(&format!("its unsaved state is lost: {cause}"));
+                    entry.departure = Some(Departure::GiveBack(error));
+                }
+                // Force would cost a host in another process the state of all its partitions.
+                if entry.retry_at.is_some() || self.keeps_state && !entry.is_given_up {
+                    self.discard(id, cause, now);
+                } else {
+                    self.direct(id, Phase::Lost, Step::Overdue(cause), None);
+                }
+            }
+            Phase::Loading | Phase::Serving => self.discard(id, cause, now),
+        }
+    }
+}

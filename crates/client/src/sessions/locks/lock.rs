@@ -1,0 +1,129 @@
+//! A fair distributed lock: one session holds it at a time, in request order.
+
+use std::{future::Future, time::Duration};
+
+use bytes::Bytes;
+use quorate_core::{Epoch, Key};
+use tokio::time::timeout;
+
+use super::{
+    LockError, LockLoss,
+    queue::{HeldEntry, QueueEntry},
+};
+use crate::{error::Error, sessions::session::Session};
+
+/// A held lock. Dropping it releases it in the background, if the runtime lives long enough. At the
+/// latest, it is released when its session ends.
+///
+/// See [`crate::locks`] for what a lock protects, and when fencing is needed.
+#[derive(Debug)]
+pub struct Lock(pub(super) HeldEntry);
+
+impl Session {
+    /// Acquires a lock, waiting for earlier requesters to release it. `name` is a key prefix, such
+    /// as `locks/backup`. Not reentrant: a second request from the same session waits for the
+    /// first.
+    ///
+    /// The name is used as given. `quorate lock NAME`, Python and the `quorate` crate use the prefix
+    /// `lock/NAME`: pass that to share a lock with them.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use quorate_client::SessionOptions;
+    ///
+    /// let session = client.open_session(SessionOptions::default()).await?;
+    /// let lock = session.lock("locks/backup").await?;
+    /// tokio::select! {
+    ///     () = async { println!("working, as number {}", lock.epoch()) } => {}
+    ///     gone = lock.lost() => println!("stopped: {gone:?}"),
+    /// }
+    /// lock.release().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if the session is lost while waiting, or a call fails.
+    pub async fn lock(&self, name: &str) -> Result<Lock, LockError> {
+        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::MAX).await?;
+        let revision = entry.wait_for_head().await?;
+        Ok(Lock(entry.hold(revision)))
+    }
+
+    /// Acquires a lock, waiting at most `limit`.
+    ///
+    /// # Errors
+    /// Fails with [`LockError::Timeout`] after `limit`, and otherwise like [`Session::lock`].
+    pub async fn lock_within(&self, name: &str, limit: Duration) -> Result<Lock, LockError> {
+        let entry = QueueEntry::take(self, name, Bytes::new(), limit).await?;
+        within(entry, limit).await.map(Lock)
+    }
+
+    /// Acquires a lock if it is free. Returns `None` if it is held.
+    ///
+    /// # Errors
+    /// Fails like [`Session::lock`].
+    pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
+        let entry = QueueEntry::take(self, name, Bytes::new(), Duration::ZERO).await?;
+        match entry.predecessor().await? {
+            (revision, None) => Ok(Some(Lock(entry.hold(revision)))),
+            (_, Some(_)) => {
+                entry.leave().await?;
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// Waits up to `limit` to reach the head of the queue, and leaves the queue on timeout.
+async fn within(entry: QueueEntry, limit: Duration) -> Result<HeldEntry, LockError> {
+    match timeout(limit, entry.wait_for_head()).await {
+        Ok(revision) => Ok(entry.hold(revision?)),
+        Err(_) => {
+            entry.leave().await?;
+            Err(LockError::Timeout)
+        }
+    }
+}
+
+impl Lock {
+    /// Returns the fencing token, which increases with every new holder.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.0.epoch()
+    }
+
+    /// Returns the key of the lock's entry, which exists as long as the lock is held. Pass it to
+    /// [`when_exists`](crate::TransactionBuilder::when_exists) to fence a transaction.
+    #[must_use]
+    pub fn key(&self) -> &Key {
+        self.0.key()
+    }
+
+    /// Returns whether the holder may still act on the lock. Once false, it stays false.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.0.is_held()
+    }
+
+    /// Waits until the lock is lost. Resolves before anyone else can acquire it, unless the lock
+    /// was broken by deleting its entry.
+    pub fn lost(&self) -> impl Future<Output = LockLoss> + Send + '_ {
+        self.0.lost()
+    }
+
+    /// Returns the session that holds the lock.
+    #[must_use]
+    pub fn session(&self) -> &Session {
+        self.0.session()
+    }
+
+    /// Releases the lock.
+    ///
+    /// # Errors
+    /// Fails if the cluster is unavailable. The release is then retried in the background, until the
+    /// session ends.
+    pub async fn release(self) -> Result<(), Error> {
+        self.0.release().await
+    }
+}

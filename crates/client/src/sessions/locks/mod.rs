@@ -1,0 +1,49 @@
+//! Locks and elections. The documentation of [`crate::locks`] explains their protocol.
+//!
+//! This module must know no more about the cluster than any other user of [`crate::Client`].
+
+mod election;
+mod lock;
+pub(crate) mod own_session;
+mod queue;
+
+use quorate_core::Kind;
+
+pub use self::{
+    election::{Leader, LeaderWatch, Leadership},
+    lock::Lock,
+};
+use crate::{error::Error, sessions::session::SessionLoss};
+
+/// Why a lock or a leadership was lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum LockLoss {
+    /// The session was lost: its lease ran out, or it ended.
+    Session(SessionLoss),
+    /// The entry was deleted, by its holder or by someone who broke the lock.
+    Removed,
+}
+
+/// Why a lock or a leadership was not acquired. The request leaves no entry in the queue.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum LockError {
+    /// Another holder kept it until the timeout.
+    #[error("timed out: another client holds it")]
+    Timeout,
+    /// The session was lost, or the queue entry was deleted.
+    #[error("the place in the queue was lost: {0:?}")]
+    Gone(LockLoss),
+    /// A call failed.
+    #[error(transparent)]
+    Call(#[from] Error),
+}
+
+impl From<SessionLoss> for LockError {
+    fn from(lost: SessionLoss) -> Self {
+        Self::Gone(LockLoss::Session(lost))
+    }
+}
+
+const KIND: Kind = Kind::Entry;

@@ -1,0 +1,136 @@
+//! The calls that open and close sessions.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use quorate_core::SessionId;
+use quorate_platform::{log, task::inherit};
+use quorate_proto::{
+    ConvertError,
+    v1::{self, session_service_client::SessionServiceClient},
+};
+use tokio::time::timeout;
+
+use super::{Clock, Link, has_ended};
+use crate::{
+    call::{Call, Carried, Operation, endpoint_pool::TriedEndpoints, rpc},
+    client::Client,
+    error::Error,
+};
+
+/// Opens a session. A duplicate opened by a retry after a lost response is never renewed, so it
+/// expires.
+#[derive(Debug, Clone)]
+pub(crate) struct OpenSession {
+    ttl: Duration,
+    label: String,
+    clock: Arc<dyn Clock>,
+    sent_at: SentAt,
+}
+
+/// The time on the session clock at which a request was last sent. Clones share the value.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SentAt(Arc<AtomicU64>);
+
+impl SentAt {
+    pub(crate) fn get(&self) -> Duration {
+        Duration::from_nanos(self.0.load(Ordering::Acquire))
+    }
+
+    fn set(&self, at: Duration) {
+        // A `u64` holds 584 years of nanoseconds.
+        self.0.store(u64::try_from(at.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
+    }
+}
+
+/// The id and TTL of a newly opened session.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OpenedSession {
+    pub(crate) id: SessionId,
+    pub(crate) ttl: Duration,
+}
+
+impl OpenSession {
+    pub(crate) fn new(ttl: Duration, label: String, clock: Arc<dyn Clock>) -> Self {
+        Self { ttl, label, clock, sent_at: SentAt::default() }
+    }
+
+    /// Returns a handle that, after the call, holds the start time of the successful attempt.
+    pub(crate) fn sent_at(&self) -> SentAt {
+        self.sent_at.clone()
+    }
+}
+
+impl Operation for OpenSession {
+    type Output = OpenedSession;
+    rpc!(
+        Repeatable,
+        session_service_client::SessionServiceClient.open(OpenSessionRequest)
+            -> OpenSessionResponse
+    );
+
+    fn request(&self, carried: Carried) -> v1::OpenSessionRequest {
+        self.sent_at.set(self.clock.now());
+        let ttl_ms = u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);
+        v1::OpenSessionRequest { ttl_ms, label: self.label.clone(), context: carried.context }
+    }
+
+    fn read(&self, answer: v1::OpenSessionResponse) -> Result<OpenedSession, ConvertError> {
+        let id = answer.session.ok_or_else(|| ConvertError::new("session", "required"))?.into();
+        Ok(OpenedSession { id, ttl: Duration::from_millis(answer.ttl_ms) })
+    }
+}
+
+/// Closes a session.
+#[derive(Debug, Clone)]
+struct CloseSession {
+    id: SessionId,
+}
+
+impl Operation for CloseSession {
+    type Output = ();
+    rpc!(
+        Repeatable,
+        session_service_client::SessionServiceClient.close(CloseSessionRequest)
+            -> CloseSessionResponse
+    );
+
+    fn request(&self, carried: Carried) -> v1::CloseSessionRequest {
+        v1::CloseSessionRequest { session: Some(self.id.into()), context: carried.context }
+    }
+
+    fn read(&self, _answer: v1::CloseSessionResponse) -> Result<(), ConvertError> {
+        Ok(())
+    }
+}
+
+/// Closes a session. Succeeds if it has already ended.
+pub(crate) async fn close(client: &Client, id: SessionId) -> Result<(), Error> {
+    match Call::new(client, CloseSession { id }).await {
+        Ok(_) => Ok(()),
+        Err(error) if has_ended(&error) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Makes one best-effort attempt to close a session, if a runtime is available. Otherwise the
+/// session expires.
+pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
+    let Some(runtime) = link.embedding.runtime() else { return };
+    let link = link.clone();
+    runtime.spawn(inherit(async move {
+        let Some(index) = link.pool.pick(&mut TriedEndpoints::default()) else { return };
+        let mut service = SessionServiceClient::new(link.pool.channel(index));
+        let context = link.config.audit(None);
+        let request = v1::CloseSessionRequest { session: Some(id.into()), context };
+        let closed = timeout(link.config.attempt_timeout, service.close(request)).await;
+        if !matches!(closed, Ok(Ok(_))) {
+            log::debug!(session = %id, "cannot close the session; it will expire");
+        }
+    }));
+}

@@ -1,0 +1,193 @@
+//! Reads all pages of a view. Each page is a call with its own retries and timeout.
+//!
+//! If the coordinator has no views, or the listing's revision is compacted between two pages, the rows come from the
+//! snapshot of a watch instead.
+
+use bytes::Bytes;
+use quorate_core::{
+    Filter, Key, Kind, Name, PartitionId, Record, RecordValue, Revision,
+    internal::view::shard_of_key,
+};
+use quorate_proto::{ConvertError, ErrorDetails, Reason, convert::Header, v1};
+use tonic::{Code, Status};
+
+use super::watch::{ViewWatch, view_filter};
+use crate::{
+    call::{Call, Carried, Operation, Response, Safety, sent_mark::MarkingChannel},
+    client::Client,
+    error::{Effect, Error},
+    streams::mirror::Mirror,
+};
+
+pub(super) const PAGE_SIZE: u32 = 5_000;
+
+/// The arguments of any view's list.
+#[derive(Debug, Clone)]
+pub(super) struct Query {
+    /// The network or pool.
+    parent: Option<Name>,
+    pub(super) only: Only,
+    pub(super) at_revision: Revision,
+    pub(super) page_token: String,
+}
+
+/// Which rows of the network or pool are wanted.
+#[derive(Debug, Clone)]
+pub(super) enum Only {
+    All,
+    Partition(PartitionId),
+    Worker(Name),
+    Key(Bytes),
+    Tenant(Name),
+}
+
+/// The list of a view.
+pub(super) trait ViewList: Operation {
+    fn query(&mut self) -> &mut Query;
+    fn next_page_token(answer: &Self::Answer) -> String;
+}
+
+/// Reads one page. Its result has the token of the next.
+#[derive(Clone)]
+struct Page<O, const IS_CURRENT: bool>(O);
+
+impl<O: ViewList, const IS_CURRENT: bool> Operation for Page<O, IS_CURRENT> {
+    // Any other page may be older than what this client has seen.
+    const SAFETY: Safety = if IS_CURRENT { Safety::Read } else { Safety::Probe };
+    type Request = O::Request;
+    type Answer = O::Answer;
+    type Output = (O::Output, String);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        self.0.request(carried)
+    }
+
+    fn send(
+        channel: MarkingChannel,
+        message_bytes_max: usize,
+        request: tonic::Request<Self::Request>,
+    ) -> impl Future<Output = Result<tonic::Response<Self::Answer>, Status>> + Send {
+        O::send(channel, message_bytes_max, request)
+    }
+
+    fn header(answer: &Self::Answer) -> Option<v1::ResponseHeader> {
+        O::header(answer)
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
+        let token = O::next_page_token(&answer);
+        Ok((self.0.read(answer)?, token))
+    }
+}
+
+/// Returns all rows, in key order.
+pub(super) async fn all<O, R>(mut call: Call<O>) -> Result<Response<Vec<R>>, Error>
+where
+    O: ViewList<Output = Vec<R>>,
+    R: RecordValue + Clone + Send,
+{
+    let query = call.operation.query().clone();
+    let is_current = query.at_revision == Revision(0);
+    let needs_snapshot = |error: &Error| {
+        error.code() == Code::Unimplemented || error.reason() == Some(Reason::Compacted)
+    };
+    match pages(&call, is_current).await {
+        Err(error) if is_current && needs_snapshot(&error) => {}
+        Err(error) if error.code() == Code::Unimplemented => {
+            let status = Status::unimplemented(
+                "this coordinator is of a release that cannot list a past revision",
+            );
+            return Err(Error::from_status(&status, Effect::None));
+        }
+        result => return result,
+    }
+
+    let Response { header, value } = Box::pin(query.snapshot(&call.client, R::KIND)).await?;
+    Ok(Response { header, value: value.iter().filter_map(R::of).cloned().collect() })
+}
+
+async fn pages<O, R>(call: &Call<O>, is_current: bool) -> Result<Response<Vec<R>>, Error>
+where
+    O: ViewList<Output = Vec<R>>,
+    R: Send + 'static,
+{
+    let past_page = |token: String| {
+        let mut list = call.operation.clone();
+        list.query().page_token = token;
+        call.step(Call::new(&call.client, Page::<O, false>(list)))
+    };
+    let Response { header, value: (mut rows, mut token) } = match is_current {
+        true => call.step(Call::new(&call.client, Page::<O, true>(call.operation.clone()))).await?,
+        false => past_page(String::new()).await?,
+    };
+    call.client
+        .watermark()
+        .observe(&header)
+        .map_err(|it| Error::wrong_cluster(Effect::None, it))?;
+
+    while !token.is_empty() {
+        let (page, next) = past_page(token).await?.value;
+        rows.extend(page);
+        token = next;
+    }
+    Ok(Response { header, value: rows })
+}
+
+impl Query {
+    pub(super) fn within(parent: Option<&Name>) -> Self {
+        Self {
+            parent: parent.cloned(),
+            only: Only::All,
+            at_revision: Revision(0),
+            page_token: String::new(),
+        }
+    }
+
+    pub(super) fn parent_text(&self) -> String {
+        self.parent.as_ref().map(ToString::to_string).unwrap_or_default()
+    }
+
+    async fn snapshot(&self, client: &Client, kind: Kind) -> Result<Response<Vec<Record>>, Error> {
+        let mut watch = ViewWatch::new(client, self.filter(kind));
+        let mut mirror = Mirror::default();
+        let revision = watch.load(&mut mirror).await?;
+        let rows = mirror.records().values().map(|it| it.value.clone());
+        let rows: Vec<_> = rows.filter(|it| self.keeps(it)).collect();
+
+        // Fail where the list itself does.
+        let parent =
+            self.parent.as_ref().map(if kind == Kind::Grant { Key::pool } else { Key::network });
+        if let Some(parent) = parent.filter(|_| rows.is_empty())
+            && client.get(parent.clone()).await?.value.is_none()
+        {
+            let absent = ErrorDetails::new(Reason::NotFound, format!("no {parent}"));
+            return Err(Error::from_status(&absent.into(), Effect::None));
+        }
+        if matches!(self.only, Only::Key(_)) && (rows.is_empty() || self.parent.is_none()) {
+            return Err(Error::invalid("network", "must be a shard set, to route a key"));
+        }
+
+        let header = watch.header().expect("an event comes in a message");
+        Ok(Response { header: Header { revision, ..header }, value: rows })
+    }
+
+    fn filter(&self, kind: Kind) -> Filter {
+        let all = view_filter(kind, self.parent.as_ref());
+        match self.only.clone() {
+            Only::Partition(id) => Filter { partition: Some(id), ..all },
+            Only::Worker(name) => Filter { worker: Some(name), ..all },
+            Only::All | Only::Key(_) | Only::Tenant(_) => all,
+        }
+    }
+
+    /// Checks the conditions that a watch's filter lacks.
+    fn keeps(&self, row: &Record) -> bool {
+        match (&self.only, row) {
+            (Only::Key(key), Record::Route(route)) => {
+                shard_of_key(key, route.shard_count).is_some_and(|it| route.shards.contains(&it))
+            }
+            (Only::Tenant(name), Record::Grant(grant)) => grant.allocation.tenant == *name,
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,461 @@
+//! Change streams that resume after lost connections and fail over between coordinators.
+//!
+//! ```text
+//!   start --> connected --messages--> events, token --> the caller
+//!               ^   |
+//!               |   +-- lost, silent, out of contact: pause, another coordinator
+//!               +------ resumes after the last token (mid-snapshot: Resync, and a new snapshot)
+//! ```
+//!
+//! Invariants: no change is skipped or duplicated. At most one message is buffered here; the rest
+//! waits on the connection, bounded by its flow-control window. Nothing runs outside calls of
+//! [`Watch::next`], but its timers and calls in flight are kept in the [`Watch`], so a cancelled call loses no progress.
+
+mod cursor;
+
+use std::{collections::VecDeque, time::Duration};
+
+use futures::{FutureExt as _, Stream, TryFutureExt as _};
+use http::uri::PathAndQuery;
+use quorate_core::{
+    Filter, Level, Revision,
+    internal::{KINDS, watch::Selection},
+};
+use quorate_platform::log;
+use quorate_proto::{
+    ConvertError,
+    convert::{Header, ResumeToken, Start, WatchEvent, WatchSpec},
+    decoded, level, v1,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
+};
+use tonic::{Code, Request, Response, Status, Streaming, client::Grpc};
+
+use crate::{
+    call::{
+        Call,
+        authorized::AuthorizedChannel,
+        endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
+        in_flight::InFlight,
+        watermark::Identity,
+    },
+    client::Client,
+    error::{Effect, Error},
+    keys::records::Count,
+    streams::{
+        silence::Silence,
+        watch::cursor::{Cursor, Step},
+    },
+};
+
+/// The server's default progress interval.
+const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
+/// The minimum time without a message before a coordinator is abandoned.
+const SILENCE_MIN: Duration = Duration::from_secs(5);
+/// The number of missed progress notices after which a coordinator is abandoned.
+const SILENCE_INTERVALS: u32 = 4;
+
+/// Options for a watch. The default watches everything from now on.
+#[derive(Debug, Clone, Default)]
+pub struct WatchOptions {
+    /// Where to start.
+    pub start: Start,
+    /// Which records to watch.
+    pub filter: Filter,
+    /// Whether changes include the previous record. If a revision would then exceed
+    /// [`ClientConfig::message_bytes_max`](crate::ClientConfig::message_bytes_max), its previous
+    /// records are omitted, and that is flagged.
+    pub with_previous: bool,
+    /// Whether [`WatchEvent::Resync`] and a new snapshot replace the error `COMPACTED`. Its cause is compacted
+    /// history, or a change of the caller's roles that changes which records match.
+    pub resync: bool,
+    /// The interval between progress notices on an idle stream. Zero uses the server's default of
+    /// one second.
+    pub progress_interval: Duration,
+    /// How long all coordinators may be unreachable before [`Watch::next`] fails. `None` retries
+    /// forever.
+    pub give_up_after: Option<Duration>,
+}
+
+impl Client {
+    /// Watches committed changes. Connects when the first event is requested.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+    /// use quorate_client::{Start, WatchEvent, WatchOptions};
+    ///
+    /// let mut watch = client.watch(WatchOptions { start: Start::Snapshot, ..Default::default() });
+    /// loop {
+    ///     match watch.next().await? {
+    ///         WatchEvent::Changes { revision, changes, .. } => println!("{revision}: {changes:?}"),
+    ///         WatchEvent::Snapshot { records, .. } => println!("{} records", records.len()),
+    ///         WatchEvent::SnapshotEnd { revision } => println!("all there was at {revision}"),
+    ///         WatchEvent::Progress { .. } => {}
+    ///         WatchEvent::Resync { .. } => println!("forget what was seen"),
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn watch(&self, options: WatchOptions) -> Watch {
+        if let Some(problem) = filter_problem(&options.filter) {
+            log::warn!(filter = ?options.filter, problem, "a watch waits for changes that cannot come");
+        }
+        Watch::new(self.clone(), options)
+    }
+}
+
+/// Describes what a filter asks for but can never match. Such filters stay valid, since releases have accepted them.
+#[must_use]
+pub fn filter_problem(filter: &Filter) -> Option<String> {
+    let selection = Selection::new(filter.clone(), Level::NEWEST);
+    if !KINDS.iter().chain(&filter.kinds).any(|kind| selection.can_match(*kind)) {
+        return Some("no record can match all conditions of the filter".to_owned());
+    }
+    let excluded = filter.kinds.iter().filter(|kind| !selection.can_match(**kind));
+    let excluded: Vec<_> = excluded.map(|kind| kind.as_str()).collect();
+    (!excluded.is_empty()).then(|| {
+        format!("the filter's other conditions exclude these kinds: {}", excluded.join(", "))
+    })
+}
+
+/// A change stream. See [`Client::watch`].
+#[derive(Debug)]
+pub struct Watch {
+    client: Client,
+    options: WatchOptions,
+    cursor: Cursor,
+    finding_now: InFlight<Result<Header, Error>>,
+    connecting: InFlight<Result<Connection, Error>>,
+    connection: Option<Connection>,
+    ready: VecDeque<Step>,
+    delivered: Option<ResumeToken>,
+    position: watch::Sender<Revision>,
+    attempts: Attempts,
+    ended: Option<Error>,
+    /// The only endpoint to connect to.
+    only: Option<EndpointIndex>,
+    /// The header of the last message.
+    header: Option<Header>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    index: EndpointIndex,
+    messages: Streaming<decoded::Response>,
+    silence: Silence,
+}
+
+/// The reconnect state since the last message.
+#[derive(Debug)]
+struct Attempts {
+    tried: TriedEndpoints,
+    rounds: u32,
+    retry_at: Option<Instant>,
+    since: Instant,
+}
+
+impl Attempts {
+    fn new() -> Self {
+        Self { tried: TriedEndpoints::default(), rounds: 0, retry_at: None, since: Instant::now() }
+    }
+}
+
+impl Watch {
+    fn new(client: Client, options: WatchOptions) -> Self {
+        Self {
+            cursor: Cursor::new(options.start),
+            client,
+            options,
+            finding_now: InFlight::none(),
+            connecting: InFlight::none(),
+            connection: None,
+            ready: VecDeque::new(),
+            delivered: None,
+            position: watch::Sender::new(Revision(0)),
+            attempts: Attempts::new(),
+            ended: None,
+            only: None,
+            header: None,
+        }
+    }
+
+    /// Restricts the watch to one endpoint, if there is one.
+    pub(crate) fn only_on(self, only: Option<EndpointIndex>) -> Self {
+        Self { only, ..self }
+    }
+
+    /// Returns the header of the message that had the last event.
+    pub(crate) fn header(&self) -> Option<Header> {
+        self.header
+    }
+
+    /// Waits for the next event. Cancel safe: no event is lost, and the next call continues a reconnect.
+    ///
+    /// # Errors
+    /// Fails permanently if the stream is rejected, for example with reason `COMPACTED`,
+    /// `FUTURE_REVISION`, `INVALID_FIELD` or `WRONG_CLUSTER`; every later call returns the same
+    /// error. Fails with kind `Unavailable` if no coordinator responded for
+    /// [`WatchOptions::give_up_after`]; the next call then retries.
+    pub async fn next(&mut self) -> Result<WatchEvent, Error> {
+        loop {
+            if let Some(Step { event, token }) = self.ready.pop_front() {
+                self.advance_to(token);
+                return Ok(event);
+            }
+            if let Some(error) = &self.ended {
+                return Err(error.clone());
+            }
+            if let Err(error) = self.fill().boxed().await {
+                self.failed(error)?;
+            }
+        }
+    }
+
+    /// Returns the resume token for the position after the last returned event. Pass it to
+    /// [`Start::Resume`] to continue in a new watch. `None` during a snapshot and before the first
+    /// event.
+    #[must_use]
+    pub fn token(&self) -> Option<ResumeToken> {
+        self.delivered
+    }
+
+    /// Returns a handle with which other tasks can read or await the stream's progress.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        Position(self.position.subscribe())
+    }
+
+    /// Converts the watch into a stream of events that ends after the first error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<WatchEvent, Error>> + Send {
+        futures::stream::unfold(Some(self), |watch| async {
+            let mut watch = watch?;
+            let next = watch.next().await;
+            let rest = next.is_ok().then_some(watch);
+            Some((next, rest))
+        })
+    }
+
+    /// Receives and buffers one message, connecting first if necessary.
+    async fn fill(&mut self) -> Result<(), Error> {
+        debug_assert!(self.ready.is_empty(), "at most one message is buffered");
+
+        if let Some(until) = self.attempts.retry_at.filter(|at| *at > Instant::now()) {
+            sleep_until(until).await;
+        }
+        if self.cursor.start() == Start::Now {
+            self.find_now().await?;
+        }
+        if self.connection.is_none() {
+            self.connect().boxed().await?;
+        }
+
+        let silence = self.silence_max();
+        let connection = self.connection.as_mut().expect("connected above");
+        let message = match connection.silence.limit(silence, connection.messages.message()).await {
+            None => return Err(Error::timed_out(Effect::None, silence)),
+            Some(Err(status)) => return Err(Error::from_status(&status, Effect::None)),
+            Some(Ok(None)) => {
+                return Err(Error::deadline_exceeded("the coordinator ended the stream"));
+            }
+            Some(Ok(Some(message))) => message,
+        };
+
+        let index = connection.index;
+        self.process(message)?;
+        self.client.channels().succeeded(index);
+        self.attempts = Attempts::new();
+        Ok(())
+    }
+
+    /// Resolves `Start::Now` to a revision, so that no change is missed if the connection is lost
+    /// before its first message.
+    async fn find_now(&mut self) -> Result<(), Error> {
+        let start =
+            || Call::new(&self.client, Count::nothing()).into_future().map_ok(|it| it.header);
+        let header = self.finding_now.resume_or(start).await?;
+        let Header { cluster_id, restore_epoch, revision, .. } = header;
+        let token = ResumeToken { cluster_id, restore_epoch, revision };
+        self.cursor = Cursor::new(Start::Resume(token));
+        Ok(())
+    }
+
+    async fn connect(&mut self) -> Result<(), Error> {
+        let start = || {
+            let pool = self.client.channels();
+            let index =
+                self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
+                    self.attempts.tried = TriedEndpoints::default();
+                    pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
+                });
+            let spec = WatchSpec {
+                start: self.cursor.start(),
+                filter: self.options.filter.clone(),
+                with_previous: self.options.with_previous,
+                resync: self.options.resync,
+                progress_interval: self.options.progress_interval,
+                message_bytes_max: self.client.config().message_bytes_max,
+            };
+            Connection::open(self.client.clone(), index, spec)
+        };
+
+        self.connection = Some(self.connecting.resume_or(start).await?);
+        Ok(())
+    }
+
+    fn process(&mut self, message: decoded::Response) -> Result<(), Error> {
+        let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
+        let header = Header::of(message.header).map_err(unreadable)?;
+        let wrong = |message| Error::wrong_cluster(Effect::None, message);
+        self.client.watermark().observe(&header).map_err(wrong)?;
+
+        let Header { cluster_id, restore_epoch, .. } = header;
+        let events = message.events.into_iter().map(decoded::event);
+        let events = events.collect::<Result<_, _>>().map_err(unreadable)?;
+        let resume = message.resume.map(|token| Revision(token.revision));
+        let identity = Identity { cluster_id, restore_epoch };
+        let steps = self.cursor.process(identity, events, resume).map_err(unreadable)?;
+
+        // A message without events can still advance the position.
+        if steps.is_empty() && self.ready.is_empty() {
+            self.advance_to(self.cursor.token());
+        }
+        self.ready.extend(steps);
+        self.header = Some(header);
+        Ok(())
+    }
+
+    /// Records that the caller has received everything up to `token`.
+    fn advance_to(&mut self, token: Option<ResumeToken>) {
+        self.delivered = token;
+        if let Some(token) = token {
+            // A notification costs as much as decoding an event, even if nobody is waiting.
+            let is_awaited = self.position.receiver_count() > 0;
+            self.position.send_if_modified(|position| {
+                *position = token.revision;
+                is_awaited
+            });
+        }
+    }
+
+    /// Schedules a reconnect after an error, or returns the error if it is permanent or
+    /// `give_up_after` has passed.
+    fn failed(&mut self, error: Error) -> Result<(), Error> {
+        let pool = self.client.channels();
+        // The stream's authentication token is no longer valid, but a new one may be available.
+        let may_go_on = error.is_retryable()
+            || self.connection.is_some() && error.code() == Code::Unauthenticated;
+        let was_connected = self.connection.is_some();
+
+        let error = match self.connection.take() {
+            Some(Connection { index, .. }) => {
+                self.cursor.lost();
+                self.attempts.tried.add(index);
+                if error.is_retryable() {
+                    pool.failed(index);
+                }
+                error.at(pool.endpoint(index))
+            }
+            None => error,
+        };
+        log::debug!(%error, start = ?self.cursor.start(), "change stream lost");
+
+        if !may_go_on {
+            self.ended = Some(error.clone());
+            return Err(error);
+        }
+
+        let now = Instant::now();
+        let out_of_contact = now.duration_since(self.attempts.since);
+        let has_tried_all = self.only.is_some() || self.attempts.tried.len() >= pool.len();
+        // The silence of one coordinator says nothing about the others.
+        let is_failover = was_connected && !has_tried_all && self.attempts.rounds == 0;
+        if !is_failover && self.options.give_up_after.is_some_and(|limit| out_of_contact >= limit) {
+            self.attempts.since = now;
+            return Err(error);
+        }
+
+        let mut wait = Duration::ZERO;
+        if has_tried_all {
+            wait = delay(self.client.config().backoff, self.attempts.rounds);
+            self.attempts.rounds += 1;
+        }
+        self.attempts.retry_at = Some(now + wait.max(error.retry_after().unwrap_or_default()));
+        Ok(())
+    }
+
+    /// Returns how long to wait for a message, including progress notices, before failing over.
+    fn silence_max(&self) -> Duration {
+        let interval = match self.options.progress_interval {
+            Duration::ZERO => PROGRESS_INTERVAL_DEFAULT,
+            interval => interval,
+        };
+        SILENCE_MIN.max(interval.saturating_mul(SILENCE_INTERVALS))
+    }
+}
+
+impl Connection {
+    async fn open(client: Client, index: EndpointIndex, spec: WatchSpec) -> Result<Self, Error> {
+        let pool = client.channels();
+        let config = client.config();
+        let mut request = Request::new(v1::WatchRequest::from(spec));
+        level::tell(request.metadata_mut());
+
+        let opened = open(pool.channel(index), request, config.message_bytes_max);
+        let error = match timeout(config.attempt_timeout, opened).await {
+            Ok(Ok(response)) => {
+                return Ok(Self {
+                    index,
+                    messages: response.into_inner(),
+                    silence: Silence::default(),
+                });
+            }
+            Ok(Err(status)) => Error::from_status(&status, Effect::None),
+            Err(_) => Error::timed_out(Effect::None, config.attempt_timeout),
+        };
+
+        if error.is_retryable() {
+            pool.failed(index);
+        }
+        Err(error.at(pool.endpoint(index)))
+    }
+}
+
+/// Calls `WatchService.Watch`.
+async fn open(
+    channel: AuthorizedChannel,
+    request: Request<v1::WatchRequest>,
+    message_bytes_max: usize,
+) -> Result<Response<Streaming<decoded::Response>>, Status> {
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(message_bytes_max);
+    grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let path = PathAndQuery::from_static(decoded::PATH);
+    grpc.server_streaming(request, path, decoded::Codec::default()).await
+}
+
+/// The progress of a watch: the revision up to which its caller has received every matching change.
+#[derive(Debug, Clone)]
+pub struct Position(watch::Receiver<Revision>);
+
+impl Position {
+    /// Returns the revision that the watch has reached.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        *self.0.borrow()
+    }
+
+    /// Waits until the watch has reached `revision`, such as that of the caller's own write.
+    /// Another task must be calling [`Watch::next`] in the meantime. Idle streams advance through
+    /// progress notices.
+    ///
+    /// # Errors
+    /// Fails if the watch is dropped first.
+    pub async fn wait_for(&mut self, revision: Revision) -> Result<Revision, Error> {
+        let passed = self.0.wait_for(|position| *position >= revision).await;
+        passed
+            .map(|position| *position)
+            .map_err(|_| Error::deadline_exceeded("the watch has ended"))
+    }
+}
