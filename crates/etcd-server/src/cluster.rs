@@ -11,7 +11,7 @@ use quorate_etcd_api::{
     },
     unsupported,
 };
-use quorate_grpc::service::connection_limit::ConnectionContext;
+use quorate_grpc::service::call::connection_limit::ConnectionContext;
 use quorate_replica::{
     members::{self, MemberInfo, Standing},
     outcome::{Freshness, Role},

@@ -13,7 +13,7 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::{
     rpc::response_memory::Share,
-    service::{caller::Caller, served_body::panicked},
+    service::call::{caller::Caller, served_body::panicked},
 };
 use quorate_platform::task::run_blocking;
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};

@@ -20,7 +20,7 @@ use quorate_etcd_api::{
 use quorate_grpc::{
     identity::Identity,
     rpc::{deadline, status},
-    service::caller::{Caller, owns_sessions},
+    service::call::caller::{Caller, owns_sessions},
 };
 use quorate_proto::ErrorDetails;
 use quorate_replica::outcome::Freshness;

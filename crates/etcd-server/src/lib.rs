@@ -24,11 +24,13 @@ use quorate_core::{
 use quorate_etcd_api::{Error, etcdserverpb as pb, response::number};
 use quorate_grpc::service::{
     Context,
-    audit::Audit,
-    caller::Caller,
-    read::Reader,
+    call::{
+        audit::Audit,
+        caller::Caller,
+        read::Reader,
+        write::{Sender, Writer, wrong_reply},
+    },
     sessions::Sessions,
-    write::{Sender, Writer, wrong_reply},
 };
 use quorate_grpc::watch::Watches;
 use quorate_proto::{ErrorDetails, Reason};

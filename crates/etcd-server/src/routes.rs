@@ -23,7 +23,7 @@ use quorate_grpc::{
     metrics::RpcMetricsExt,
     service::{
         Context, SharedServices,
-        admission::{AUTHENTICATE, MEMBER_LIST_HINT},
+        call::admission::{AUTHENTICATE, MEMBER_LIST_HINT},
     },
 };
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};

@@ -22,7 +22,7 @@ use quorate_etcd_api::{
 };
 use quorate_grpc::{
     rpc::{deadline, framed},
-    service::caller::Caller,
+    service::call::caller::Caller,
     watch::WatchesExt,
 };
 use quorate_platform::{log, task::inherit};

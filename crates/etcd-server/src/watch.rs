@@ -12,7 +12,7 @@ use quorate_etcd_api::{
 use quorate_grpc::{
     identity::Identity,
     rpc::{deadline, framed, response_memory::Share},
-    service::caller::Caller,
+    service::call::caller::Caller,
     watch::{Permit, Ticks, WatchesExt},
 };
 use quorate_replica::{outcome::Freshness, watch::index::Interest};

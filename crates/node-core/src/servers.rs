@@ -19,11 +19,14 @@ use quorate_grpc::{
     rpc::response_memory::ResponseMemory,
     service::{
         Context, OwnServices, WaitsFor,
-        call_slots::CallSlots,
-        connection_limit::{self, Budgets},
-        direct::DirectStore,
-        forming_routes, routes_with,
-        startup::Startup,
+        call::{
+            call_slots::CallSlots,
+            connection_limit::{self, Budgets},
+        },
+        cluster::startup::Startup,
+        forming_routes,
+        keys::direct::DirectStore,
+        routes_with,
     },
 };
 use quorate_platform::{

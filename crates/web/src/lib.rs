@@ -23,7 +23,10 @@ use axum::{
 use quorate_grpc::{
     http::charged,
     metrics::HasShedding,
-    service::{Context, connection_limit::ConnectionContext, request_size::network_bytes_max},
+    service::{
+        Context,
+        call::{connection_limit::ConnectionContext, request_size::network_bytes_max},
+    },
 };
 use quorate_replica::{
     config::{self, Config},

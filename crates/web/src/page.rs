@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderName, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use quorate_grpc::service::connection_limit::ConnectionContext;
+use quorate_grpc::service::call::connection_limit::ConnectionContext;
 use tokio::time::timeout;
 
 use super::Site;

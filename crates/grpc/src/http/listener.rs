@@ -34,7 +34,7 @@ use tower::Layer as _;
 use crate::{
     identity::PeerIdentity,
     rpc::response_memory::Outlet,
-    service::{
+    service::call::{
         call_slots::CallSlots,
         connection_limit::{Budgets, ConnectionContext, limit_unsent},
     },

@@ -38,9 +38,11 @@ pub use self::probes::probe;
 use crate::{
     identity::PeerIdentity,
     metrics::{Metrics, process_families},
-    service::audit::Audit,
     service::{
-        connection_limit::{Budgets, ConnectionContext},
+        call::{
+            audit::Audit,
+            connection_limit::{Budgets, ConnectionContext},
+        },
         is_serving,
     },
 };

@@ -13,9 +13,11 @@ use quorate_proto::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    lists,
-    read::Reader,
-    write::{Sender, Writer, wrong_reply},
+    call::{
+        read::Reader,
+        write::{Sender, Writer, wrong_reply},
+    },
+    streams::lists,
 };
 
 /// Implements `ConnectionService`.

@@ -6,60 +6,17 @@
 //!
 //! Must not depend on how a write is committed or how a view's freshness is ensured.
 
-pub mod call_slots;
-pub mod connection_limit;
-pub(crate) mod page;
-pub mod request_memory;
-pub mod request_size;
-
 mod access;
-mod acquire;
-pub mod admission;
-pub mod audit;
+mod allocations;
 pub mod call;
-pub mod caller;
-mod cluster;
-mod coalescing;
+pub mod cluster;
 mod connections;
-mod definition;
-mod deploy;
-pub mod direct;
-mod dispatch;
-mod drawing;
-mod etcd_connection;
-mod evictions;
-mod expiry;
-mod export;
-mod forming;
-mod health;
-mod holders;
-mod lists;
-mod load_reports;
-mod network;
-mod ownership;
-mod partitions;
-mod pipeline;
-mod placement;
-mod pools;
-mod quotas;
-pub mod read;
-mod replicas;
-mod resources;
-mod roster;
+mod dataflow;
+pub mod keys;
+mod registry;
 mod routes;
-mod scaling;
-mod scans;
-mod senders;
-pub mod served_body;
 pub mod sessions;
-mod slow;
-mod snapshot;
-mod split_merge;
-pub mod startup;
-mod store;
-mod tokens;
-mod workers;
-pub mod write;
+mod streams;
 
 use std::sync::Arc;
 
@@ -69,8 +26,8 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::metrics::Metrics;
 
-pub use forming::{WaitsFor, forming_routes};
-pub use health::is_serving;
+pub use cluster::forming::{WaitsFor, forming_routes};
+pub use cluster::health::is_serving;
 pub use routes::client_routes;
 pub use routes::{OwnServices, SharedServices, routes_with};
 

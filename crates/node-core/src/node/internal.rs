@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_control::coordinator::{Coordinator, HasStore};
 pub use quorate_control::health::why_unusable;
-pub use quorate_grpc::service::direct::{DirectReads, DirectStore};
+pub use quorate_grpc::service::keys::direct::{DirectReads, DirectStore};
 pub use quorate_replica::config::open_certificates;
 use quorate_replica::{
     config::{Listeners, ServerConfig},

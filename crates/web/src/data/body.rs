@@ -5,7 +5,7 @@ use futures::StreamExt as _;
 use http_body::Body as _;
 use quorate_grpc::{
     identity::Identity,
-    service::request_memory::{Pool, Reservation, STALL_MAX, too_slow},
+    service::call::request_memory::{Pool, Reservation, STALL_MAX, too_slow},
 };
 use quorate_proto::{ConvertError, ErrorDetails, Reason};
 use serde_json::{Map, Value};

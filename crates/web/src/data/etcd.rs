@@ -22,7 +22,11 @@ use quorate_grpc::metrics::HasShedding;
 use quorate_grpc::{
     http::{Shown, metrics_for, probe},
     rpc::response_memory::Share,
-    service::{Context, connection_limit::ConnectionContext, is_serving, request_memory::Pool},
+    service::{
+        Context,
+        call::{connection_limit::ConnectionContext, request_memory::Pool},
+        is_serving,
+    },
 };
 use quorate_replica::config::EtcdLimits;
 use serde_json::json;

@@ -29,7 +29,7 @@ use quorate_core::Level;
 use quorate_grpc::{
     metrics::Shedding,
     rpc::response_memory::Share,
-    service::{connection_limit::ConnectionContext, request_memory::Pool},
+    service::call::{connection_limit::ConnectionContext, request_memory::Pool},
 };
 use quorate_json::messages::{Method, Methods, Part, from_query};
 use quorate_proto::{ConvertError, ErrorDetails, Reason, level};

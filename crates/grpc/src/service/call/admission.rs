@@ -1,0 +1,76 @@
+//! Authentication of calls. Invariant: no request body is read, and no call slot taken, before the
+//! caller is authenticated.
+
+use http::HeaderMap;
+use quorate_control::coordinator::Coordinator;
+use quorate_replica::{config::Limits, outcome::Freshness};
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tonic::Status;
+
+use super::{audit::Audit, call_slots, connection_limit::ConnectionContext};
+use crate::{identity::Identity, rpc::deadline};
+
+/// The gRPC health service, which probes call unauthenticated. It reveals only whether this
+/// coordinator is serving.
+const HEALTH: &str = "/grpc.health.v1.Health/";
+
+/// etcd's login RPC, which is called unauthenticated.
+pub const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
+
+/// etcd's list of members, which some clients call before they log in.
+const MEMBER_LIST: &str = "/etcdserverpb.Cluster/MemberList";
+
+/// What the refusal of such a call says.
+pub const MEMBER_LIST_HINT: &str = "MemberList needs authentication: for clients that call it before they log in, set security.open_member_list = true";
+
+/// Authenticates calls and admits them to their connection's call slots.
+pub(crate) struct Admission {
+    pub(crate) coordinator: Coordinator,
+    pub(crate) audit: Audit,
+    pub(crate) limits: Limits,
+}
+
+impl Admission {
+    /// Authenticates the caller, then waits for a call slot.
+    ///
+    /// # Errors
+    /// Fails if authentication fails or no slot becomes free.
+    pub(crate) async fn admit(
+        &self,
+        other: &ConnectionContext,
+        headers: &HeaderMap,
+        path: &str,
+    ) -> Result<(OwnedSemaphorePermit, Identity), Status> {
+        other.check()?;
+        let identity = other.peer_identity.identify(headers)?;
+        let deadline = deadline::of(headers, &self.limits);
+        let is_public = path.starts_with(HEALTH)
+            || path == AUTHENTICATE
+            || path == MEMBER_LIST && other.peer_identity.auth_policy.is_member_list_open;
+        if !is_public {
+            let is_hinted = path == MEMBER_LIST && identity.account().is_none();
+            let explain =
+                |it| if is_hinted { Status::unauthenticated(MEMBER_LIST_HINT) } else { it };
+            self.authenticate(&identity, deadline).await.map_err(explain)?;
+            self.audit.called(&identity, other);
+            if let Some(pending_connection) = &other.pending_connection {
+                pending_connection.mark_authenticated();
+            }
+        }
+        let is_stream = path.ends_with("/Watch") || path.ends_with("KeepAlive");
+        let until = match path.starts_with("/etcdserverpb.") && !is_stream && !is_public {
+            true => deadline::or_max(headers, &self.limits),
+            false => deadline.min(Instant::now() + call_slots::TIMEOUT),
+        };
+        Ok((other.calls.clone().enter(until).await?, identity))
+    }
+
+    async fn authenticate(&self, who: &Identity, deadline: Instant) -> Result<(), Status> {
+        let Err(unknown) = who.attribution(&self.coordinator.view().state) else { return Ok(()) };
+        // The account or token may be newer than the local state.
+        match Box::pin(self.coordinator.read(Freshness::Linearizable, deadline)).await {
+            Ok(newest) => who.attribution(&newest.state).map(drop),
+            Err(_) => Err(unknown),
+        }
+    }
+}

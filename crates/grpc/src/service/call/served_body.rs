@@ -1,0 +1,77 @@
+//! A response body, which may stream for days. It holds the call's slot until it ends, charges its
+//! bytes to the response memory budget, and contains panics to its call.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::HeaderMap;
+use http_body::{Frame, SizeHint};
+use quorate_control::activity::{PanicPlace, Panics, PanicsExt, panic_message};
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
+
+use crate::rpc::response_memory::Share;
+
+/// Wraps a response body with its call slot, memory accounting and panic handling.
+pub(crate) struct ServedBody {
+    body: Body,
+    panics: Panics,
+    panicked: bool,
+    share: Share,
+    _place: Option<OwnedSemaphorePermit>,
+}
+
+impl ServedBody {
+    pub(crate) fn new(
+        body: Body,
+        panics: Panics,
+        place: Option<OwnedSemaphorePermit>,
+        share: Share,
+    ) -> Self {
+        Self { body, panics, panicked: false, share, _place: place }
+    }
+}
+
+/// Returns the status for a call that panicked. It has no error details, since the outcome is
+/// unknown.
+pub fn panicked() -> Status {
+    Status::internal("the coordinator panicked while it served this call; its log says where")
+}
+
+impl http_body::Body for ServedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.panicked {
+            return Poll::Ready(None);
+        }
+        let polled =
+            catch_unwind(AssertUnwindSafe(|| Pin::new(&mut self.body).poll_frame(context)));
+        let charge = |frame: Frame<Bytes>| frame.map_data(|data| self.share.charge(data));
+        polled.map(|polled| polled.map_ok(charge)).unwrap_or_else(|panic| {
+            self.panicked = true;
+            self.panics.caught(PanicPlace::Call, panic_message(&*panic));
+            let mut trailers = HeaderMap::new();
+            // Cannot fail: the message is plain ASCII.
+            let _ = panicked().add_header(&mut trailers);
+            Poll::Ready(Some(Ok(Frame::trailers(trailers))))
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.panicked || self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,11 @@
+//! The services of the partition registry: networks, partitions, workers and their reports.
+
+pub(crate) mod holders;
+pub(crate) mod load_reports;
+pub(crate) mod network;
+pub(crate) mod ownership;
+pub(crate) mod partitions;
+mod placement;
+mod split_merge;
+pub(crate) mod standbys;
+pub(crate) mod workers;

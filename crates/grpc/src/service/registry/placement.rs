@@ -1,0 +1,157 @@
+//! Read-only placement queries. They can be slow with many partitions.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use quorate_control::controller::balancer;
+use quorate_core::{
+    Key, KeyRange, Kind, Name, Need, PartitionId, PartitionState, Record, State,
+    internal::{Visible, partial},
+    plan::{Explanation, Plan},
+};
+use quorate_plan::{
+    cluster::{BalancePolicy, ClusterError, ClusterView, explain},
+    internal::{plan_without, risks},
+};
+use quorate_platform::log;
+use quorate_proto::{ErrorDetails, Reason, convert::Header, v1};
+use quorate_storage::View;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::{
+    rpc::status,
+    service::call::{caller::Caller, read::Reader},
+};
+
+/// A placement query against one view, with a deadline.
+pub(crate) struct PlacementQuery<'a> {
+    pub(crate) reader: &'a Reader,
+    pub(crate) view: Arc<View>,
+    pub(crate) deadline: Instant,
+    pub(crate) visible: Visible,
+}
+
+impl<'a> PlacementQuery<'a> {
+    /// Authorizes a preview. The caller must be able to read its `subjects`, and sees only its own part of the rest.
+    pub(crate) async fn preview(
+        reader: &'a Reader,
+        options: Option<v1::ReadOptions>,
+        caller: &Caller,
+        subjects: Vec<Key>,
+    ) -> Result<(Self, Header), Status> {
+        let mut needs: Vec<_> =
+            subjects.into_iter().map(KeyRange::Single).map(Need::read).collect();
+        needs.extend(
+            [Kind::Partition, Kind::Worker].map(|it| partial(Need::read(KeyRange::all(it)))),
+        );
+        let (view, header) = reader.view(options, caller, &needs).await?;
+        let visible = caller.identity.visible(&view.state, &needs)?;
+        Ok((Self { reader, view, deadline: caller.deadline, visible }, header))
+    }
+
+    /// Explains a partition's placement and why other workers were not chosen. `only` restricts
+    /// that to one worker.
+    pub(crate) async fn explain(
+        self,
+        id: PartitionId,
+        only: Option<Name>,
+    ) -> Result<Explanation, Status> {
+        self.ask(move |state, visible| {
+            let cluster = cluster(state)?;
+            let mut explained = explain(&cluster, &BalancePolicy::of(state.settings()), &id)
+                .ok_or_else(|| missing("partition", &format!("there is no partition {id}")))?;
+            explained.leaving = releasing_owner(state, &id);
+            if let Some(only) = only {
+                if cluster.worker(&only).is_none() {
+                    return Err(missing("worker", &format!("there is no worker {only}")));
+                }
+                explained.others.retain(|other| other.worker == only);
+            }
+            explained.others.retain(|other| visible.may_read(&Key::worker(&other.worker)));
+            Ok(explained)
+        })
+        .await
+    }
+
+    /// Plans the moves that would follow if workers were lost, and finds the partitions at risk. `field` has their names.
+    pub(crate) async fn workers_lost(
+        self,
+        workers: BTreeSet<Name>,
+        field: &'static str,
+    ) -> Result<(Plan, BTreeMap<PartitionId, String>), Status> {
+        self.ask(move |state, visible| {
+            if let Some(worker) = workers.iter().find(|it| state.worker(it).is_none()) {
+                return Err(missing(field, &format!("there is no worker {worker}")));
+            }
+            let mut plan =
+                plan_without(cluster(state)?, &BalancePolicy::of(state.settings()), &workers);
+            let mut risks = risks(state, &workers, &plan);
+            risks.retain(|id, _| visible.may_read(&Key::partition(id)));
+            hide_unreadable(&mut plan, visible);
+            Ok((plan, risks))
+        })
+        .await
+    }
+
+    /// Plans the moves that would rebalance the cluster.
+    pub(crate) async fn balance(self) -> Result<Plan, Status> {
+        self.ask(|state, visible| {
+            let mut plan = balancer::plan_now(state).map_err(|error| contradiction(&error))?;
+            hide_unreadable(&mut plan, visible);
+            Ok(plan)
+        })
+        .await
+    }
+
+    async fn ask<T: Send + 'static>(
+        self,
+        answer: impl FnOnce(&State, &Visible) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let Self { reader, view, deadline, visible } = self;
+        let planner = reader.coordinator().planner();
+        planner.ask(deadline, move || answer(&view.state, &visible)).await.map_err(status::plan)?
+    }
+}
+
+/// A plan covers the whole cluster. Removes the records, partitions and workers that the caller may not read.
+pub(crate) fn hide_unreadable(plan: &mut Plan, visible: &Visible) {
+    let may_read = |id: &PartitionId| visible.may_read(&Key::partition(id));
+    plan.basis.records.retain(|(key, _)| visible.may_read(key));
+    plan.rejected.retain(|it| may_read(&it.partition));
+    for wave in &mut plan.waves {
+        wave.retain(|it| may_read(&it.partition));
+        wave.iter_mut().for_each(|it| it.waits_for.retain(may_read));
+    }
+    plan.waves.retain(|wave| !wave.is_empty());
+    for standing in [&mut plan.before, &mut plan.after] {
+        standing.workers.retain(|it| visible.may_read(&Key::worker(&it.worker)));
+    }
+}
+
+/// Returns the owner of a partition that is being released, or waits for its target.
+fn releasing_owner(state: &State, id: &PartitionId) -> Option<Name> {
+    match &state.get(&Key::partition(id))?.value {
+        Record::Partition(partition)
+            if partition.state == PartitionState::Releasing || partition.target.is_some() =>
+        {
+            partition.owner.as_ref().map(|owner| owner.worker.clone())
+        }
+        _ => None,
+    }
+}
+
+fn missing(field: &str, message: &str) -> Status {
+    ErrorDetails::new(Reason::NotFound, message).with_field(field, "must exist").into()
+}
+
+fn cluster(state: &State) -> Result<ClusterView, Status> {
+    ClusterView::of(state).map_err(|error| contradiction(&error))
+}
+
+fn contradiction(error: &ClusterError) -> Status {
+    log::error!(%error, "the state is inconsistent");
+    Status::internal(error.to_string())
+}

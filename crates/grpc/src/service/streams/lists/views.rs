@@ -1,0 +1,218 @@
+//! The lists of routes, grants and paths: their filters and their responses.
+
+use std::{collections::BTreeSet, mem::take};
+
+use prost::Message as _;
+use quorate_control::coordinator::HasStore as _;
+use quorate_core::{
+    AllocationId, Filter, Key, Name, PartitionId, Record, RecordValue as _, State,
+    internal::view::{View, shard_of_key},
+    view::{Grant, Path, Route},
+};
+use quorate_plan::internal::{describe_holds, describe_waits};
+use quorate_proto::{
+    ConvertError,
+    convert::{name, write::partition_id},
+    v1,
+};
+use tonic::{Request, Response, Status};
+
+use super::{
+    networks::hold,
+    view_pages::{Cost, Listing, Query, serve},
+};
+use crate::{
+    rpc::status,
+    service::{allocations::pools::wait_message, call::read::Reader},
+};
+
+/// Builds a [`Query`] from the fields that all three requests have.
+macro_rules! query {
+    ($request:ident, $view:expr, $filter:ident, $parent:ident, $cost:ident) => {
+        Query {
+            view: $view,
+            filter: Filter { kinds: vec![$view.kind()], ..$filter },
+            parent: $parent,
+            cost: $cost,
+            at_revision: $request.at_revision,
+            page_size: take(&mut $request.page_size),
+            page_token: take(&mut $request.page_token),
+            read: $request.read.take(),
+            encoded: [vec![u8::from($view.kind())], $request.encode_to_vec()].concat(),
+        }
+    };
+}
+
+/// Serves `PartitionService.ListRoutes`.
+pub(in crate::service) async fn routes(
+    reader: &Reader,
+    request: Request<v1::ListRoutesRequest>,
+) -> Result<Response<v1::ListRoutesResponse>, Status> {
+    use v1::list_routes_request::Only;
+
+    let (mut request, caller) = reader.open(request);
+    let mut filter =
+        Filter { network: optional(&request.network, "network")?, ..Filter::default() };
+    let mut key = None;
+    match request.only.clone() {
+        Some(Only::Partition(text)) => select_partition(&mut filter, &text)?,
+        Some(Only::Worker(text)) => filter.worker = Some(name(&text, "worker")?),
+        Some(Only::ShardKey(bytes)) => key = Some(bytes),
+        Some(Only::Key(text)) => key = Some(text.into()),
+        _ => {}
+    }
+    if key.is_some() && filter.network.is_none() {
+        return Err(ConvertError::new("network", "required with a key").into());
+    }
+    let with_holds = only_at_present(request.with_holds, request.at_revision, "with_holds")?;
+
+    let cost = match request.only {
+        _ if with_holds => Cost::Cluster,
+        Some(Only::Worker(_)) => Cost::Scan,
+        Some(_) => Cost::Row,
+        None => Cost::Page,
+    };
+    let parent = filter.network.as_ref().map(Key::network);
+    let query = query!(request, View::Routes, filter, parent, cost);
+    let now_ms = reader.coordinator().now_ms();
+    let respond = move |listing: &Listing<'_>| {
+        let mut response = v1::ListRoutesResponse::default();
+        response.header = Some(listing.header);
+        (response.routes, response.next_page_token) = match &key {
+            Some(key) => {
+                (vec![route_of_key(listing, key).ok_or_else(no_shard_set)?], String::new())
+            }
+            None => listing.page(|row| Route::of(row).map(v1::Route::from)),
+        };
+        if with_holds {
+            response.holds = holds(listing.state, &response.routes, now_ms);
+        }
+        Ok(response)
+    };
+    serve(reader, &caller, query, respond).await.map(Response::new)
+}
+
+/// Serves `ResourceService.ListGrants`.
+pub(in crate::service) async fn grants(
+    reader: &Reader,
+    request: Request<v1::ListGrantsRequest>,
+) -> Result<Response<v1::ListGrantsResponse>, Status> {
+    let (mut request, caller) = reader.open(request);
+    let pool = optional(&request.pool, "pool")?;
+    let tenant = optional(&request.tenant, "tenant")?;
+    let with_waits = only_at_present(request.with_waits, request.at_revision, "with_waits")?;
+
+    let key_prefix = pool.as_ref().map(|it| format!("{it}/")).unwrap_or_default().into();
+    let filter = Filter { key_prefix, ..Filter::default() };
+    let cost = if tenant.is_some() { Cost::Scan } else { Cost::Page };
+    let parent = pool.as_ref().map(Key::pool);
+    let query = query!(request, View::Grants, filter, parent, cost);
+    let respond = move |listing: &Listing<'_>| {
+        let is_wanted =
+            |grant: &&Grant| tenant.as_ref().is_none_or(|it| *it == grant.allocation.tenant);
+        let mut response = v1::ListGrantsResponse::default();
+        response.header = Some(listing.header);
+        (response.grants, response.next_page_token) =
+            listing.page(|row| Grant::of(row).filter(is_wanted).map(v1::Grant::from));
+        Ok(response)
+    };
+    let mut response = serve(reader, &caller, query, respond).await?;
+
+    if with_waits {
+        let coordinator = reader.coordinator();
+        let view = coordinator.view();
+        let now_ms = coordinator.now_ms();
+        let waiting = response
+            .grants
+            .iter()
+            .filter(|it| it.allocation.as_ref().is_some_and(|it| it.epoch.is_none()));
+        let ids: BTreeSet<_> = waiting.filter_map(|it| AllocationId::parse(&it.id)).collect();
+        let described =
+            coordinator.planner().ask(caller.deadline, move || waits(&view.state, &ids, now_ms));
+        response.waits = described.await.map_err(status::plan)?;
+    }
+    Ok(Response::new(response))
+}
+
+/// Serves `ConnectionService.ListPaths`.
+pub(in crate::service) async fn paths(
+    reader: &Reader,
+    request: Request<v1::ListPathsRequest>,
+) -> Result<Response<v1::ListPathsResponse>, Status> {
+    use v1::list_paths_request::Only;
+
+    let (mut request, caller) = reader.open(request);
+    let mut filter =
+        Filter { network: optional(&request.network, "network")?, ..Filter::default() };
+    match &request.only {
+        Some(Only::Partition(text)) => select_partition(&mut filter, text)?,
+        Some(Only::Worker(text)) => filter.worker = Some(name(text, "worker")?),
+        _ => {}
+    }
+
+    let cost = if request.only.is_some() { Cost::Scan } else { Cost::Page };
+    let parent = filter.network.as_ref().map(Key::network);
+    let query = query!(request, View::Paths, filter, parent, cost);
+    let respond = |listing: &Listing<'_>| {
+        let mut response = v1::ListPathsResponse::default();
+        response.header = Some(listing.header);
+        (response.paths, response.next_page_token) =
+            listing.page(|row| Path::of(row).map(v1::Path::from));
+        Ok(response)
+    };
+    serve(reader, &caller, query, respond).await.map(Response::new)
+}
+
+fn optional(text: &str, field: &str) -> Result<Option<Name>, ConvertError> {
+    (!text.is_empty()).then(|| name(text, field)).transpose()
+}
+
+fn select_partition(filter: &mut Filter, text: &str) -> Result<(), ConvertError> {
+    let id = partition_id(text, "partition")?;
+    let network = filter.network.get_or_insert_with(|| id.network.clone());
+    if *network != id.network {
+        return Err(ConvertError::new("partition", format!("must be in the network {network}")));
+    }
+    filter.partition = Some(id);
+    Ok(())
+}
+
+/// Validates a flag that asks for facts without a history.
+fn only_at_present(is_set: bool, at_revision: u64, field: &str) -> Result<bool, ConvertError> {
+    match is_set && at_revision > 0 {
+        true => Err(ConvertError::new(field, "cannot be combined with at_revision")),
+        false => Ok(is_set),
+    }
+}
+
+fn no_shard_set() -> ConvertError {
+    ConvertError::new("network", "must be a shard set, to route a key")
+}
+
+fn route_of_key(listing: &Listing<'_>, key: &[u8]) -> Option<v1::Route> {
+    let mut all = listing.rows.list(View::Routes, &listing.subjects, listing.at).peekable();
+    let first = Route::of(&all.peek()?.1.value)?;
+    let shard = shard_of_key(key, first.shard_count)?;
+    let usual = Key::of::<Route>(&PartitionId { index: shard, ..first.partition.clone() });
+
+    // A shard is in the partition of its number, unless an operator has merged partitions.
+    let with_shard =
+        |row: &Record| Route::of(row).filter(|it| it.shards.contains(&shard)).map(v1::Route::from);
+    let mut candidates =
+        listing.rows.get(&usual, listing.at).into_iter().chain(all.map(|(_, row)| row));
+    candidates.find_map(|row| with_shard(&row.value))
+}
+
+fn holds(state: &State, routes: &[v1::Route], now_ms: u64) -> Vec<v1::Hold> {
+    let now_ms = now_ms.max(state.time_ms());
+    let ids: BTreeSet<_> =
+        routes.iter().filter_map(|it| PartitionId::parse(&it.partition)).collect();
+    describe_holds(state, now_ms, |id| ids.contains(id)).iter().map(|it| hold(it, now_ms)).collect()
+}
+
+fn waits(state: &State, ids: &BTreeSet<AllocationId>, now_ms: u64) -> Vec<v1::Wait> {
+    let pools: BTreeSet<_> = ids.iter().map(|id| &id.pool).collect();
+    let all =
+        pools.into_iter().flat_map(|pool| describe_waits(state, pool, now_ms.max(state.time_ms())));
+    all.filter(|(id, _)| ids.contains(id)).map(|(id, wait)| wait_message(&id, &wait)).collect()
+}
