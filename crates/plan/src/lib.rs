@@ -15,44 +15,33 @@
 //! number of instances of each process, `allocate` grants the resources of a pool, and `drawing`
 //! lays out the graph of a network.
 
-mod affinity_units;
 pub mod allocate;
-mod assignment;
 pub mod cluster;
 mod compat;
-mod constrained;
 pub mod drawing;
-mod facts;
 #[doc(hidden)]
 pub mod internal;
-mod load_based;
-mod loads;
-mod multilevel;
+mod partitioning;
 mod pools;
-mod registry;
-mod round_robin;
 mod scale;
-mod shortlist;
-mod strategy;
-mod tags;
-mod topology;
-mod view;
 
-pub use assignment::{Assignment, MalformedAssignment};
-pub use constrained::NoPlace;
-pub use facts::{COARSE_PPM, PartitionFacts, PlanFacts, imbalance_of_shares_ppm, imbalance_ppm};
-pub use load_based::LoadBased;
-pub use multilevel::{Multilevel, Tolerance};
-pub use registry::{DuplicateStrategy, Strategies, UnknownStrategy};
-pub use round_robin::RoundRobin;
+pub use partitioning::assignment::{Assignment, MalformedAssignment};
+pub use partitioning::constrained::NoPlace;
+pub use partitioning::facts::{
+    COARSE_PPM, PartitionFacts, PlanFacts, imbalance_of_shares_ppm, imbalance_ppm,
+};
+pub use partitioning::load_based::LoadBased;
+pub use partitioning::multilevel::{Multilevel, Tolerance};
+pub use partitioning::round_robin::RoundRobin;
+pub use partitioning::strategies::{DuplicateStrategy, Strategies, UnknownStrategy};
+pub use partitioning::strategy::{
+    BalanceStrategy, PartitionPlan, PartitionRequest, PlanError, Seed, StrategyFailure, partition,
+};
+pub use partitioning::tags::{Tag, TagKey};
+pub use partitioning::topology::topological_order;
+pub use partitioning::view::{Edge, NetworkView, ViewError};
 pub use scale::{
     Cycles, Fallback, Finding, FlowCounts, InvalidScalePolicy, Limit, MeasuredRates, Observation,
     ObservedProcess, ScaleDecision, ScaleError, ScaleHistory, ScalePolicy, ScaleRequest, ScaleRule,
     Scaling, UpLimit, scale, scale_to,
 };
-pub use strategy::{
-    BalanceStrategy, PartitionPlan, PartitionRequest, PlanError, Seed, StrategyFailure, partition,
-};
-pub use tags::{Tag, TagKey};
-pub use topology::topological_order;
-pub use view::{Edge, NetworkView, ViewError};

@@ -15,57 +15,18 @@
 //! Partitions are never swapped between two full workers. Whether a partition fits depends on its
 //! declared demand; its observed usage counts for balance.
 
-mod adjacency;
-mod amounts;
-mod balance;
-mod basis;
-mod budget;
-mod census;
-pub(crate) mod describe;
-mod detour;
-mod explain;
-pub(crate) mod fleet_views;
-mod fleets;
-mod follow;
-mod from_state;
-pub(crate) mod gate;
-mod groups;
-mod holdings;
+pub(crate) mod balancing;
+pub(crate) mod explanations;
 pub(crate) mod holds;
-pub(crate) mod join;
-mod label_index;
-pub(crate) mod lag;
-pub(crate) mod links;
-mod losses;
-mod no_fit;
-mod observed;
-pub(crate) mod operations;
-mod order;
-pub(crate) mod place;
+pub(crate) mod moves;
+pub(crate) mod placement;
 mod policy;
-mod probation;
-pub(crate) mod rank;
-mod rebalance;
-mod rejected;
-mod repair;
-pub(crate) mod restraints;
-pub(crate) mod risks;
-mod rules;
-mod splits;
-mod spread;
-pub(crate) mod standbys;
-mod sums;
-mod ties;
-mod topology;
-mod traffic;
-mod usage;
-mod view;
-mod weights;
+pub(crate) mod view;
 
-pub use explain::{explain, explain_worker, what_if_lost};
-pub use place::{Candidate, grant, place};
+pub use balancing::rebalance::rebalance;
+pub use explanations::explain::{explain, explain_worker, what_if_lost};
+pub use placement::place::{Candidate, grant, place};
 pub use policy::{BalancePolicy, MoveScope};
-pub use rebalance::rebalance;
 pub use view::{
     ClusterError, ClusterView, DISTANCE_LABELS, PartitionSpec, Traffic, Wish, WorkerSpec,
 };

@@ -2,7 +2,7 @@
 
 use quorate_core::Settings;
 
-use crate::multilevel::Tolerance;
+use crate::partitioning::multilevel::Tolerance;
 
 /// The tolerances and move budgets of a placement plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -38,7 +38,7 @@ pub use history::ScaleHistory;
 pub use observation::{FlowCounts, Observation, ObservedProcess};
 pub use policy::{Cycles, InvalidScalePolicy, ScalePolicy, ScaleRule, UpLimit};
 
-use crate::view::NetworkView;
+use crate::partitioning::view::NetworkView;
 use history::{PastParallelism, ProcessHistory};
 use limits::Recommendation;
 use rules::{RuleResult, by_demand, by_load};

@@ -31,7 +31,7 @@ use super::{
     policy::Cycles,
     rules::saturate,
 };
-use crate::topology::Condensation;
+use crate::partitioning::topology::Condensation;
 
 /// The computed demand of one process.
 #[derive(Debug, Clone, PartialEq, Eq)]

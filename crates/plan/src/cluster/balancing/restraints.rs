@@ -1,0 +1,84 @@
+//! Planning for the balancer, which also has moves in flight and workers that must get nothing yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{Name, State, WorkerState, plan::Plan};
+
+use super::rebalance::{Draft, rebalance_with};
+use crate::cluster::{holds::Holds, policy::BalancePolicy, view::ClusterView};
+
+/// What restrains a plan, other than the policy and cooldowns.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Restraints<'a> {
+    /// Active workers that neither get nor give partitions for balance.
+    pub excluded: &'a BTreeSet<Name>,
+    /// The worker that each move in flight counts against.
+    pub in_flight: &'a [Name],
+    /// The time, in Unix milliseconds.
+    pub now_ms: u64,
+    /// Whether reports on links may be outdated, so that nothing should move because of one.
+    pub doubts_links: bool,
+}
+
+impl<'a> Restraints<'a> {
+    /// Takes the first fields in their order.
+    #[must_use]
+    pub fn new(excluded: &'a BTreeSet<Name>, in_flight: &'a [Name], now_ms: u64) -> Self {
+        Self { excluded, in_flight, now_ms, doubts_links: false }
+    }
+}
+
+/// A plan, and what has restrained it.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Restrained {
+    /// The plan.
+    pub plan: Plan,
+    /// Whether the moves in flight use up the budget of some fleet.
+    pub is_out_of_budget: bool,
+    /// Whether some fleet expects workers back.
+    pub is_waiting: bool,
+    /// Whether some worker gets no partitions for now: it is kept for probation, or cannot load.
+    pub has_closed_workers: bool,
+    /// Whether a later plan may differ although the state has not changed: a link is avoided, or a hold ends.
+    pub changes_with_time: bool,
+}
+
+/// Like [`rebalance`](super::rebalance), for a view that was kept up to date with `state`.
+#[must_use]
+pub fn rebalance_within(
+    view: &mut ClusterView,
+    state: &State,
+    policy: &BalancePolicy,
+    restraints: Restraints<'_>,
+) -> Restrained {
+    let holds = Holds::of(state, restraints.now_ms);
+    view.tie(state, &holds);
+    view.ties.avoided.repairs &= !restraints.doubts_links;
+    let known = restraints.excluded.iter().filter_map(|name| view.worker(name));
+    let active: Vec<u32> =
+        known.filter(|it| view.is_active(*it) && !view.ties.closed.contains(it)).collect();
+    let in_flight: Vec<u32> =
+        restraints.in_flight.iter().filter_map(|name| view.worker(name)).collect();
+    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Joining);
+    let (plan, is_out_of_budget) = rebalance_with(view, policy, &in_flight);
+    active.iter().for_each(|it| view.workers[*it as usize].state = WorkerState::Active);
+    let (is_waiting, has_closed_workers) =
+        (!view.ties.waiting.is_empty(), !view.ties.closed.is_empty());
+    let changes_with_time = !view.ties.avoided.blame.is_empty() || holds.next_ms.is_some();
+    Restrained { plan, is_out_of_budget, is_waiting, has_closed_workers, changes_with_time }
+}
+
+/// Returns the load of each active worker, in parts per million of its fleet's fair share. Idle fleets are omitted.
+#[must_use]
+pub fn relative_loads(view: &ClusterView) -> BTreeMap<Name, u64> {
+    let draft = Draft::new(view, BalancePolicy::default());
+    let fair = draft.fair_by_fleet();
+    let relative = |worker: u32| {
+        let load = draft.usage.load(worker).saturating_mul(1_000_000);
+        let at = worker as usize;
+        Some((view.workers[at].name.clone(), load.checked_div(fair[&view.fleets[at]])?))
+    };
+    draft.by_load().filter_map(relative).collect()
+}

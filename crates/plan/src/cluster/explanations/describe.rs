@@ -1,0 +1,309 @@
+//! Describes what the ownership policies do to each partition, for operators.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{
+    Key, LinkId, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
+    definition::OwnershipOptions,
+    internal::{
+        link::Trust,
+        owned_by,
+        policy::{
+            PROBATION_CRASHES, PartitionFacts, Purpose, is_served, of_partitions, ownership_options,
+        },
+        replicas::{self, is_replicated, promotable},
+        status,
+        timing::{AVOID_MS, MEMORY_MS, WAIT_MS_MAX},
+    },
+};
+
+use crate::cluster::{
+    holds::{Cause, Held, Holds},
+    moves::{
+        gate::Blocked,
+        operations::{Operation, Step, may_have_operations, operations},
+    },
+    placement::links::AvoidedLinks,
+    view::ClusterView,
+};
+
+/// One policy's effect on one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DescribedHold {
+    /// The partition.
+    pub partition: PartitionId,
+    /// The policy's stable name.
+    pub policy: &'static str,
+    /// The worker that is waited for.
+    pub worker: Option<Name>,
+    /// When it ends at the latest, on the state's clock.
+    pub until_ms: Option<u64>,
+    /// What happens, for people.
+    pub text: String,
+}
+
+/// Describes the holds of the partitions that `wanted` selects, in the order of their ids.
+#[must_use]
+pub fn describe_holds(
+    state: &State,
+    now_ms: u64,
+    wanted: impl Fn(&PartitionId) -> bool,
+) -> Vec<DescribedHold> {
+    let (holds, mut options, mut all) = (Holds::of(state, now_ms), BTreeMap::new(), Vec::new());
+    let view = may_have_operations(state).then(|| ClusterView::of(state).ok()).flatten();
+    let operations = view.map(|it| operations(&it, state, now_ms)).unwrap_or_default();
+    let mut options_of = |id: &PartitionId| {
+        let known = options.entry(id.network.clone());
+        known.or_insert_with(|| ownership_options(state, &id.network)).clone()
+    };
+    let mut add = |id: &PartitionId, effect: Effect<'_>| {
+        all.extend(effect.map(|(policy, worker, until_ms, text)| DescribedHold {
+            partition: id.clone(),
+            policy,
+            worker: worker.cloned(),
+            until_ms,
+            text,
+        }));
+    };
+
+    // Of each partition, the hold that decides comes first.
+    let records: Vec<_> = of_partitions(state).filter(|(id, _)| wanted(id)).collect();
+    for (id, record) in &records {
+        add(id, held(&holds, id, record));
+        add(id, state.partition(id).and_then(|it| deadline(it, record, &options_of(id))));
+    }
+    for it in operations.iter().filter(|it| wanted(&it.partition)) {
+        add(&it.partition, operation(state, it, &options_of(&it.partition)));
+    }
+    for (id, record) in &records {
+        add(id, unsaved(state, id, record));
+        add(id, avoided(state, id, record));
+        add(id, without_standbys(&holds, id, record));
+        add(id, claim(record));
+    }
+    for (id, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
+        let Some(parent) = record.parent else { continue };
+        let text = format!("its keys are in {}/{parent} until that has split", id.network);
+        add(&id, Some(("resize", None, None, text)));
+    }
+    all.extend(links(state, &holds.links).into_values().filter(|it| wanted(&it.partition)));
+    all.sort_by(|a, b| a.partition.cmp(&b.partition));
+    all
+}
+
+/// Describes one avoided link for each partition that uses one, or that is kept off a worker by one.
+fn links(state: &State, avoided: &AvoidedLinks) -> BTreeMap<PartitionId, DescribedHold> {
+    // By worker, and by whether it is the sender.
+    let mut ends = BTreeMap::<(&Name, bool), Vec<(&LinkId, Trust)>>::new();
+    for (link, trust) in &avoided.links {
+        ends.entry((&link.from, true)).or_default().push((link, *trust));
+        ends.entry((&link.to, false)).or_default().push((link, *trust));
+    }
+    let mut found = BTreeMap::<PartitionId, ((bool, Trust), &LinkId, &Name)>::new();
+    for ((worker, sends), links) in ends {
+        let far = |link: &'_ LinkId| if sends { link.to.clone() } else { link.from.clone() };
+        let by_peer: BTreeMap<Name, _> = links.iter().map(|it| (far(it.0), *it)).collect();
+        let worst = links.iter().copied().max_by_key(|(_, trust)| *trust);
+        for own in owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()) {
+            let ends = state.connections_of(&own).into_iter().map(|it| it.ends());
+            for other in ends.filter_map(|[from, to]| {
+                if sends { (from == own).then_some(to) } else { (to == own).then_some(from) }
+            }) {
+                let owner = state.partition(&other).and_then(|it| it.owner.as_ref());
+                let used = owner.and_then(|it| by_peer.get(&it.worker).copied());
+                let Some((link, trust)) = used.or(worst) else { continue };
+                let new =
+                    ((used.is_some(), trust), link, if sends { &link.to } else { &link.from });
+                found.entry(other).and_modify(|it| *it = new.max(*it)).or_insert(new);
+            }
+        }
+    }
+    let describe = |(partition, ((is_used, trust), link, worker)): (PartitionId, (_, _, &Name))| {
+        let text = match (is_used, trust) {
+            (true, Trust::Dead) if avoided.is_outage => {
+                format!("its link {link} is down; it stays, since many links are")
+            }
+            (true, Trust::Dead) => format!(
+                "its link {link} is down; one end moves if balancing runs and a worker with working links fits"
+            ),
+            (true, _) => format!("its link {link} has failed recently"),
+            (false, Trust::Dead) => {
+                format!("it stays off worker {worker}, since link {link} is down")
+            }
+            (false, _) => {
+                format!("it stays off worker {worker}, since link {link} has failed recently")
+            }
+        };
+        let worker = Some(worker.clone());
+        (
+            partition.clone(),
+            DescribedHold { partition, policy: "link", worker, until_ms: None, text },
+        )
+    };
+    found.into_iter().map(describe).collect()
+}
+
+type Effect<'a> = Option<(&'static str, Option<&'a Name>, Option<u64>, String)>;
+
+fn held<'a>(holds: &'a Holds, id: &PartitionId, record: &'a PartitionFacts) -> Effect<'a> {
+    let died = format!("{} owners in a row died with it", record.crashes);
+    let Some(&Held { cause, until_ms }) = holds.held.get(id) else {
+        let worker = holds.probation.get(id);
+        let place = worker.map(|it| format!("; it is on probation, alone on worker {it}"));
+        let is_described = worker.is_some() || holds.crash_loops.contains_key(id);
+        return is_described
+            .then(|| ("crash_loop", worker, None, died + &place.unwrap_or_default()));
+    };
+    let last = record.former.last().map(|it| &it.worker);
+    let (policy, worker, text) = match cause {
+        Cause::RestartGrace => {
+            ("restart_grace", last, format!("it waits for worker {} to restart", last?))
+        }
+        Cause::CrashLoop => {
+            ("crash_loop", None, format!("{died}; it waits for a worker to restart"))
+        }
+        Cause::MassLoss => {
+            ("mass_loss", last, "most of its fleet was lost, and the survivors take no more".into())
+        }
+        Cause::Outage => ("outage", last, "its former owner may be about to return".into()),
+        Cause::Failed => {
+            let count = record.failures.count;
+            (
+                "failed",
+                None,
+                format!("{count} owners in a row gave it back; it is retried after a pause"),
+            )
+        }
+    };
+    Some((policy, worker, Some(until_ms), text))
+}
+
+fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
+    let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
+    let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
+    let effect = match record.moving_ms {
+        _ if must_split && record.may_split(state) => {
+            "its split is retried in turn, 30 s after the set's last failed save"
+        }
+        Some(_) => "its move waits until a save succeeds",
+        None => "the balancer leaves it there for ten minutes",
+    };
+    let text = format!("worker {owner} could not save it, so {effect}");
+    Some(("unsaved", Some(owner), None, text))
+}
+
+/// Describes why a partition that is served does not move to the workers that have failed with it.
+fn avoided<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> Effect<'a> {
+    let owner = state.partition(id)?.owner.as_ref().filter(|_| is_served(state, id))?;
+    let sessions = record.failures.sessions.iter().filter(|it| **it != owner.session);
+    let keys = sessions.filter_map(|it| state.bound_to(*it)).flatten();
+    let names: Vec<_> = keys.filter_map(Key::id::<Worker>).map(|it| it.to_string()).collect();
+
+    let text =
+        format!("it does not move to the workers that could not load it: {}", names.join(", "));
+    let until_ms = record.failures.last_ms.saturating_add(AVOID_MS);
+    (!names.is_empty()).then_some(("failed", None, Some(until_ms), text))
+}
+
+fn without_standbys(holds: &Holds, id: &PartitionId, record: &PartitionFacts) -> Effect<'static> {
+    let until_ms = *holds.without_standbys.get(id)?;
+    let count = record.standby_crashes.count;
+    let text = format!("{count} standbys in a row died with it, so it gets no new one for now");
+    Some(("standby", None, Some(until_ms), text))
+}
+
+fn operation<'a>(
+    state: &'a State,
+    operation: &Operation,
+    options: &OwnershipOptions,
+) -> Effect<'a> {
+    let partition = state.partition(&operation.partition)?;
+    let owner = partition.owner.as_ref().map(|it| &it.worker);
+    let target = partition.target.as_ref();
+    let what = match (operation.purpose, target) {
+        (Purpose::Split, _) => "its split".to_owned(),
+        (Purpose::Drain, _) => "its drain".to_owned(),
+        (Purpose::Move, Some(target)) => format!("its move to worker {target}"),
+        (Purpose::Move, None) => "its move".to_owned(),
+    };
+    let status = status::of_partition(state, &operation.partition);
+    let is_loading = status.is_some_and(|it| it.state == OwnerState::Loading);
+    let in_gate = |worker, step: String| {
+        let text = format!("{what} {step}, and has a place in the gate until it is served");
+        Some(("handoff", worker, None, text))
+    };
+    match &operation.step {
+        Step::Prepare => preparation(state, operation, partition, options),
+        Step::Group(other) => {
+            let text = format!("it moves once {other} of its group is served again");
+            Some(("group", None, Some(operation.since_ms.saturating_add(WAIT_MS_MAX)), text))
+        }
+        Step::Gate(Blocked { is_closed: true, by, .. }) => {
+            let text = format!(
+                "{what} waits at the gate, which is closed until {by} is served or resumed"
+            );
+            Some(("gate", target, None, text))
+        }
+        Step::Gate(Blocked { used, width, by, .. }) => {
+            let text = format!(
+                "{what} waits at the gate behind {by}; unserved by moves and drains: {used}, present limit: {width}"
+            );
+            Some(("gate", target, None, text))
+        }
+        Step::Cancel | Step::Release => None,
+        Step::Save if is_loading => {
+            in_gate(owner, format!("waits for worker {} to finish or give up its load", owner?))
+        }
+        Step::Save => in_gate(owner, format!("waits for worker {} to save it", owner?)),
+        Step::Grant => in_gate(target, "waits for the next owner".to_owned()),
+        Step::Load => in_gate(owner, format!("waits for worker {} to load it", owner?)),
+    }
+}
+
+fn preparation<'a>(
+    state: &State,
+    operation: &Operation,
+    partition: &'a Partition,
+    options: &OwnershipOptions,
+) -> Effect<'a> {
+    let target = partition.target.as_ref();
+    let ready = promotable(state, &operation.partition);
+    if !is_replicated(state, partition, options) {
+        let who = target.map_or("a successor".to_owned(), |name| format!("worker {name}"));
+        let until_ms = operation.since_ms.saturating_add(options.warm_up_ms?);
+        let text = format!("it moves once {who} is ready");
+        return (state.time_ms() < until_ms).then_some(("warm_up", target, Some(until_ms), text));
+    }
+    let text = match target.filter(|_| operation.purpose == Purpose::Move) {
+        Some(it) if !ready.contains(&it) => {
+            format!("it moves once worker {it} has caught up as its standby")
+        }
+        None if ready.is_empty() => "it moves once a standby is ready to take over".to_owned(),
+        // It waits after a failed save, which has a description of its own.
+        _ => return None,
+    };
+    Some(("standby", target, None, text))
+}
+
+fn deadline<'a>(
+    partition: &'a Partition,
+    record: &PartitionFacts,
+    options: &OwnershipOptions,
+) -> Effect<'a> {
+    let since_ms = record.moving_ms?;
+    let owner = &partition.owner.as_ref()?.worker;
+    let deadline_ms =
+        options.release_deadline_ms.filter(|_| partition.state == PartitionState::Releasing)?;
+    let text = format!("worker {owner} is evicted unless it releases it");
+    Some(("release_deadline", Some(owner), Some(since_ms.saturating_add(deadline_ms)), text))
+}
+
+fn claim(record: &PartitionFacts) -> Effect<'_> {
+    if let Some(pinned) = &record.pinned {
+        return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
+    }
+    let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
+    let text = format!("it returns to worker {} when that has room", first.worker);
+    Some(("affinity", Some(&first.worker), Some(first.left_ms.saturating_add(MEMORY_MS)), text))
+}

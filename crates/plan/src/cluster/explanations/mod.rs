@@ -1,0 +1,7 @@
+//! Explains placement to operators: why a partition is where it is, why it waits, and what the loss
+//! of workers would cost.
+
+pub(crate) mod describe;
+pub(crate) mod explain;
+pub(crate) mod rejected;
+pub(crate) mod risks;

@@ -1,0 +1,308 @@
+//! The gate: how many partitions of a fleet planned operations may leave unserved.
+//!
+//! A handoff has a place in its fleet's window until its partition is served again. The window is 5% of the fleet's
+//! partitions, and at least one. Each handoff that succeeds while an operation waits adds four places for it, up to 25%.
+//! One that fails resets the window, and keeps its place. The gate is closed while failed handoffs fill the window.
+//!
+//! A worker gets only one of the added places until it has had such a success itself.
+//!
+//! Drains count only each other. A shard that has yet to split weighs as much as its children.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Name, PartitionId, PartitionState, Replicas, State, WorkerState,
+    internal::{
+        policy::{
+            Handoff, Motion, Purpose, active, failing_workers, has_gate, is_served, needs_gate,
+            of_partition,
+        },
+        replicas::{self, standbys_of},
+    },
+    mutation::InternalMutation,
+    plan::{EvacuationCause, Move, MoveReason},
+};
+
+use crate::cluster::{
+    holds::first_loaders,
+    placement::{splits, usage::Usage},
+    view::{ClusterView, fleets::Fleets},
+};
+
+const WINDOW_PERCENT_MIN: u64 = 5;
+const WINDOW_PERCENT_MAX: u64 = 25;
+/// One round of successes opens the window fully.
+const PLACES_PER_SUCCESS: u64 = 4;
+
+/// The gates of all fleets at one time. It derives from the state, so a new leader decides the same.
+#[derive(Debug)]
+pub struct Gate<'a> {
+    view: &'a ClusterView,
+    state: &'a State,
+    now_ms: u64,
+    fleets: Fleets<'a>,
+    /// By fleet, and by the purpose of the operations that ask.
+    windows: BTreeMap<(usize, Purpose), Window>,
+    /// The workers whose first loads hang, or that cannot load and are not due for a retry.
+    failing: BTreeSet<Name>,
+    /// The fleets with a resize that can proceed. Balancing waits for it.
+    resizing: BTreeSet<usize>,
+    /// The shards that are ready to split.
+    pub(crate) splits: Vec<PartitionId>,
+    pub(crate) motion: Motion,
+}
+
+/// Why an operation cannot pass.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Blocked {
+    /// The places of the window.
+    pub width: u64,
+    /// The places in use.
+    pub used: u64,
+    /// Whether failed handoffs fill the window.
+    pub is_closed: bool,
+    /// The partition of the oldest handoff, a failed one if the gate is closed.
+    pub by: PartitionId,
+    /// When that handoff began.
+    pub since_ms: u64,
+}
+
+#[derive(Debug, Default)]
+struct Window {
+    /// The number of the fleet's partitions.
+    partitions: u64,
+    pending: Places,
+    failed: Places,
+    /// When the last failed handoff ended.
+    reset_ms: u64,
+    /// When the successful handoffs ended, in order.
+    successes_ms: Vec<u64>,
+    /// When each worker last completed one of them.
+    proven_ms: BTreeMap<Name, u64>,
+    /// The workers that handoffs in progress go to.
+    awaited: BTreeSet<Name>,
+}
+
+/// Some handoffs in progress.
+#[derive(Debug, Default)]
+struct Places {
+    weight: u64,
+    /// With the time at which each began.
+    partitions: BTreeSet<(u64, PartitionId)>,
+}
+
+impl<'a> Gate<'a> {
+    /// Reads the handoffs. `view` must be that of the whole `state`.
+    #[must_use]
+    pub fn of(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
+        let now_ms = now_ms.max(state.time_ms());
+        let paused = failing_workers(state).filter(|(_, it)| Some(now_ms) < it.retry_at_ms());
+        let hung = first_loaders(state).into_iter().filter(|(_, at_ms)| *at_ms <= now_ms);
+        let hung = hung.map(|(name, _)| name.clone());
+        let mut gate = Self {
+            view,
+            state,
+            now_ms,
+            fleets: Fleets::new(&view.workers, view.requirements.keys()),
+            windows: BTreeMap::new(),
+            failing: paused.map(|(name, _)| name).chain(hung).collect(),
+            resizing: BTreeSet::new(),
+            splits: Vec::new(),
+            motion: Motion::of(state),
+        };
+        for (labels, members) in &view.requirements {
+            let Some(fleet) = gate.fleets.of_partition(labels) else { continue };
+            for purpose in [Purpose::Drain, Purpose::Split, Purpose::Move] {
+                gate.windows.entry((fleet, purpose)).or_default().partitions +=
+                    members.len() as u64;
+            }
+        }
+        gate.count_handoffs();
+        gate.count_resizes();
+        gate
+    }
+
+    /// Returns whether a planned move is worth starting now. If so, the other members of its groups must wait.
+    pub fn accepts(&mut self, planned: &Move) -> bool {
+        let Move { partition: id, to, reason, .. } = planned;
+        let is_drain = *reason == MoveReason::Evacuate(EvacuationCause::Draining);
+        let is_for_balance = matches!(reason, MoveReason::Balance | MoveReason::Traffic);
+        let is_resizing = self.fleet(id).is_some_and(|it| self.resizing.contains(&it));
+        // The target would become a standby.
+        let kills_target = of_partition(self.state, id)
+            .is_some_and(|it| self.now_ms < it.standby_crashes.retry_at_ms())
+            && standbys_of(self.state, id).iter().all(|it| it.worker != *to);
+
+        let must_wait = kills_target
+            || self.is_obsolete(id)
+            || is_for_balance && is_resizing
+            || !is_drain && needs_gate(self.state, id, Some(to)) && self.is_futile(id, to);
+        !must_wait && self.motion.admit(self.state, id, self.now_ms)
+    }
+
+    /// Returns the partitions whose failed handoffs close each gate that is closed.
+    pub fn closed(&self) -> impl Iterator<Item = Vec<&PartitionId>> {
+        let closed =
+            self.windows.iter().filter(|(key, it)| key.1 == Purpose::Move && it.is_closed());
+        closed.map(|(_, it)| it.failed.partitions.iter().map(|(_, id)| id).collect())
+    }
+
+    /// Returns whether a queued move is about to be cancelled, since its target has gone. Plans count it there until then.
+    fn is_obsolete(&self, id: &PartitionId) -> bool {
+        let is_active =
+            |name| self.state.worker(name).is_some_and(|it| it.state == WorkerState::Active);
+        self.state.partition(id).is_some_and(|it| {
+            it.state == PartitionState::Assigned
+                && it.owner.as_ref().is_some_and(|it| is_active(&it.worker))
+                && it.target.as_ref().is_some_and(|it| !is_active(it))
+        })
+    }
+
+    /// Returns whether an optional move should be planned again later, instead of waiting here.
+    pub(crate) fn is_futile(&self, id: &PartitionId, target: &Name) -> bool {
+        self.failing.contains(target)
+            || self.window(id, Purpose::Move).is_some_and(Window::is_closed)
+    }
+
+    /// Gives a place to an operation that has waited since `since_ms`.
+    pub(crate) fn admit(
+        &mut self,
+        id: &PartitionId,
+        purpose: Purpose,
+        since_ms: u64,
+    ) -> Result<(), Blocked> {
+        let blocked = self
+            .window(id, purpose)
+            .and_then(|it| it.blocks(self.weight(id), self.next_owner(id), since_ms));
+        if let Some(blocked) = blocked.filter(|_| !InternalMutation::BypassesGate.is_planted()) {
+            return Err(blocked);
+        }
+        let mut handoff = Handoff::default();
+        handoff.purpose = purpose;
+        handoff.began_ms = self.now_ms;
+        self.count(id, &handoff);
+        Ok(())
+    }
+
+    fn count_handoffs(&mut self) {
+        let view = self.view;
+        let mut usage = None;
+        for (id, facts) in active(self.state) {
+            let Some(handoff) = &facts.handoff else { continue };
+            let Some(number) = view.partition(id) else { continue };
+            // A drain also empties a worker whose partitions fit nowhere else: the operator has asked for that.
+            if handoff.purpose == Purpose::Drain && view.worker_of[number as usize].is_none() {
+                let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
+                if view.worker_numbers().all(|it| usage.rule(number, it).is_some()) {
+                    continue;
+                }
+            }
+            self.count(id, handoff);
+        }
+        self.windows.values_mut().for_each(|it| it.successes_ms.sort_unstable());
+    }
+
+    fn count_resizes(&mut self) {
+        let state = self.state;
+        for set in splits::resizing_sets(self.view, state) {
+            let ready = splits::ready(state, set, self.now_ms);
+            self.resizing.extend(ready.first().and_then(|id| self.fleet(id)));
+            self.splits.extend(ready);
+
+            // Until the cluster is upgraded, no handoff is recorded, so any unserved shard may be one.
+            for (id, record) in state.all_in::<Replicas>(set).take_while(|_| !has_gate(state)) {
+                if record.parent.is_none() && !is_served(state, &id) {
+                    let mut handoff = Handoff::default();
+                    handoff.began_ms = self.now_ms;
+                    self.count(&id, &handoff);
+                }
+            }
+        }
+    }
+
+    fn count(&mut self, id: &PartitionId, handoff: &Handoff) {
+        let Some(fleet) = self.fleet(id) else { return };
+        let weight = self.weight(id);
+        let next_owner = self.next_owner(id);
+        let owner = self.state.partition(id).and_then(|it| it.owner.as_ref());
+        if handoff.purpose == Purpose::Split && handoff.ended_ms.is_none() && !handoff.has_failed {
+            self.resizing.insert(fleet);
+        }
+        let first = handoff.purpose.min(Purpose::Split);
+        for ((_, asking), window) in self.windows.range_mut((fleet, first)..=(fleet, Purpose::Move))
+        {
+            match handoff.ended_ms {
+                Some(at_ms) if handoff.has_failed => window.reset_ms = window.reset_ms.max(at_ms),
+                Some(at_ms) if *asking == handoff.purpose => {
+                    window.successes_ms.push(at_ms);
+                    if let Some(owner) = owner {
+                        let proven_ms = window.proven_ms.entry(owner.worker.clone()).or_default();
+                        *proven_ms = at_ms.max(*proven_ms);
+                    }
+                }
+                Some(_) => {}
+                None => {
+                    let places =
+                        if handoff.has_failed { &mut window.failed } else { &mut window.pending };
+                    window.awaited.extend(next_owner.cloned());
+                    places.weight += weight;
+                    places.partitions.insert((handoff.began_ms, id.clone()));
+                }
+            }
+        }
+    }
+
+    /// `None` if no worker accepts the partition. Then there is nothing to wait for.
+    fn fleet(&self, id: &PartitionId) -> Option<usize> {
+        self.fleets.of_partition(&self.view.partitions[self.view.partition(id)? as usize].requires)
+    }
+
+    fn window(&self, id: &PartitionId, purpose: Purpose) -> Option<&Window> {
+        self.windows.get(&(self.fleet(id)?, purpose))
+    }
+
+    /// Returns the worker that a partition moves to, or that is loading it.
+    fn next_owner(&self, id: &PartitionId) -> Option<&'a Name> {
+        let partition = self.state.partition(id)?;
+        let is_loading = partition.state == PartitionState::Assigned && !is_served(self.state, id);
+        let loader = partition.owner.as_ref().filter(|_| is_loading).map(|it| &it.worker);
+        loader.or(partition.target.as_ref())
+    }
+
+    fn weight(&self, id: &PartitionId) -> u64 {
+        let record = replicas::of_partition(self.state, id);
+        record.and_then(|it| Some(it.splits_into? / it.shard_counts.last()?)).map_or(1, u64::from)
+    }
+}
+
+impl Window {
+    fn blocks(&self, weight: u64, target: Option<&Name>, since_ms: u64) -> Option<Blocked> {
+        let is_on_trial = target.is_some_and(|it| {
+            self.awaited.contains(it)
+                && self.proven_ms.get(it).is_none_or(|at_ms| *at_ms <= since_ms)
+        });
+        let width = if is_on_trial { self.share(WINDOW_PERCENT_MIN) } else { self.width(since_ms) };
+        let used = self.pending.weight + self.failed.weight;
+        let is_closed = self.is_closed();
+        // An open gate always lets one pass, however heavy.
+        let places = if is_closed { &self.failed } else { &self.pending };
+        let (since_ms, by) = places.partitions.first().filter(|_| used + weight > width)?.clone();
+        Some(Blocked { width, used, is_closed, by, since_ms })
+    }
+
+    fn width(&self, since_ms: u64) -> u64 {
+        let earlier = self.successes_ms.partition_point(|it| *it <= since_ms.max(self.reset_ms));
+        let successes = if self.failed.weight > 0 { 0 } else { self.successes_ms.len() - earlier };
+        let width = self.share(WINDOW_PERCENT_MIN) + PLACES_PER_SUCCESS * successes as u64;
+        width.min(self.share(WINDOW_PERCENT_MAX))
+    }
+
+    fn is_closed(&self) -> bool {
+        self.failed.weight >= self.share(WINDOW_PERCENT_MIN)
+    }
+
+    fn share(&self, percent: u64) -> u64 {
+        (self.partitions * percent / 100).max(1)
+    }
+}

@@ -1,0 +1,137 @@
+//! The one operation of each partition that is on its way, and its next step.
+//!
+//! The scheduler takes these steps. `partition holds`, `partition explain` and the alerts describe the same values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Kind, Partition, PartitionId, PartitionState, State, WorkerState,
+    internal::{
+        policy::{
+            PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, ownership_options,
+        },
+        unsettled,
+    },
+};
+
+use super::gate::{Blocked, Gate};
+use crate::cluster::view::ClusterView;
+
+/// A partition's way to its next owner.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Operation {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Why it leaves its owner.
+    pub purpose: Purpose,
+    /// What happens next.
+    pub step: Step,
+    /// When it was queued, or after that, when its release was requested. 0 for a split that has not begun.
+    pub since_ms: u64,
+}
+
+/// The steps of an operation, in order. The owner serves until `Release`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// It waits for its target's warm-up, for a standby, or after a failed save.
+    Prepare,
+    /// It waits until this member of its anti-affinity group is served.
+    Group(PartitionId),
+    /// It waits for a place.
+    Gate(Blocked),
+    /// The scheduler cancels it, since it would fail. The balancer plans again later.
+    Cancel,
+    /// The scheduler asks the owner to release it.
+    Release,
+    /// The owner saves and releases it.
+    Save,
+    /// It waits for its next owner.
+    Grant,
+    /// The next owner loads it.
+    Load,
+}
+
+/// Returns false if there is no operation. It needs no view.
+#[must_use]
+pub fn may_have_operations(state: &State) -> bool {
+    let may_resize = state.records_of(Kind::Replicas).next().is_some()
+        && unsettled::<Partition>(state).next().is_some();
+    may_resize || active(state).any(|(_, it)| is_in_operation(it))
+}
+
+/// Returns all operations, the most urgent and then the oldest first. `view` must be that of the whole `state`.
+#[must_use]
+pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operation> {
+    let now_ms = now_ms.max(state.time_ms());
+    let mut gate = Gate::of(view, state, now_ms);
+    let splits: BTreeSet<PartitionId> = std::mem::take(&mut gate.splits).into_iter().collect();
+    let mut options = BTreeMap::new();
+    // With whether each must pass the gate.
+    let mut all = Vec::new();
+
+    for (id, facts) in active(state).filter(|(_, it)| is_in_operation(it)) {
+        let Some(partition) = state.partition(id).filter(|_| !splits.contains(id)) else {
+            continue;
+        };
+        let Some(mut operation) = of_partition(state, id, partition, facts) else { continue };
+        let options = || {
+            let known = options.entry(id.network.clone());
+            known.or_insert_with(|| ownership_options(state, &id.network)).clone()
+        };
+        if operation.step == Step::Prepare
+            && due(state, (id, partition, facts), options, now_ms) == Some(PolicyStep::Release)
+        {
+            let is_futile = facts.is_gated
+                && operation.purpose == Purpose::Move
+                && partition.target.as_ref().is_some_and(|it| gate.is_futile(id, it));
+            operation.step = if is_futile { Step::Cancel } else { Step::Release };
+        }
+        all.push((operation, facts.is_gated));
+    }
+    for partition in splits {
+        let split =
+            Operation { partition, purpose: Purpose::Split, step: Step::Release, since_ms: 0 };
+        all.push((split, true));
+    }
+
+    all.sort_by_key(|(it, _)| (it.purpose, it.since_ms));
+    for (operation, is_gated) in all.iter_mut().filter(|(it, _)| it.step == Step::Release) {
+        let Operation { partition: id, purpose, since_ms, step } = operation;
+        if let Some(other) = gate.motion.awaited(state, id, now_ms) {
+            *step = Step::Group(other);
+        } else if *is_gated && let Err(blocked) = gate.admit(id, *purpose, *since_ms) {
+            *step = Step::Gate(blocked);
+        } else {
+            gate.motion.admit(state, id, now_ms);
+        }
+    }
+    all.into_iter().map(|(operation, _)| operation).collect()
+}
+
+fn is_in_operation(facts: &PartitionFacts) -> bool {
+    facts.moving_ms.is_some() || facts.handoff_in_progress().is_some()
+}
+
+/// Returns a partition's operation as far as its own records tell.
+fn of_partition(
+    state: &State,
+    id: &PartitionId,
+    partition: &Partition,
+    facts: &PartitionFacts,
+) -> Option<Operation> {
+    let step = match partition.state {
+        PartitionState::Unassigned => Step::Grant,
+        PartitionState::Releasing => Step::Save,
+        _ if is_warming_up(state, partition) => Step::Prepare,
+        _ => Step::Load,
+    };
+    let (purpose, since_ms) = if step == Step::Prepare {
+        let drains =
+            state.worker(&partition.owner.as_ref()?.worker)?.state == WorkerState::Draining;
+        (if drains { Purpose::Drain } else { Purpose::Move }, facts.moving_ms?)
+    } else {
+        facts.handoff_in_progress().map(|it| (it.purpose, it.began_ms))?
+    };
+    Some(Operation { partition: id.clone(), purpose, step, since_ms })
+}

@@ -1,0 +1,86 @@
+//! The one ranking of the workers that could get a copy of a partition: as its owner, as a standby, or by a detour.
+//!
+//! Each use breaks ties in its own way, by spread and then by load.
+
+use quorate_core::{Name, PartitionId, State, WorkerState, internal::replicas::promotable};
+
+use super::{links::Cuts, usage::Usage};
+use crate::cluster::{holds::Holds, view::ClusterView};
+
+/// How well a worker suits a partition. Lower is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    /// How likely the partition is to fail there.
+    pub(crate) aversion: usize,
+    /// Whether the worker is no ready standby.
+    pub(crate) is_cold: bool,
+    /// The partition's connections that would be on avoided links.
+    pub(crate) cuts: Cuts,
+    /// Whether it would have to catch up over an avoided link to the owner.
+    pub(crate) is_cut_off: bool,
+}
+
+impl Rank {
+    /// Returns whether nothing speaks against the worker.
+    pub(crate) fn is_sound(self) -> bool {
+        self.aversion == 0 && self.cuts == Cuts::default() && !self.is_cut_off
+    }
+}
+
+impl Usage<'_> {
+    pub(crate) fn rank(&self, partition: u32, worker: u32) -> Rank {
+        let ties = &self.view.ties;
+        let is_cold = !self.view.is_tied(partition, |it| it.standbys.contains(&(worker, true)));
+        let owner = self.of(partition);
+        let follows = is_cold
+            && owner.is_some()
+            && self.view.is_tied(partition, |it| !it.standbys.is_empty());
+        let distrust = |from, to| ties.avoided.distrust(from, to).is_some();
+        Rank {
+            aversion: self.view.aversion(partition, worker),
+            is_cold,
+            cuts: self.cuts(partition, worker),
+            is_cut_off: follows && (distrust(Some(worker), owner) || distrust(owner, Some(worker))),
+        }
+    }
+}
+
+/// Pairs each partition that is about to be released with its best ready standby. That is `None` if there is no choice:
+/// it has fewer than two, or its target is one of them. Only a drain may end elsewhere than at its target: any other move
+/// would be planned again.
+#[must_use]
+pub fn successors(
+    view: &mut ClusterView,
+    state: &State,
+    partitions: Vec<PartitionId>,
+    now_ms: u64,
+) -> Vec<(PartitionId, Option<Name>)> {
+    let choices = |id: &PartitionId| {
+        let ready = promotable(state, id);
+        let partition = state.partition(id)?;
+        let owner = state.worker(&partition.owner.as_ref()?.worker)?;
+        let is_open = partition
+            .target
+            .as_ref()
+            .is_none_or(|it| owner.state == WorkerState::Draining && !ready.contains(&it));
+        (ready.len() > 1 && is_open).then_some(ready)
+    };
+    if partitions.iter().all(|id| choices(id).is_none()) {
+        return partitions.into_iter().map(|id| (id, None)).collect();
+    }
+
+    // The byte budgets are those of the last grants.
+    view.bytes = None;
+    view.tie(state, &Holds::of(state, now_ms));
+    let mut usage = Usage::without_traffic(view);
+    let mut choose = |id: &PartitionId| {
+        let partition = view.partition(id)?;
+        let ready = choices(id)?.into_iter().filter_map(|it| view.worker(it));
+        let best = ready.min_by_key(|it| {
+            (!usage.fits(partition, *it), usage.rank(partition, *it), usage.load(*it))
+        })?;
+        usage.shift(partition, best);
+        Some(view.workers[best as usize].name.clone())
+    };
+    partitions.into_iter().map(|id| (id.clone(), choose(&id))).collect()
+}

@@ -1,0 +1,77 @@
+//! Proposes the splits of a resize, and keeps the children with their parent.
+
+use quorate_core::{
+    Name, PartitionId, Replicas, State, WorkerState,
+    internal::{
+        policy::{PROBATION_CRASHES, is_served, of_partition},
+        replicas,
+        timing::PATIENCE_MS,
+    },
+};
+
+use crate::cluster::{balancing::rebalance::Draft, view::ClusterView};
+
+/// Returns the sets that may have shards to split: they were resized, and some of their shards are unowned.
+pub(crate) fn resizing_sets<'a>(view: &'a ClusterView, state: &State) -> Vec<&'a Name> {
+    let unowned = view.sums.unplaced.iter().map(|it| &view.partitions[*it as usize].id);
+    let mut samples: Vec<&PartitionId> = unowned.collect();
+    samples.dedup_by(|a, b| a.network == b.network);
+    samples.retain(|id| {
+        replicas::of_partition(state, id).is_some_and(|it| !it.shard_counts.is_empty())
+    });
+    samples.into_iter().map(|id| &id.network).collect()
+}
+
+/// Returns the shards of a set that can split now. Those that no owner can serve come last, since they may be too
+/// large, and so do those that could not be saved.
+pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> {
+    let mut served = Vec::new();
+    let mut broken = Vec::new();
+    let mut unsaved = Vec::new();
+    let mut retry_ms = 0;
+    for (id, record) in state.all_in::<Replicas>(set).filter(|(_, it)| it.splits_into.is_some()) {
+        let facts = of_partition(state, &id).cloned().unwrap_or_default();
+        let Some(owner) = record.owner.as_ref().and_then(|it| state.worker(it)) else {
+            let is_broken = facts.failures.count > 0 || facts.crashes >= PROBATION_CRASHES;
+            broken.extend(is_broken.then_some(id));
+            continue;
+        };
+        if facts.failures.is_unsaved {
+            retry_ms = retry_ms.max(facts.failures.last_ms + PATIENCE_MS);
+        }
+
+        // A split replaces a move that is stuck.
+        let is_moving = facts.moving_ms.is_some_and(|at_ms| now_ms < at_ms + PATIENCE_MS);
+        let stays = owner.state == WorkerState::Active && !is_moving;
+        if stays && facts.may_split(state) && is_served(state, &id) {
+            match facts.failures.is_unsaved {
+                true => unsaved.push((facts.failures.last_ms, id)),
+                false => served.push(id),
+            }
+        }
+    }
+    if !served.is_empty() {
+        return served;
+    }
+
+    // The whole set pauses after a failed save, so that an outage of its storage does not keep the gate occupied.
+    let oldest = unsaved.into_iter().min().filter(|_| now_ms >= retry_ms);
+    broken.extend(oldest.map(|(_, id)| id));
+    broken
+}
+
+impl Draft<'_> {
+    /// Returns the worker of a new shard's parent, unless that has its share of the resized set already.
+    pub(crate) fn parents_worker(&self, partition: u32) -> Option<u32> {
+        let view = self.usage.view;
+        let worker = view.ties.of.get(&partition)?.split_on?;
+        let set = &view.partitions[partition as usize].id.network;
+        let first = view.partitions.partition_point(|it| it.id.network < *set);
+        let shards = first..view.partitions.partition_point(|it| it.id.network <= *set);
+
+        let copies = self.by_load().filter(|it| view.lacks(partition, *it).is_none()).count();
+        let owned =
+            self.usage.members(worker).iter().filter(|it| shards.contains(&(**it as usize)));
+        ((owned.count() + 1) * copies <= shards.len()).then_some(worker)
+    }
+}

@@ -1,0 +1,379 @@
+//! Places standbys: where the partition could be granted, apart from its other copies, and evenly.
+//!
+//! Invariants: a ready standby is dropped only after its replacement is ready, or if there can be none. A standby is
+//! replaced for spread or balance only while all copies of its partition are ready and none is moving. A partition that is not
+//! served, or is suspected of killing workers, gets no new standby.
+//!
+//! A standby that is late may be stuck, or merely slow. So it stays, and gets a competitor on a worker that has caught up with
+//! everything else. The first to be ready wins. A move's target can have no competitor, so it has a limit (`lag`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::{
+    Name, Partition, PartitionId, PartitionState, Replicas, Standby, State,
+    definition::{OwnershipOptions, Spread},
+    internal::{
+        policy::{self, is_served, is_warming_up},
+        replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},
+        timing::{RETRY_MS, TICK_MS},
+    },
+};
+
+use super::usage::Usage;
+use crate::cluster::{
+    holds::Holds,
+    moves::lag::Lag,
+    view::{ClusterView, holdings::Totals, topology::DOMAIN_LEVELS},
+};
+
+/// The next changes of standbys.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StandbyPlan {
+    /// The steps, in order.
+    pub steps: Vec<(PartitionId, ReplicaStep)>,
+    /// The moves off dead links whose targets are late, each with a ready standby to move to instead.
+    pub diversions: Vec<(PartitionId, Name)>,
+    /// The balancer's moves whose targets are stuck.
+    pub cancellations: Vec<PartitionId>,
+    /// When there may be more although the state has not changed.
+    pub next_ms: Option<u64>,
+}
+
+/// Plans for the networks that ask for standbys. The view must count partitions at their owners.
+#[must_use]
+pub fn place_standbys(
+    view: &mut ClusterView,
+    state: &State,
+    networks: &BTreeMap<Name, OwnershipOptions>,
+    lag: &mut Lag,
+    now_ms: u64,
+) -> StandbyPlan {
+    let holds = Holds::of(state, now_ms);
+    view.tie(state, &holds);
+    let mut placer = Placer::new(view, state, lag, now_ms);
+    holds.next_ms.into_iter().for_each(|at_ms| placer.expect(at_ms));
+    for (network, options) in networks {
+        for (id, partition) in state.all_in::<Partition>(network) {
+            if let Some(number) = view.partition(&id)
+                && let Some(owner) =
+                    placer.usage.of(number).filter(|_| partition.state == PartitionState::Assigned)
+            {
+                let may_grow = is_served(state, &id)
+                    && view.suspicion(number).is_none()
+                    && !holds.without_standbys.contains_key(&id);
+                placer.place(&Subject { id: &id, partition, number, owner, options, may_grow });
+            }
+        }
+    }
+    placer.plan
+}
+
+/// An owned partition, with its and its owner's numbers in the view.
+struct Subject<'a> {
+    id: &'a PartitionId,
+    partition: &'a Partition,
+    number: u32,
+    owner: u32,
+    options: &'a OwnershipOptions,
+    /// Whether it may get a new standby.
+    may_grow: bool,
+}
+
+/// A standby with its worker's number.
+type Placed<'a> = (u32, &'a Standby);
+
+struct Placer<'a> {
+    state: &'a State,
+    now_ms: u64,
+    usage: Usage<'a>,
+    /// The workers that can be standbys, each after the number that it has.
+    takers: BTreeSet<(usize, u32)>,
+    /// By worker: that number, and what those standbys need of each resource.
+    loads: Vec<(usize, Totals)>,
+    /// How many standbys each owner has on each other worker. Even numbers spread its failover.
+    pairs: BTreeMap<(u32, u32), usize>,
+    /// The workers with a standby that is not ready.
+    busy: BTreeSet<u32>,
+    lag: &'a mut Lag,
+    plan: StandbyPlan,
+}
+
+impl<'a> Placer<'a> {
+    fn new(view: &'a ClusterView, state: &'a State, lag: &'a mut Lag, now_ms: u64) -> Self {
+        let takes = |it: &u32| {
+            let worker = state.worker(&view.workers[*it as usize].name);
+            view.is_active(*it) && worker.is_some_and(|it| keeps_standbys(state, it))
+        };
+        let mut placer = Self {
+            state,
+            now_ms,
+            usage: Usage::without_traffic(view),
+            takers: view.worker_numbers().filter(takes).map(|it| (0, it)).collect(),
+            loads: vec![(0, Totals::new()); view.workers.len()],
+            pairs: BTreeMap::new(),
+            busy: BTreeSet::new(),
+            lag,
+            plan: StandbyPlan::default(),
+        };
+        placer.lag.follow(state, now_ms);
+        for (id, record) in state.all::<Replicas>() {
+            for standby in &record.standbys {
+                if let Some(late_ms) = placer.lag.late_ms(&id, standby) {
+                    placer.busy.extend(view.worker(&standby.worker));
+                    placer.expect(late_ms);
+                }
+            }
+            let stays =
+                |it: &&Standby| !it.is_leaving && Some(&it.worker) != record.target.as_ref();
+            let places = record
+                .standbys
+                .iter()
+                .filter(stays)
+                .filter_map(|it| view.partition(&id).zip(view.worker(&it.worker)));
+            places.for_each(|(partition, worker)| placer.count(partition, worker, 1));
+        }
+        placer
+    }
+
+    fn place(&mut self, it: &Subject<'_>) {
+        let (view, state, wanted) = (self.usage.view, self.state, it.options.standbys as usize);
+        let all = standbys_of(state, it.id)
+            .iter()
+            .filter_map(|one| Some((view.worker(&one.worker)?, one)));
+        let (mut kept, spare): (Vec<Placed<'_>>, Vec<_>) = all.partition(|(worker, one)| {
+            !one.is_leaving && self.usage.rule(it.number, *worker).is_none()
+        });
+        let mut places: Vec<u32> = kept.iter().map(|(worker, _)| *worker).collect();
+        // The move may be older than the option.
+        let target = it.partition.target.as_ref().and_then(|name| view.worker(name));
+        let is_missing = |worker: &u32| {
+            self.takers.contains(&(self.loads[*worker as usize].0, *worker))
+                && kept.iter().chain(&spare).all(|it| it.0 != *worker)
+        };
+        if let Some(target) = target.filter(is_missing) {
+            return self.step(it, ReplicaStep::Add, target);
+        }
+        if self.drop_stuck_target(it, &kept) {
+            return;
+        }
+        let needed = wanted.max(self.needed_with_competitor(it, &kept));
+        while places.len() < needed
+            && let Some(worker) = self.filler(it, &places, &spare)
+        {
+            self.step(it, ReplicaStep::Add, worker);
+            self.count(it.number, worker, 1);
+            places.push(worker);
+        }
+        if places.len() > kept.len()
+            || !is_served(state, it.id)
+            || is_warming_up(state, it.partition)
+        {
+            return;
+        }
+        let are_ready = kept.iter().all(|(_, one)| one.is_ready);
+        for (worker, _) in spare.iter().filter(|(_, one)| are_ready || !one.is_ready) {
+            self.step(it, ReplicaStep::Drop, *worker);
+        }
+        kept.sort_by_key(|(worker, one)| {
+            (
+                !one.is_ready,
+                self.crowding(it, &places, *worker),
+                self.pair(it, *worker),
+                self.loads[*worker as usize].0,
+            )
+        });
+        let Some(&(worst, last)) = kept.last() else { return };
+        places.retain(|worker| *worker != worst);
+        let is_racing = kept.len() == wanted + 1 && !kept[wanted - 1].1.is_ready;
+        if kept.len() > wanted && !is_racing {
+            if self.is_late(it, last) {
+                self.lag.mark_beaten(last.session, self.now_ms);
+            }
+            self.step(it, ReplicaStep::Drop, worst);
+            self.count(it.number, worst, -1);
+        } else if are_ready
+            && it.may_grow
+            && spare.is_empty()
+            && let Some(better) = self.better(it, &places, worst)
+        {
+            self.step(it, ReplicaStep::Add, better);
+            self.step(it, ReplicaStep::Retire, worst);
+            self.count(it.number, better, 1);
+            self.count(it.number, worst, -1);
+        }
+    }
+
+    /// Drops a target that is stuck, and returns whether it did. The balancer's move is cancelled, and any other starts again.
+    fn drop_stuck_target(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> bool {
+        let target = kept.iter().find(|(_, one)| Some(&one.worker) == it.partition.target.as_ref());
+        let Some(&(worker, standby)) = target else { return false };
+        let Some(stuck_ms) = self.lag.stuck_ms(it.id, standby) else { return false };
+        if self.now_ms < stuck_ms {
+            self.expect(stuck_ms);
+            return false;
+        }
+
+        let is_optional = self.usage.view.is_active(it.owner)
+            && policy::of_partition(self.state, it.id).is_some_and(|facts| facts.is_gated);
+        if is_optional {
+            self.plan.cancellations.push(it.id.clone());
+        }
+        self.lag.give_up(it.id, standby);
+        self.step(it, ReplicaStep::Drop, worker);
+        true
+    }
+
+    /// Returns how many standbys a partition needs because one is late, or else 0. If it must leave a dead link and a ready
+    /// standby would do, diverts its move there instead.
+    fn needed_with_competitor(&mut self, it: &Subject<'_>, kept: &[Placed<'_>]) -> usize {
+        let view = self.usage.view;
+        let wanted = it.options.standbys as usize;
+        let late: Vec<_> = kept.iter().filter(|(_, one)| self.is_late(it, one)).collect();
+        if late.is_empty() {
+            return 0;
+        }
+        let ready = promotable(self.state, it.id);
+        let is_stuck =
+            late.iter().any(|(_, one)| Some(&one.worker) == it.partition.target.as_ref());
+        if is_stuck && !view.ties.avoided.blame.is_empty() {
+            // Trust in links changes with time.
+            self.expect(self.now_ms + TICK_MS);
+        }
+        let broken = |worker| self.usage.cuts(it.number, worker).broken;
+        if !is_stuck || broken(it.owner) == 0 || view.is_tied(it.number, |tie| tie.is_pinned) {
+            return if ready.len() < wanted { wanted + 1 + usize::from(is_stuck) } else { 0 };
+        }
+
+        let repairs =
+            |to: &u32| broken(*to) < broken(it.owner) && self.usage.rule(it.number, *to).is_none();
+        let ready = ready.into_iter().filter_map(|name| view.worker(name)).filter(repairs);
+        let Some(best) = ready.min_by_key(|to| self.usage.rank(it.number, *to)) else {
+            return wanted + 2;
+        };
+        self.plan.diversions.push((it.id.clone(), view.workers[best as usize].name.clone()));
+        0
+    }
+
+    /// Returns the best worker for another standby. One that was leaving has its copy already.
+    fn filler(&mut self, it: &Subject<'_>, places: &[u32], spare: &[Placed<'_>]) -> Option<u32> {
+        let is_competitor = places.len() >= it.options.standbys as usize;
+        let is_open = |worker: u32| {
+            (it.may_grow || spare.iter().any(|one| one.0 == worker))
+                && !(is_competitor && self.busy.contains(&worker))
+                && self.fits(it, places, worker)
+        };
+        let rank = |&(count, worker): &(usize, u32)| {
+            let spread = (self.crowding(it, places, worker), self.pair(it, worker), count);
+            (self.usage.rank(it.number, worker), self.is_beaten(worker), spread, worker)
+        };
+        let mut best = None;
+        for found in self.takers.iter().filter(|one| is_open(one.1)).map(rank) {
+            best = best.into_iter().chain([found]).min();
+            // Later workers have at least as many standbys, so none beats one without a flaw.
+            let (rank, is_beaten, (crowding, pair, _), _) = found;
+            let is_apart = crowding == [0; DOMAIN_LEVELS] && pair == 0;
+            if spare.is_empty() && rank.is_sound() && !is_beaten && is_apart {
+                break;
+            }
+        }
+        let (rank, .., worker) = best?;
+        let retry_ms =
+            policy::of_partition(self.state, it.id).map_or(0, |it| it.failures.last_ms + RETRY_MS);
+        if rank.aversion > 0 && self.now_ms < retry_ms {
+            self.expect(retry_ms);
+            return None;
+        }
+        Some(worker)
+    }
+
+    fn is_late(&self, it: &Subject<'_>, standby: &Standby) -> bool {
+        self.lag.late_ms(it.id, standby).is_some_and(|at_ms| self.now_ms >= at_ms)
+    }
+
+    fn is_beaten(&self, worker: u32) -> bool {
+        self.lag.is_beaten(self.state, &self.usage.view.workers[worker as usize].name)
+    }
+
+    /// Asks for another plan at this time, unless it has passed.
+    fn expect(&mut self, at_ms: u64) {
+        if self.now_ms < at_ms {
+            self.plan.next_ms = self.plan.next_ms.into_iter().chain([at_ms]).min();
+        }
+    }
+
+    /// Returns a worker on which a standby is less crowded than on `from`, or evens out its owner's failover, or else the numbers.
+    fn better(&self, it: &Subject<'_>, others: &[u32], from: u32) -> Option<u32> {
+        let here =
+            (self.crowding(it, others, from), self.pair(it, from), self.loads[from as usize].0);
+        let takers = self.takers.iter().take_while(|(count, _)| {
+            here.0 != [0; DOMAIN_LEVELS] || here.1 > 1 || count + 1 < here.2
+        });
+        let ranked = takers.map(|&(count, worker)| {
+            ((self.crowding(it, others, worker), self.pair(it, worker) + 1, count + 1), worker)
+        });
+        let is_open = |worker| {
+            self.usage.rank(it.number, worker).is_sound()
+                && !self.is_beaten(worker)
+                && self.fits(it, others, worker)
+        };
+        let better = ranked.filter(|&(there, worker)| there < here && is_open(worker));
+        better.min().map(|(_, worker)| worker)
+    }
+
+    /// Returns whether a worker could own the partition, together with all that it owns and follows.
+    fn fits(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> bool {
+        let (usage, view) = (&self.usage, self.usage.view);
+        let followed = |at: usize| self.loads[worker as usize].1.get(&at).copied().unwrap_or(0);
+        let has_capacity =
+            |(at, need): (usize, u128)| followed(at) + need <= usage.free(worker, at);
+        let zone = |worker: u32| view.workers[worker as usize].labels.get("zone");
+        let is_apart = |other: &u32| {
+            *other != worker
+                && (it.options.spread != Spread::Required || zone(*other) != zone(worker))
+        };
+        places.iter().chain([&it.owner]).all(is_apart)
+            && usage.rule(it.number, worker).is_none()
+            && view.needs(it.number).iter().all(has_capacity)
+    }
+
+    /// Returns how many other copies share a worker's zone, and its rack, as far as there are several.
+    fn crowding(&self, it: &Subject<'_>, places: &[u32], worker: u32) -> [usize; DOMAIN_LEVELS] {
+        let topology = &self.usage.view.topology;
+        std::array::from_fn(|level| {
+            let counts = topology.domains.get(level).is_some_and(|it| *it > 1);
+            let others =
+                places.iter().chain([&it.owner]).filter(|other| counts && **other != worker);
+            others
+                .filter(|other| topology.path(**other)[level] == topology.path(worker)[level])
+                .count()
+        })
+    }
+
+    fn pair(&self, it: &Subject<'_>, worker: u32) -> usize {
+        self.pairs.get(&(it.owner, worker)).copied().unwrap_or(0)
+    }
+
+    /// Counts one standby more or less on a worker.
+    fn count(&mut self, partition: u32, worker: u32, change: i8) {
+        let (count, needs) = &mut self.loads[worker as usize];
+        let takes = self.takers.remove(&(*count, worker));
+        *count = count.saturating_add_signed(change.into());
+        self.takers.extend(takes.then_some((*count, worker)));
+        for (resource, need) in self.usage.view.needs(partition).iter() {
+            let sum = needs.entry(resource).or_default();
+            *sum = sum.saturating_add_signed(need.cast_signed() * i128::from(change));
+        }
+        if let Some(owner) = self.usage.of(partition) {
+            let pair = self.pairs.entry((owner, worker)).or_default();
+            *pair = pair.saturating_add_signed(change.into());
+        }
+    }
+
+    fn step(&mut self, it: &Subject<'_>, step: fn(Name) -> ReplicaStep, worker: u32) {
+        self.busy.insert(worker);
+        self.plan
+            .steps
+            .push((it.id.clone(), step(self.usage.view.workers[worker as usize].name.clone())));
+    }
+}

@@ -1,0 +1,323 @@
+//! Incremental updates of a view, which read only the changed records from the state.
+//!
+//! | change | cost |
+//! | --- | --- |
+//! | a partition's location, load or throughput | its connections |
+//! | a worker | its partitions, and a pass over the workers; if it comes or goes, one integer per partition |
+//! | a network | its records, and indexing all partitions again |
+//!
+//! A worker forces a rebuild only if it changes what partitions require, such as the first that declares components.
+//!
+//! Invariant: an updated view equals a rebuilt one, except for its ties and the `rests` flags that the caller set.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
+
+use quorate_core::{
+    Connection, ConnectionId, Key, KeyRange, Kind, Load, LoadId, Name, Network, RecordValue, State,
+    Throughput, Worker,
+};
+
+use super::{
+    ClusterView, CountedAt, PartitionSpec, WorkerSpec,
+    adjacency::{Adjacency, bounded},
+    from_state::{self, Implied, observed, partition_spec, rate, record, worker_spec},
+    number,
+};
+use crate::cluster::{holds::Holds, placement::ties::Ties};
+
+/// The most that an update has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// Locations, loads and rates of partitions.
+    Partitions,
+    /// The workers whose records have changed. All workers may have new numbers.
+    Workers,
+    /// Anything, including the numbers of partitions.
+    All,
+}
+
+impl ClusterView {
+    /// Applies the `changed` keys of the state that this view was built from: workers, networks, partitions, loads and
+    /// throughput. Returns false if anything else that matters changed; the view must then be rebuilt.
+    #[must_use]
+    pub fn follow<'a>(
+        &mut self,
+        state: &State,
+        changed: impl IntoIterator<Item = &'a Key>,
+    ) -> bool {
+        let changed: Vec<&Key> = changed.into_iter().collect();
+        let Some(extent) = self.update(state, &changed) else { return false };
+        if extent != Extent::Partitions && self.counted == CountedAt::Target {
+            self.tie(state, &Holds::of(state, state.time_ms()));
+        }
+        true
+    }
+
+    /// Like `follow`, but drops the ties if their numbers become invalid. `None` means that the view must be rebuilt.
+    pub(crate) fn update(&mut self, state: &State, changed: &[&Key]) -> Option<Extent> {
+        let (mut workers, mut networks) = (BTreeSet::new(), BTreeSet::new());
+        for key in changed {
+            match key.kind {
+                Kind::Worker => workers.extend(key.id::<Worker>()),
+                Kind::Network => networks.extend(key.id::<Network>()),
+                Kind::Connection => networks.extend(key.as_connection().map(|id| id.network)),
+                // Roles and accounts determine which networks a worker may run.
+                Kind::Setting | Kind::Role | Kind::Account => return None,
+                _ => {}
+            }
+        }
+        if self.implied.as_ref().is_some_and(|it| it.level != state.level()) {
+            return None;
+        }
+        let extent = match workers.is_empty() && networks.is_empty() {
+            true => Extent::Partitions,
+            false => self.follow_structure(state, workers, &networks)?,
+        };
+        let implied = self.implied.clone().unwrap_or_else(|| Implied::of(state));
+        let is_followed = changed.iter().all(|key| match key.kind {
+            Kind::Load => self.follow_load(state, key),
+            Kind::Throughput => self.follow_throughput(state, key),
+            // A changed network has just been read whole.
+            Kind::Partition
+                if key.as_partition().is_some_and(|it| networks.contains(&it.network)) =>
+            {
+                true
+            }
+            Kind::Partition => self.follow_partition(state, &implied, key),
+            _ => true,
+        });
+        is_followed.then_some(extent)
+    }
+
+    /// Adds, replaces and removes (`None`) workers, and drops the ties.
+    pub(crate) fn change_workers(&mut self, changes: BTreeMap<Name, Option<WorkerSpec>>) {
+        // A partition may name a worker that the view lacks, such as the target of its move.
+        let names_one = |it: &&u32| {
+            self.partitions[**it as usize]
+                .worker
+                .as_ref()
+                .is_some_and(|name| changes.contains_key(name))
+        };
+        let known = changes.keys().filter_map(|name| self.worker(name));
+        let members = known.flat_map(|worker| &self.sums.holdings.members[worker as usize]);
+        let affected: Vec<u32> =
+            members.chain(self.sums.unplaced.iter().filter(names_one)).copied().collect();
+        for &partition in &affected {
+            self.change(partition, |view| view.worker_of[partition as usize] = None);
+        }
+        let mut numbers = vec![None; self.workers.len()];
+        let mut old = mem::take(&mut self.workers).into_iter().enumerate().peekable();
+        let mut merged = Vec::with_capacity(numbers.len() + changes.len());
+        for (name, spec) in changes {
+            while let Some((at, kept)) = old.next_if(|(_, it)| it.name < name) {
+                merged.push((Some(at), kept));
+            }
+            let replaced = old.next_if(|(_, it)| it.name == name).map(|(at, _)| at);
+            merged.extend(spec.map(|spec| (replaced, spec)));
+        }
+        merged.extend(old.map(|(at, kept)| (Some(at), kept)));
+        for (now, (before, _)) in (0..).zip(&merged) {
+            before.inspect(|before| numbers[*before] = Some(now));
+        }
+        self.workers = merged.into_iter().map(|(_, spec)| spec).collect();
+        if numbers.len() != self.workers.len() || numbers.contains(&None) {
+            self.worker_of.iter_mut().for_each(|it| *it = it.and_then(|at| numbers[at as usize]));
+            let mut holdings = mem::take(&mut self.sums.holdings);
+            holdings.renumber(self, &numbers);
+            self.sums.holdings = holdings;
+        }
+        self.index_workers();
+        self.ties = Ties::default();
+        for partition in affected {
+            self.change(partition, |view| view.locate(partition));
+        }
+    }
+
+    /// Replaces a partition by one with the same demand and constraints.
+    pub(crate) fn replace(&mut self, partition: u32, spec: PartitionSpec) {
+        self.change(partition, |view| {
+            view.partitions[partition as usize] = spec;
+            view.locate(partition);
+            view.observe(partition);
+        });
+    }
+
+    fn locate(&mut self, partition: u32) {
+        let name = self.partitions[partition as usize].worker.as_ref();
+        self.worker_of[partition as usize] = name.and_then(|name| self.worker(name));
+    }
+
+    fn follow_structure(
+        &mut self,
+        state: &State,
+        workers: BTreeSet<Name>,
+        networks: &BTreeSet<Name>,
+    ) -> Option<Extent> {
+        if !networks.is_empty() {
+            return self.follow_networks(state, networks).map(|()| Extent::All);
+        }
+        let implied = self.implied.as_ref().filter(|it| **it == Implied::of(state))?;
+        let read = |name: Name| {
+            let spec = record(state, &Key::worker(&name)).map(|it| worker_spec(state, implied, it));
+            (name, spec)
+        };
+        self.change_workers(workers.into_iter().map(read).collect());
+        Some(Extent::Workers)
+    }
+
+    /// Rereads all workers, the `changed` networks, and those whose implied requirements have changed.
+    fn follow_networks(&mut self, state: &State, changed: &BTreeSet<Name>) -> Option<()> {
+        let (before, implied) = (self.implied.take()?, Implied::of(state));
+        let mut names = changed.clone();
+        let known = self.partitions.chunk_by(|a, b| a.id.network == b.id.network);
+        names.extend(known.map(|it| it[0].id.network.clone()));
+        let mut partitions = Vec::with_capacity(self.partitions.len());
+        let mut adjacency = Adjacency::default();
+        let mut old = (0..).zip(mem::take(&mut self.partitions)).peekable();
+        for name in &names {
+            let known = std::iter::from_fn(|| old.next_if(|(_, it)| it.id.network == *name));
+            let (numbers, known): (Vec<u32>, Vec<PartitionSpec>) = known.unzip();
+            if !changed.contains(name) && implied.agrees_on(&before, name) {
+                adjacency.append(&self.adjacency, &numbers);
+                partitions.extend(known);
+                continue;
+            }
+            let mut read = from_state::partitions_in(state, self.counted, &implied, name);
+            for spec in &mut read {
+                let found = known.binary_search_by_key(&spec.id.index, |it| it.id.index).ok();
+                let same = found.map(|at| &known[at]).filter(|it| it.version == spec.version);
+                spec.rests = same.map_or(spec.rests, |it| it.rests);
+            }
+            let edges =
+                Adjacency::new(&read, &from_state::traffic(state, state.all_in(name))).ok()?;
+            adjacency.append(&edges, &(0..number(read.len())).collect::<Vec<_>>());
+            partitions.extend(read);
+        }
+        let workers = from_state::workers(state, &implied);
+        let mut view = Self::index(workers, partitions, adjacency, &self.topology.labels);
+        (view.counted, view.implied) = (self.counted, Some(implied));
+        view.networks = from_state::network_versions(state, self.counted);
+        view.settings = mem::take(&mut self.settings);
+        *self = view;
+        Some(())
+    }
+
+    fn follow_load(&mut self, state: &State, key: &Key) -> bool {
+        let Some(LoadId::Partition(id)) = key.id::<Load>() else { return true };
+        let Some(partition) = self.partition(&id) else { return true };
+        let observed = observed(state, &id);
+        if observed.is_some() && self.observed.is_none() {
+            // The first load changes the unit of all usage.
+            return false;
+        }
+        self.change(partition, |view| {
+            view.partitions[partition as usize].observed_ppm = observed;
+            view.observe(partition);
+        });
+        // A deleted load may have been the last observed one, so it forces a rebuild.
+        observed.is_some()
+    }
+
+    fn follow_throughput(&mut self, state: &State, key: &Key) -> bool {
+        let Some(id) = key.id::<Throughput>() else { return true };
+        let rate_of = |id: &ConnectionId| {
+            let connection = state.get(&Key::connection(id))?;
+            let [from, _] = id.ends();
+            let connection = Connection::of(&connection.value)?;
+            Some(rate(state.get(&Key::throughput(&from)), connection))
+        };
+        let range = KeyRange::from_partition(&id);
+        let leaving = state.range(&range).filter_map(|(key, _)| key.as_connection());
+        leaving.into_iter().all(|there| {
+            let back = ConnectionId { from: there.to, to: there.from, ..there.clone() };
+            let rates = [rate_of(&there), rate_of(&back)].into_iter().flatten();
+            let [from, to] = there.ends().map(|id| self.partition(&id));
+            from.zip(to).is_some_and(|ends| self.set_rate(ends, rates.map(bounded).sum()))
+        })
+    }
+
+    fn follow_partition(&mut self, state: &State, implied: &Implied, key: &Key) -> bool {
+        let Some(id) = key.as_partition() else { return true };
+        let spec =
+            record(state, key).and_then(|it| partition_spec(state, self.counted, implied, it));
+        let (number, spec) = match (self.partition(&id), spec) {
+            (Some(number), Some(spec)) => (number, spec),
+            (None, None) => return true,
+            _ => return false,
+        };
+        let known = &self.partitions[number as usize];
+        if known.demand != spec.demand
+            || known.apart != spec.apart
+            || known.requires != spec.requires
+            || (spec.observed_ppm.is_some() && self.observed.is_none())
+        {
+            return false;
+        }
+        if *known != spec {
+            self.replace(number, spec);
+        }
+        true
+    }
+
+    /// Updates a partition's usage from its observed load.
+    fn observe(&mut self, partition: u32) {
+        if let Some(observed) = &mut self.observed {
+            observed.update(partition as usize, &self.partitions[partition as usize], &self.needs);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_core::{
+        Command, EdgeThroughput, Level, ProcessThroughput,
+        fixtures::{accept, chain, empty_state, name, partition},
+    };
+
+    use super::*;
+
+    #[test]
+    fn traffic_that_was_measured_is_followed() {
+        let mut state = empty_state();
+        accept(&mut state, &Command::RaiseLevel { to: Level::NEWEST });
+        accept(&mut state, &Command::ApplyNetwork(chain("n", 3)));
+        let mut view = ClusterView::of(&state).unwrap();
+        let exchanged =
+            |view: &ClusterView, with| view.neighbors(1).iter().find(|it| it.0 == with).unwrap().1;
+        assert_eq!((exchanged(&view, 0), exchanged(&view, 2)), (1, 1), "as declared");
+        for (bytes, rate) in [(50_000, 5_000), (0, 1)] {
+            let sent = EdgeThroughput {
+                to: name("p2"),
+                messages: 5,
+                bytes,
+                unfinished: 0,
+                oldest_ms: 0,
+                is_full: false,
+            };
+            let process = ProcessThroughput {
+                process: name("p1"),
+                instances: 1,
+                interval_ms: 10_000,
+                busy_us: 0,
+                handled: 5,
+                arrived: 0,
+                waiting: 0,
+                sent: vec![sent],
+            };
+            let seen = Throughput { processes: vec![process] };
+            let id = partition("n/1");
+            accept(
+                &mut state,
+                &Command::ReportThroughput { seen: vec![(id.clone(), Arc::new(seen))] },
+            );
+            assert!(view.follow(&state, [&Key::throughput(&id)]));
+            assert_eq!((exchanged(&view, 0), exchanged(&view, 2)), (1, rate));
+            assert_eq!(format!("{view:?}"), format!("{:?}", ClusterView::of(&state).unwrap()));
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! Builds a `ClusterView` from the replicated state.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use quorate_core::{
+    Connection, ConnectionId, Key, KeyRange, Kind, Level, LoadId, Name, Network, Partition,
+    PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, State, Throughput,
+    Versioned, Worker,
+    access::{PERMISSION_VALUE, permission_label},
+    component::{COMPONENT_VALUE, component_label, components, names_components},
+    internal::{
+        PROTOCOL_LABEL, Shard,
+        policy::{NETWORK_VALUE, names_networks, network_label, serves},
+    },
+    plan::counts_on,
+};
+
+use super::{
+    ClusterError, ClusterView, CountedAt, PartitionSpec, Traffic, Wish, WorkerSpec,
+    label_index::{ANY_COMPONENT, DECLARED, is_of_component},
+};
+use crate::cluster::holds::Holds;
+
+impl ClusterView {
+    /// Builds a view of `workers` and one network's partitions, all unassigned.
+    ///
+    /// # Errors
+    /// Fails if a worker occurs twice.
+    pub fn of_network(
+        state: &State,
+        network: &Name,
+        workers: Vec<WorkerSpec>,
+    ) -> Result<Self, ClusterError> {
+        let mut partitions = partitions_in(state, CountedAt::Target, &Implied::of(state), network);
+        // Hypothetical workers are of this release.
+        partitions.iter_mut().for_each(|it| drop(it.requires.remove(PROTOCOL_LABEL.0)));
+        if !workers.iter().any(|it| names_networks(&it.labels)) {
+            partitions.iter_mut().for_each(|it| drop(it.requires.remove(&network_label(network))));
+        }
+        let without_worker = |it| PartitionSpec { worker: None, leaving: None, rests: false, ..it };
+        let partitions = partitions.into_iter().map(without_worker).collect();
+        Self::new(workers, partitions, &traffic(state, state.all_in(network)))
+    }
+
+    /// Builds a view of all workers and partitions of a state. A moving partition counts at its
+    /// target; one that was removed from its network is omitted. O(n log n) in the number of
+    /// records.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn of(state: &State) -> Result<Self, ClusterError> {
+        let mut view = Self::counted_at(state, CountedAt::Target)?;
+        let key = Key::setting(&Name::new(PARTITIONS_MAX).expect("the constant is a valid name"));
+        let modified = state.get(&key).map_or(Revision(0), |record| record.modified);
+        view.settings.push((key, modified));
+        view.tie(state, &Holds::of(state, state.time_ms()));
+        Ok(view)
+    }
+
+    /// Like `of`, but a partition counts where it still runs, even if it is moving or was removed
+    /// from its network. This is the view that [`grant`](crate::cluster::grant) expects.
+    ///
+    /// # Errors
+    /// Never fails for a state whose invariants hold.
+    pub fn of_owners(state: &State) -> Result<Self, ClusterError> {
+        Self::counted_at(state, CountedAt::Owner)
+    }
+
+    /// Builds a view of the whole state, without ties.
+    pub(crate) fn counted_at(state: &State, counted: CountedAt) -> Result<Self, ClusterError> {
+        let implied = Implied::of(state);
+        let (workers, partitions) =
+            (workers(state, &implied), partitions(state, counted, &implied));
+        let mut view = Self::new(workers, partitions, &traffic(state, state.all()))?;
+        (view.counted, view.implied) = (counted, Some(implied));
+        view.networks = network_versions(state, counted);
+        Ok(view)
+    }
+}
+
+/// The setting that bounds how many partitions a worker may have.
+const PARTITIONS_MAX: &str = "worker_partitions_max";
+
+/// The placement requirements of partitions other than their declared labels. They are modelled as
+/// labels too.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Implied {
+    /// The feature level, on which the rules depend.
+    pub(crate) level: Level,
+    /// Whether partitions require the components of their processes. They do once any worker declares its own.
+    components: bool,
+    /// Networks that the account of some worker may not run.
+    restricted: BTreeSet<Name>,
+    /// Networks that some worker does not serve.
+    declined: BTreeSet<Name>,
+}
+
+impl Implied {
+    /// Returns whether a network's partitions have the same requirements under both.
+    pub(crate) fn agrees_on(&self, other: &Self, network: &Name) -> bool {
+        let of = |it: &Self| {
+            (it.components, it.restricted.contains(network), it.declined.contains(network))
+        };
+        of(self) == of(other)
+    }
+
+    pub(crate) fn of(state: &State) -> Self {
+        let all: Vec<&Worker> =
+            state.records_of(Kind::Worker).filter_map(|(_, it)| Worker::of(&it.value)).collect();
+        let workers = || all.iter().copied();
+        let is_restricted = |name: &Name| workers().any(|worker| !state.may_run(worker, name));
+        let networks = state.has_accounts().then(|| records::<Network>(state));
+        let names = networks.into_iter().flatten().map(|(name, ..)| name);
+        let restricted = names.filter(is_restricted).collect();
+        let choosy: Vec<&Worker> = workers().filter(|it| names_networks(&it.labels)).collect();
+        let networks = (!choosy.is_empty()).then(|| records::<Network>(state));
+        let names = networks.into_iter().flatten().map(|(name, ..)| name);
+        let declined =
+            names.filter(|name| choosy.iter().any(|it| !serves(state, it, name))).collect();
+        let components = workers().any(|it| names_components(&it.labels));
+        Self { level: state.level(), components, restricted, declined }
+    }
+}
+
+pub(crate) fn workers(state: &State, implied: &Implied) -> Vec<WorkerSpec> {
+    records(state).map(|it| worker_spec(state, implied, it)).collect()
+}
+
+pub(crate) fn worker_spec(
+    state: &State,
+    implied: &Implied,
+    (name, worker, version): (Name, &Worker, Revision),
+) -> WorkerSpec {
+    let mut labels = worker.labels.clone();
+    if implied.components && !names_components(&labels) {
+        labels.insert(ANY_COMPONENT.to_owned(), String::new());
+    }
+    for network in implied.declined.iter().filter(|name| serves(state, worker, name)) {
+        labels.insert(network_label(network), NETWORK_VALUE.to_owned());
+    }
+    for network in &implied.restricted {
+        match state.may_run(worker, network) {
+            true => labels.insert(permission_label(network), PERMISSION_VALUE.to_owned()),
+            false => labels.remove(&permission_label(network)),
+        };
+    }
+    let partitions_max = state.settings().worker_partitions_max;
+    let (capacity, state) = (worker.capacity.clone(), worker.state);
+    WorkerSpec { name, version, capacity, labels, partitions_max, state }
+}
+
+/// Returns the networks' modification revisions, for the basis of moves. Grants have no basis.
+pub(crate) fn network_versions(state: &State, counted: CountedAt) -> BTreeMap<Name, Revision> {
+    let networks = records::<Network>(state).filter(|_| counted == CountedAt::Target);
+    networks.map(|(name, _, modified)| (name, modified)).collect()
+}
+
+/// Returns the components that a partition requires, as labels. Shards and their senders also need
+/// a worker that supports shards.
+fn required_components(
+    state: &State,
+    id: &PartitionId,
+    partition: &Partition,
+) -> Vec<(String, String)> {
+    let network = state.get(&Key::network(&id.network)).and_then(|it| Network::of(&it.value));
+    let Some(Network { spec, .. }) = network else { return Vec::new() };
+    let involves_shards = partition.processes.iter().any(|process| {
+        let edges =
+            &spec.connections[spec.connections.partition_point(|it| it.from < process.id)..];
+        let receivers = edges.iter().take_while(|it| it.from == process.id).map(|it| &it.to);
+        receivers.chain([&process.id]).any(|id| Shard::of(id).count > 1)
+    });
+    let protocol = involves_shards.then(|| (PROTOCOL_LABEL.0.into(), PROTOCOL_LABEL.1.into()));
+    let label = |component| (component_label(component), COMPONENT_VALUE.to_owned());
+    components(spec, &partition.processes).map(label).chain(protocol).collect()
+}
+
+/// Returns the soft anti-affinity groups of a partition's shards.
+fn shard_groups(partition: &Partition) -> impl Iterator<Item = Name> {
+    let shards = partition.processes.iter().map(|it| (&it.id, Shard::of(&it.id).count));
+    shards.filter(|(_, count)| *count > 1).map(|(id, count)| Shard::first(count).name(id))
+}
+
+pub(crate) fn partitions(state: &State, at: CountedAt, implied: &Implied) -> Vec<PartitionSpec> {
+    records(state).filter_map(|it| partition_spec(state, at, implied, it)).collect()
+}
+
+/// Returns the partitions of one network, sorted by id.
+pub(crate) fn partitions_in(
+    state: &State,
+    at: CountedAt,
+    implied: &Implied,
+    network: &Name,
+) -> Vec<PartitionSpec> {
+    let range = KeyRange::in_network(Kind::Partition, network);
+    let records = state.range(&range).filter_map(|(key, record)| typed(key, record));
+    let mut partitions: Vec<_> =
+        records.filter_map(|it| partition_spec(state, at, implied, it)).collect();
+    partitions.sort_by_cached_key(|it| it.id.index);
+    partitions
+}
+
+/// Converts a partition for placement. Returns `None` for a deleted partition when counting at
+/// targets.
+pub(crate) fn partition_spec(
+    state: &State,
+    at: CountedAt,
+    implied: &Implied,
+    (id, partition, version): (PartitionId, &Partition, Revision),
+) -> Option<PartitionSpec> {
+    let deleted = partition.state == PartitionState::Deleted;
+    if deleted && at == CountedAt::Target {
+        return None;
+    }
+    let owner = partition.owner.as_ref().map(|owner| owner.worker.clone());
+    let is_warming_up = partition.state == PartitionState::Assigned && partition.target.is_some();
+    let moving = partition.state == PartitionState::Releasing || is_warming_up;
+    // An unowned partition prefers its target, if it has one.
+    let target = partition.target.clone().filter(|_| owner.is_none());
+    let leaving = match at {
+        CountedAt::Target if moving => {
+            owner.clone().filter(|owner| counts_on(partition) != Some(owner))
+        }
+        _ => None,
+    };
+    let worker = match at {
+        CountedAt::Target => counts_on(partition).cloned(),
+        CountedAt::Owner => owner,
+    };
+    let observed_ppm = observed(state, &id);
+    let mut requires = partition.requires.clone();
+    if implied.restricted.contains(&id.network) {
+        requires.insert(permission_label(&id.network), PERMISSION_VALUE.to_owned());
+    }
+    if implied.declined.contains(&id.network) {
+        requires.insert(network_label(&id.network), NETWORK_VALUE.to_owned());
+    }
+    if implied.components {
+        let declared = partition.requires.keys().find(|name| is_of_component(name));
+        requires.extend(declared.map(|name| (DECLARED.to_owned(), name.clone())));
+        requires.extend(required_components(state, &id, partition));
+    }
+    Some(PartitionSpec {
+        id,
+        version,
+        demand: partition.demand.clone(),
+        observed_ppm,
+        worker,
+        requires,
+        apart: partition.apart.iter().cloned().chain(shard_groups(partition)).collect(),
+        leaving,
+        rests: moving || deleted,
+        wish: Wish { target, avoid: None },
+    })
+}
+
+/// Returns a partition's observed load, in parts per million of its demand.
+pub(crate) fn observed(state: &State, id: &PartitionId) -> Option<u64> {
+    match state.get(&Key::load(&LoadId::Partition(id.clone())))?.value {
+        Record::Load(load) => Some(load.load_ppm),
+        _ => None,
+    }
+}
+
+pub(crate) fn traffic<'a>(
+    state: &State,
+    connections: impl Iterator<Item = (ConnectionId, &'a Connection)>,
+) -> Vec<Traffic> {
+    let traffic = connections.map(|(id, connection)| {
+        let [from, to] = id.ends();
+        let rate = rate(state.get(&Key::throughput(&from)), connection);
+        Traffic { from, to, rate }
+    });
+    traffic.collect()
+}
+
+/// Returns a connection's traffic in bytes per second. Each edge counts with the larger of its
+/// declared and measured rates.
+pub(crate) fn rate(sender: Option<&Arc<Versioned<Record>>>, connection: &Connection) -> u64 {
+    let seen = sender.and_then(|record| <Throughput as RecordValue>::of(&record.value));
+    let measured = |edge: &ProcessEdge| {
+        let process = seen?.process(&edge.from)?;
+        let sent = process.sent.binary_search_by(|sent| sent.to.cmp(&edge.to)).ok()?;
+        Some(process.rate_milli(process.sent[sent].bytes) / 1_000)
+    };
+    let rates = connection.edges.iter().map(|edge| edge.rate.max(measured(edge).unwrap_or(0)));
+    rates.fold(0, u64::saturating_add)
+}
+
+/// Returns the records of a kind, with their modification revisions.
+fn records<T: RecordValue>(state: &State) -> impl Iterator<Item = (T::Id, &T, Revision)> {
+    state.records_of(T::KIND).filter_map(|(key, record)| typed(key, record))
+}
+
+/// Returns one record in the form of [`records`].
+pub(crate) fn record<'a, T: RecordValue>(
+    state: &'a State,
+    key: &Key,
+) -> Option<(T::Id, &'a T, Revision)> {
+    typed(key, state.get(key)?)
+}
+
+fn typed<'a, T: RecordValue>(
+    key: &Key,
+    record: &'a Versioned<Record>,
+) -> Option<(T::Id, &'a T, Revision)> {
+    Some((key.id::<T>()?, T::of(&record.value)?, record.modified))
+}
