@@ -5,33 +5,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says where")]
 
-mod backups;
+mod allocations;
+mod call;
 mod clients;
 mod cluster;
 mod commands;
 mod common;
 mod connections;
-mod consistency;
-mod definitions;
-mod errors;
-mod eviction;
-mod export;
-mod interface;
-mod leases;
-mod links;
-mod lists;
-mod membership;
-mod monitor;
-mod overload;
-mod ownership;
-mod pipeline;
+mod dataflow;
+mod keys;
 mod raw;
-mod requirements;
-mod resources;
+mod registry;
 mod sessions;
-mod shaping;
 mod sockets;
-mod stream_ends;
 mod streams;
-mod views;
-mod workers;

@@ -1,24 +1,13 @@
 //! Tests that need real processes, sockets or files. All others belong in `contracts`, in simulated time.
 
-mod addresses;
-mod backup;
+mod access;
 mod bad_input;
-mod crash;
+mod cluster;
 mod dashboards;
-mod disk;
-mod etcd;
-mod limiter;
-mod membership;
-mod older_copy;
-mod once;
+mod dataflow;
+mod keys;
 mod operations;
-mod ownership;
-mod recovery;
+mod registry;
 mod released;
-mod running;
-mod security;
-mod sharded_service;
-mod supervision;
+mod sessions;
 mod tour;
-mod workers;
-mod workflows;

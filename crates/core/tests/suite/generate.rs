@@ -12,7 +12,7 @@ use quorate_core::{
 };
 
 use crate::{
-    pools::{self, PoolAct},
+    allocations::pools::{self, PoolAct},
     sessions::{self, SessionAct},
 };
 

@@ -1,7 +1,6 @@
 //! Scripts and properties of the planners.
 
-mod allocation;
-mod partitioning;
-mod placement;
-mod scaling;
+mod allocations;
+mod dataflow;
+mod registry;
 mod scaling_traces;

@@ -2,21 +2,13 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-mod background;
 mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
-mod follow;
-mod keeping;
-mod outages;
-mod policies;
-mod replicas;
-mod scenarios;
-mod shards;
-mod singleton;
-mod stateful;
-mod values;
-mod views;
+mod keys;
+mod registry;
+mod sessions;
+mod streams;
 
 use std::time::Duration;
 

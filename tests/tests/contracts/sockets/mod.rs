@@ -2,20 +2,11 @@
 //! files or threads. They run on real clocks, and only `tests/run --all` includes them.
 
 mod access;
-mod calls;
+mod call;
 mod cluster;
-mod definitions;
+mod dataflow;
 mod etcd;
 mod http;
-mod lists;
-mod overload;
-mod permissions;
-mod plans;
-mod restore;
-mod revocation;
-mod roles;
+mod registry;
 mod secured;
-mod security;
-mod shutdown;
-mod tenants;
-mod webhook;
+mod streams;

@@ -2,16 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that fails says so by panicking")]
 
+mod call;
 mod endpoints;
-mod failover;
-mod freshness;
 mod messages;
-mod once;
-mod ownership;
-mod pages;
-mod retries;
+mod registry;
 mod server;
 mod sessions;
-mod sockets;
 mod streams;
-mod typed;

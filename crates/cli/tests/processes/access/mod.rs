@@ -1,0 +1,6 @@
+//! TLS, accounts, roles and quotas.
+
+mod certificate;
+mod private;
+mod quota;
+mod secured;

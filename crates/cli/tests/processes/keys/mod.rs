@@ -1,0 +1,5 @@
+//! Keys: reads, writes, transactions and times to live.
+
+mod etcd;
+mod import;
+mod kv;

@@ -1,0 +1,7 @@
+//! The partition registry: workers, ownership and placement.
+
+mod network;
+mod plan;
+mod policies;
+mod sidecar;
+mod worker;

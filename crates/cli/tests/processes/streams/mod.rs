@@ -1,0 +1,5 @@
+//! Change streams, views and lists.
+
+mod follow;
+mod history;
+mod watch;

@@ -1,0 +1,4 @@
+//! Sessions, locks and the deduplication of requests.
+
+mod locks;
+mod once;

@@ -1,0 +1,4 @@
+//! Stored formats and feature levels.
+
+mod formats;
+mod level;

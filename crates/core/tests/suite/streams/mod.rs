@@ -1,0 +1,5 @@
+//! Change streams, views and lists.
+
+mod filter;
+mod notice;
+mod watch;

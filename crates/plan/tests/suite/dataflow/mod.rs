@@ -1,0 +1,3 @@
+//! Dataflow networks and the workers that run them.
+
+mod scaling;

@@ -1,0 +1,4 @@
+//! The partition registry: workers, ownership and placement.
+
+mod partitioning;
+mod placement;

@@ -1,0 +1,10 @@
+//! The partition registry: workers, ownership and placement.
+
+mod background;
+mod keeping;
+mod outages;
+mod policies;
+mod scenarios;
+mod shards;
+mod standbys;
+mod stateful;

@@ -1,0 +1,4 @@
+//! Change streams, views and lists.
+
+mod follow;
+mod views;

@@ -1,0 +1,5 @@
+//! Pools and their allocations.
+
+mod leases;
+mod requirements;
+mod resources;

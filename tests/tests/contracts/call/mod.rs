@@ -1,0 +1,6 @@
+//! What all calls share: errors, limits and overload.
+
+mod errors;
+mod interface;
+mod overload;
+pub(crate) mod pipeline;

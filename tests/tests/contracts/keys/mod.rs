@@ -1,0 +1,4 @@
+//! Keys: reads, writes, transactions and times to live.
+
+mod consistency;
+mod export;

@@ -1,0 +1,5 @@
+//! The partition registry: workers, ownership and placement.
+
+mod ownership;
+mod shaping;
+mod workers;

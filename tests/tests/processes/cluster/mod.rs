@@ -1,0 +1,10 @@
+//! The coordinators: members, clocks, backups and recovery.
+
+mod addresses;
+mod backup;
+mod crash;
+mod disk;
+mod membership;
+mod older_copy;
+mod recovery;
+mod supervision;

@@ -1,0 +1,3 @@
+//! Keys: reads, writes, transactions and times to live.
+
+mod etcd;

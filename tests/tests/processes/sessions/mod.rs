@@ -1,0 +1,3 @@
+//! Sessions, locks and the deduplication of requests.
+
+mod once;
