@@ -1,4 +1,4 @@
-//! Role-based access control (RBAC).
+//! Role-based access control (RBAC), and quotas on what the store may hold.
 //!
 //! ```text
 //! account --> roles --> permissions: a right on an area, or on some names in it
@@ -6,8 +6,27 @@
 //! command, filter, read --> needs: a permission must cover each, or the request is denied
 //! ```
 //!
-//! Defines roles, accounts and the permissions that each command requires. Must not know how
-//! callers authenticate, or what unauthenticated callers may do.
+//! This folder defines roles, accounts and the permissions that each command requires. For example,
+//! an administrator sends `SetAccess` three times: to create a `Role` with the permission `write
+//! keys:orders/*`, to create an `Account` with that role, and to add a token to it. The account may
+//! then put `orders/1`, but not `billing/1`. A write is authorized when it arrives and again when
+//! it is applied, so it fails if the role was removed in between. `SetQuota` can then limit the
+//! bytes below `orders/`, or those of the whole store.
+//!
+//! # Invariants
+//!
+//! - Whatever no permission allows is denied to an account that roles limit.
+//! - Every command declares the permissions that it needs. One that does not fails to compile.
+//! - An account refers only to existing roles.
+//! - A token's secret is never stored, only its SHA-256 hash.
+//! - Apply enforces quotas, so concurrent writers cannot overshoot them. A command that makes
+//!   nothing grow is never rejected for a quota, and sessions and locks have a reserve beyond it.
+//!
+//! This folder must not know how callers authenticate, or what unauthenticated callers may do.
+//!
+//! `need` maps commands and filters to permissions, and `attribution` records the account behind a
+//! change or a session. `isolation` keeps tenants apart, `listing` omits from a list what its
+//! reader may not see, and `lost_pools` tracks the networks that lose a pool when roles change.
 
 mod account;
 pub(crate) mod apply;

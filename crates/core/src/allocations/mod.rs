@@ -1,4 +1,32 @@
-//! Pools and their allocations.
+//! Pools of resources, such as GPUs, and the allocations through which tenants share them.
+//!
+//! A `Pool` has a capacity, and tenants with guarantees and limits. An `Allocation` is a request
+//! for an amount of it, held by a session or a partition, and is waiting, granted or being revoked.
+//! A pool can name its units, such as the cards of a machine, and a grant then lists the ones it
+//! has. A lease, here, is an allocation whose grant no deadline ends. It is not etcd's lease.
+//!
+//! For example, `PutPool` creates a pool of four GPUs. `RequestAllocation` asks for two, and the
+//! allocation waits until the leader proposes `GrantAllocations`. Normally the holder ends it with
+//! `ReleaseAllocation`. If another tenant needs the GPUs first, `RevokeAllocations` starts a grace
+//! period, after which `EndAllocations` returns the allocation to waiting. For a lease, the leader
+//! evicts the holder's session instead, and the GPUs are free only once that has ended.
+//!
+//! # Invariants
+//!
+//! - No grant takes a pool above its capacity or a tenant above its limit, whoever proposes it.
+//!   Both can be lowered later, so what is already granted may exceed them.
+//! - Each grant has a new epoch, and a release or a revocation must name the current one.
+//! - A grant ends no later than its session, or the ownership of the partition that holds it.
+//! - A named unit is in at most one grant.
+//! - An allocation belongs to an existing pool, and to a tenant of that pool or the default tenant.
+//! - A partition has at most one allocation that its network requires for it.
+//!
+//! This folder must not know how fair shares are computed, or which request is served next. The
+//! leader decides that, and apply only checks that the decision is still valid.
+//!
+//! `pool` defines pools and allocations, and `grant` adds leases and named units. `requirement`
+//! derives what a partition needs from its network's pool. `sums` keeps running totals, so that a
+//! capacity check is a lookup and not a scan.
 
 pub(crate) mod apply;
 pub(crate) mod grant;
