@@ -149,8 +149,8 @@ pub(crate) struct Usage {
     networks: imbl::OrdMap<Name, imbl::OrdSet<Name>>,
     pub(crate) unsettled: Unsettled,
     pub(crate) links: LinkIndex,
-    /// The granted units: pool, resource and name.
-    pub(crate) units: imbl::OrdSet<(Name, Name, String)>,
+    /// The granted units (pool, resource and name), each with the key of its allocation's status.
+    pub(crate) units: imbl::OrdMap<(Name, Name, String), Key>,
 }
 
 impl Usage {
@@ -167,9 +167,7 @@ impl Usage {
             Some(Record::Allocation(allocation)) => self.remove_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.remove_partition(partition),
             Some(Record::Pool(_)) => self.count -= 1,
-            Some(Record::AllocationStatus(it)) => {
-                units(key, it).for_each(|it| _ = self.units.remove(&it))
-            }
+            Some(Record::AllocationStatus(status)) => self.remove_units(key, status),
             Some(Record::Network(network)) => self.remove_network(key, network),
             _ => {}
         }
@@ -177,9 +175,24 @@ impl Usage {
             Some(Record::Allocation(allocation)) => self.add_allocation(key, allocation),
             Some(Record::Partition(partition)) => self.add_partition(partition),
             Some(Record::Pool(_)) => self.count += 1,
-            Some(Record::AllocationStatus(it)) => self.units.extend(units(key, it)),
+            Some(Record::AllocationStatus(status)) => self.add_units(key, status),
             Some(Record::Network(network)) => self.add_network(key, network),
             _ => {}
+        }
+    }
+
+    fn add_units(&mut self, key: &Key, status: &AllocationStatus) {
+        for unit in units(key, status) {
+            self.units.insert(unit, key.clone());
+        }
+    }
+
+    fn remove_units(&mut self, key: &Key, status: &AllocationStatus) {
+        for unit in units(key, status) {
+            // If the unit passes to another grant in this revision, that change may have come first.
+            if self.units.get(&unit) == Some(key) {
+                self.units.remove(&unit);
+            }
         }
     }
 

@@ -37,7 +37,7 @@ use crate::{
     base::{
         id::{Epoch, SessionId},
         key::{AllocationId, Key, LoadId, PartitionId},
-        level::WITH_LEASES,
+        level::{WITH_LEASES, WITH_PASSED_UNITS},
         name::Name,
         resources::Resources,
     },
@@ -223,6 +223,10 @@ pub(crate) fn resize(
     in_use.grant(&after);
     put(draft, &key, after);
     uses.units.assign(draft, id, amount);
+    debug_assert!(
+        draft.state().level() < WITH_PASSED_UNITS || super::units::has_all_units(draft, id, amount),
+        "a resized grant that fits the capacity finds enough free units"
+    );
     true
 }
 

@@ -10,6 +10,7 @@ use crate::{
     allocations::grant::{PoolUnits, Units, unit_variables, units_of},
     base::{
         key::{AllocationId, Key},
+        level::WITH_PASSED_UNITS,
         name::Name,
         resources::Resources,
     },
@@ -24,9 +25,12 @@ use crate::{
 const UNITS_MAX: usize = 1_024;
 const UNIT_BYTES_MAX: usize = 64;
 
-/// The units that one command has granted so far, with their pools and resources.
+/// The units that one command has granted and freed so far, with their pools and resources.
 #[derive(Default)]
-pub(crate) struct Picked(BTreeSet<(Name, Name, String)>);
+pub(crate) struct Picked {
+    granted: BTreeSet<(Name, Name, String)>,
+    freed: BTreeSet<(Name, Name, String)>,
+}
 
 impl Picked {
     /// Gives a grant the units for `amount`. It keeps the first of those that it has.
@@ -38,7 +42,14 @@ impl Picked {
         for (resource, names) in listed {
             let count = usize::try_from(amount.get(resource)).unwrap_or(usize::MAX);
             let held = units.entry(resource.clone()).or_default();
-            held.truncate(count);
+
+            // The capacity that a shrinking grant frees is available in the same command, so its units must be too.
+            let surplus = held.split_off(count.min(held.len()));
+            if state.level() >= WITH_PASSED_UNITS {
+                for name in surplus {
+                    self.freed.insert((id.pool.clone(), resource.clone(), name));
+                }
+            }
 
             for name in names {
                 if held.len() == count {
@@ -47,10 +58,10 @@ impl Picked {
 
                 // A unit is in at most one grant, whether of an earlier command or of this one.
                 let unit = (id.pool.clone(), resource.clone(), name.clone());
-                if state.in_use.units.contains(&unit) {
+                if state.in_use.units.contains_key(&unit) && !self.freed.contains(&unit) {
                     continue;
                 }
-                let is_free = self.0.insert(unit);
+                let is_free = self.granted.insert(unit);
                 if is_free {
                     held.push(name.clone());
                 }

@@ -96,7 +96,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
     ),
-    (Level(12), "the features of 0.6.0"),
+    (Level(12), "a named unit can pass from a shrinking grant to a growing one in one command"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -179,6 +179,9 @@ pub(crate) const WITH_GATE: Level = Level(11);
 pub(crate) const WITH_VIEWS: Level = Level(11);
 /// The feature level from which a lease can name its job.
 pub const WITH_JOBS: Level = Level(11);
+
+/// From this level, the units that one grant gives up are available to others in the same command.
+pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -6,9 +6,11 @@ use proptest::prelude::*;
 use quorate_core::{
     Allocation, AllocationId, AllocationState, ApplyNetwork, Command, EndReason, Epoch, Grant,
     GrantEnd, Holder, Key, Kind, Level, Load, LoadId, NetworkSpec, Operation, Owner, Parallelism,
-    PartitionId, PartitionPolicy, Pool, PoolPolicy, Preemption, Process, Reason, Record,
-    RegisterWorker, Rejection, Reply, RequestAllocation, Resources, Revocation, ScaleProcesses,
-    ScaledProcess, SessionId, Stamp, State, Tenant, Transaction, apply, fixtures::name,
+    PartitionId, PartitionPolicy, Pool, PoolChange, PoolPolicy, Preemption, Process, Reason,
+    Record, RegisterWorker, Rejection, Reply, RequestAllocation, Resources, Revocation,
+    ScaleProcesses, ScaledProcess, SessionId, Stamp, State, Tenant, Transaction, apply,
+    fixtures::name,
+    internal::lease::{PoolCommand, status_of},
 };
 
 use crate::{
@@ -253,6 +255,35 @@ fn a_grant_follows_what_its_partition_needs_as_far_as_the_pool_has_it() {
     assert_eq!(require(&mut state), 1);
     assert_ne!(one(&state, 0), kept);
     assert!(allocation(&state, &one(&state, 0)).grant().is_none());
+}
+
+#[test]
+fn units_pass_from_a_shrinking_grant_to_a_growing_one_in_a_full_pool() {
+    let mut state = with_network();
+    run(&mut state, &Command::RaiseLevel { to: Level::NEWEST }).unwrap();
+    let mut change = Box::<PoolChange>::default();
+    change.units.insert(name("cpu"), (0..8).map(|unit| unit.to_string()).collect());
+    run(&mut state, &Command::Pool(PoolCommand::Set(name("p"), change))).unwrap();
+    require(&mut state);
+    owned(&mut state);
+    let both = [one(&state, 0), one(&state, 1)];
+    assert_eq!(grant(&mut state, &both), 2);
+
+    // An instance needs 2 units in the first partition, and 3 in the second.
+    for (instances, units) in
+        [([1, 2], ["01", "234567"]), ([2, 1], ["0156", "234"]), ([1, 2], ["01", "234567"])]
+    {
+        let changes = vec![
+            ScaledProcess { partition: 0, process: name("p0"), parallelism: instances[0] },
+            ScaledProcess { partition: 1, process: name("p1"), parallelism: instances[1] },
+        ];
+        let scale = ScaleProcesses { network: name("n"), changes, basis: Default::default() };
+        run(&mut state, &Command::ScaleProcesses(scale)).unwrap();
+
+        assert_eq!(state.check(), Ok(()));
+        let units_of = |id| status_of(&state, id).unwrap().units[&name("cpu")].concat();
+        assert_eq!(both.each_ref().map(units_of), units);
+    }
 }
 
 #[test]
