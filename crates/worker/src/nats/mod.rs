@@ -41,8 +41,7 @@ mod disabled {
 
     use crate::{process::ProcessMaker, source::SourceMaker};
 
-    const WHY: &str = "this program was built without NATS support; use the quorate-cli wheel or the container \
-                       image, or build it with `cargo build --release --features nats`";
+    const WHY: &str = "this program was built without NATS support; build it with the Cargo feature `nats`";
 
     #[derive(Debug, Clone, Default, serde::Deserialize)]
     pub(crate) struct BrokerOptions {}

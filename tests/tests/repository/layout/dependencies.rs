@@ -11,11 +11,9 @@ const GENERATED: &[(&str, &str)] = &[("quorate-etcd-api", "tonic-prost")];
 /// Dependencies that only enable features: see [`features_of_tests`].
 const FEATURES: &[(&str, &str)] = &[
     ("quorate-tests", "cargo_metadata"),
-    ("quorate-tests", "getrandom"),
     ("quorate-tests", "protox"),
     ("quorate-tests", "regex"),
     ("quorate-tests", "rustls"),
-    ("quorate-tests", "time"),
 ];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {
