@@ -9,6 +9,8 @@
 //! Python as an awaitable or as a blocking call. This crate must not duplicate decisions of the
 //! Rust client.
 
+#![cfg(feature = "extension")]
+
 mod asyncio;
 mod client;
 mod deploy;
