@@ -21,7 +21,7 @@ RELEASES = pathlib.Path(__file__).parents[3] / "tests/data/released"
 PROTOCOLS = {f"__{prefix}{name}__" for prefix in ("", "a") for name in ("enter", "exit", "iter", "next")}
 # Returned by the client. Their constructors take private types, so users cannot call them.
 HANDLES = {"Changes", "Leadership", "Lock", "Session", "States"}
-HANDLES |= {"Route", "Router", "Shard", "Shards", "Singleton", "SingletonContext"}
+HANDLES |= {"LiveTable", "Route", "Router", "RouteTable", "Shard", "Shards", "Singleton", "SingletonContext"}
 # Prefixes of parameter names, by `inspect.Parameter.kind`: positional only, either, *args, keyword only, **kwargs.
 PREFIXES = ["/", "", "*", ":", "**"]
 
