@@ -16,13 +16,13 @@ use super::{
 };
 use crate::{
     allocations::{
-        grant::RevocationCause,
+        grant::{RevocationCause, covers},
         pool::{Allocation, AllocationState, Holder, RESOURCES_MAX},
         requirement::Requirement,
     },
     base::{
         key::{AllocationId, Key, PartitionId},
-        level::WITH_RESIZED_GRANTS,
+        level::{WITH_PASSED_UNITS, WITH_RESIZED_GRANTS},
         name::Name,
     },
     store::{
@@ -42,7 +42,14 @@ pub(crate) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
     let mut deltas: BTreeMap<Name, PoolDelta> = BTreeMap::new();
     let mut uses = Uses::default();
     let mut changed = 0;
-    for id in partitions.iter().collect::<BTreeSet<_>>() {
+
+    let mut ordered = Vec::from_iter(BTreeSet::from_iter(partitions));
+    if state.level() >= WITH_PASSED_UNITS {
+        // A grant that cannot grow is lost, so the others first free what they no longer need.
+        ordered.sort_by_cached_key(|id| !has_shrinking_grant(state, id));
+    }
+
+    for id in ordered {
         // One at a time, to stay within the limits of a command. The leader submits the partition again.
         if let Some(forfeited) = state.forfeited_by(id).next() {
             remove(draft, forfeited);
@@ -79,6 +86,17 @@ pub(crate) fn require(draft: &mut Draft<'_>, partitions: &[PartitionId]) -> Repl
         changed += u32::from(changes);
     }
     Reply::Changed { changed }
+}
+
+/// Returns whether a partition has been granted more than it now requires.
+fn has_shrinking_grant(state: &State, partition: &PartitionId) -> bool {
+    let Some(wanted) = state.requirement(partition) else { return false };
+    let mut allocations = state.required_by(partition).filter_map(|id| state.allocation(id));
+    allocations.any(|allocation| {
+        allocation.grant().is_some()
+            && allocation.amount != wanted.amount
+            && covers(&allocation.amount, &wanted.amount)
+    })
 }
 
 /// Resizes a grant to the wanted amount, if its pool and tenant are unchanged and there is

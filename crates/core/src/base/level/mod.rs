@@ -96,7 +96,10 @@ pub const LEVELS: &[(Level, &str)] = &[
          move that it cannot cancel; a shard set's resizes outlive its deletion; planned moves, drains and \
          splits pass a gate; a lease can name its job",
     ),
-    (Level(12), "a named unit can pass from a shrinking grant to a growing one in one command"),
+    (
+        Level(12),
+        "capacity and named units pass from a shrinking grant to a growing one in one command",
+    ),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -180,7 +183,7 @@ pub(crate) const WITH_VIEWS: Level = Level(11);
 /// The feature level from which a lease can name its job.
 pub const WITH_JOBS: Level = Level(11);
 
-/// From this level, the units that one grant gives up are available to others in the same command.
+/// From this level, the capacity and the units that one grant gives up are available to others in the same command.
 pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
 
 impl Level {

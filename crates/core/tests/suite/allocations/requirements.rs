@@ -257,8 +257,8 @@ fn a_grant_follows_what_its_partition_needs_as_far_as_the_pool_has_it() {
     assert!(allocation(&state, &one(&state, 0)).grant().is_none());
 }
 
-#[test]
-fn units_pass_from_a_shrinking_grant_to_a_growing_one_in_a_full_pool() {
+/// Like [`with_network`], but the pool's eight CPUs have names, and both partitions have their grants.
+fn with_granted_units() -> (State, [AllocationId; 2]) {
     let mut state = with_network();
     run(&mut state, &Command::RaiseLevel { to: Level::NEWEST }).unwrap();
     let mut change = Box::<PoolChange>::default();
@@ -268,7 +268,30 @@ fn units_pass_from_a_shrinking_grant_to_a_growing_one_in_a_full_pool() {
     owned(&mut state);
     let both = [one(&state, 0), one(&state, 1)];
     assert_eq!(grant(&mut state, &both), 2);
+    (state, both)
+}
 
+fn units_of(state: &State, ids: &[AllocationId; 2]) -> [String; 2] {
+    ids.each_ref().map(|id| status_of(state, id).unwrap().units[&name("cpu")].concat())
+}
+
+#[test]
+fn a_changed_network_keeps_its_grants_in_a_full_pool_whichever_partition_grows() {
+    let (mut state, both) = with_granted_units();
+    for (needs, units) in
+        [([2, 6], ["01", "234567"]), ([6, 2], ["014567", "23"]), ([1, 7], ["0", "2314567"])]
+    {
+        put_network(&mut state, &needs, &[0, 1], Some(("p", "a")));
+        require(&mut state);
+
+        assert_eq!(state.check(), Ok(()));
+        assert_eq!(units_of(&state, &both), units);
+    }
+}
+
+#[test]
+fn units_pass_from_a_shrinking_grant_to_a_growing_one_in_a_full_pool() {
+    let (mut state, both) = with_granted_units();
     // An instance needs 2 units in the first partition, and 3 in the second.
     for (instances, units) in
         [([1, 2], ["01", "234567"]), ([2, 1], ["0156", "234"]), ([1, 2], ["01", "234567"])]
@@ -281,8 +304,7 @@ fn units_pass_from_a_shrinking_grant_to_a_growing_one_in_a_full_pool() {
         run(&mut state, &Command::ScaleProcesses(scale)).unwrap();
 
         assert_eq!(state.check(), Ok(()));
-        let units_of = |id| status_of(&state, id).unwrap().units[&name("cpu")].concat();
-        assert_eq!(both.each_ref().map(units_of), units);
+        assert_eq!(units_of(&state, &both), units);
     }
 }
 
