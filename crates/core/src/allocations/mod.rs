@@ -3,7 +3,8 @@
 //! A `Pool` has a capacity, and tenants with guarantees and limits. An `Allocation` is a request
 //! for an amount of it, held by a session or a partition, and is waiting, granted or being revoked.
 //! A pool can name its units, such as the cards of a machine, and a grant then lists the ones it
-//! has. A lease, here, is an allocation whose grant no deadline ends. It is not etcd's lease.
+//! has. A lease is an allocation that keeps its resources until its holder releases them or its
+//! session ends. (What etcd calls a lease is a session here.)
 //!
 //! For example, `PutPool` creates a pool of four GPUs. `RequestAllocation` asks for two, and the
 //! allocation waits until the leader proposes `GrantAllocations`. Normally the holder ends it with

@@ -1,9 +1,10 @@
 //! The vocabulary that all subjects share: ids, names, keys, encodings and feature levels.
 //!
 //! This folder has no records or commands of its own. A `Key` is a record kind plus the bytes of an
-//! id, such as the partition `orders/0`. A `Revision` counts the commands that changed a record, as
-//! in etcd. A `SessionId` and an `Epoch` (a fencing token) each pair a revision with the number of
-//! restores, so neither is reused after a restore from a backup.
+//! id, such as the partition `orders/0`. A `Revision` is a store-wide counter, as in etcd: each
+//! command that changes any record increases it. A `SessionId` and an `Epoch` (a fencing token)
+//! each pair a revision with the number of restores, so neither is reused after a restore from a
+//! backup.
 //!
 //! The feature level is the cluster version, and makes rolling upgrades safe. Suppose that a
 //! release adds a command. The command declares the new level, and is rejected while the cluster is

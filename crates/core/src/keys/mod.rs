@@ -7,7 +7,7 @@
 //! owned in a given epoch. A failed guard rejects the whole transaction, which is how writes are
 //! fenced.
 //!
-//! For example, a client takes a lock with a `Transaction` that puts `locks/a`, bound to its
+//! For example, a client claims a job with a `Transaction` that puts `owners/a`, bound to its
 //! session, if that key is absent. The entry is deleted when the client deletes it or the session
 //! ends. A cached value is put with `ExpiryCommand::Write`, which also stores a deadline. After the
 //! deadline, the leader proposes `ExpiryCommand::Expire`, which deletes the entries that are due.

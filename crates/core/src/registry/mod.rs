@@ -16,8 +16,8 @@
 //! - Only an unowned partition is granted. An ownership ends only when the owner gives the
 //!   partition up or its session ends. A policy can request or delay a release, but cannot perform
 //!   one.
-//! - Each grant has a higher epoch than all earlier ones. An owned partition also gets a new epoch
-//!   when it gains or loses processes, or is deleted.
+//! - Each grant of a partition has a higher epoch than that partition's earlier grants. An owned
+//!   partition also gets a new epoch when it gains or loses processes, or is deleted.
 //! - A deleted partition stays as a tombstone until its ownership has ended.
 //! - A worker's name belongs to one session at a time, and a worker without a session is down.
 //! - Each process is in exactly one of its network's partitions, not counting tombstones.

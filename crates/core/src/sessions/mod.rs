@@ -17,7 +17,7 @@
 //! - A session id is never reused, not even after a restore.
 //! - Records are bound only to live sessions. At the revision at which a session ends, its entries
 //!   and its own allocations are deleted, its workers go down, and its partitions lose their owner.
-//! - What a session holds is limited whenever it grows, so that its end fits into one revision.
+//! - A session can hold only as much as one revision can release.
 //! - An expiry takes effect only if it was proposed and logged in the same Raft term. So a former
 //!   leader cannot end a session that the new leader has renewed.
 //! - A serial is applied at most once, and never after it was acknowledged.

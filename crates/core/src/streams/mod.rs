@@ -20,8 +20,8 @@
 //!   revision to the snapshot before it gives the snapshot at that revision.
 //! - A row is a function of the records at one revision, and is never stored.
 //! - A notice depends only on the changes of one revision, so every reader derives the same ones.
-//! - The summary of compacted deletions can lose precision. That can make a proof fail, but it
-//!   never hides a missed change.
+//! - Deletions that have left the history are remembered only approximately. So a stream may
+//!   needlessly fail to resume, but it never skips a change.
 //!
 //! This folder must not know how subscribers are woken, or how their messages are encoded and sent.
 //!
