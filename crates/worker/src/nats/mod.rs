@@ -41,7 +41,8 @@ mod disabled {
 
     use crate::{process::ProcessMaker, source::SourceMaker};
 
-    const WHY: &str = "this program was built without NATS support; build it with the Cargo feature `nats`";
+    const WHY: &str =
+        "this program was built without NATS support; build it with the Cargo feature `nats`";
 
     #[derive(Debug, Clone, Default, serde::Deserialize)]
     pub(crate) struct BrokerOptions {}
