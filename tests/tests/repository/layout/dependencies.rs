@@ -14,6 +14,7 @@ const FEATURES: &[(&str, &str)] = &[
     ("quorate-tests", "protox"),
     ("quorate-tests", "regex"),
     ("quorate-tests", "rustls"),
+    ("quorate-tests", "zerocopy"),
 ];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {
