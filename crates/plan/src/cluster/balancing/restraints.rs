@@ -45,7 +45,7 @@ pub struct Restrained {
     pub changes_with_time: bool,
 }
 
-/// Like [`rebalance`](super::rebalance), for a view that was kept up to date with `state`.
+/// Like [`rebalance`](crate::cluster::rebalance), for a view that was kept up to date with `state`.
 #[must_use]
 pub fn rebalance_within(
     view: &mut ClusterView,
