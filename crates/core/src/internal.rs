@@ -127,8 +127,12 @@ pub mod gaps {
 
 /// What a restored or recovered cluster asks of a state.
 pub mod restore {
+    pub use crate::base::level::WITH_SWITCHES;
     pub use crate::cluster::restore::{
-        leases::{Lease, Waits, has_bound_keys, restored_with_keys},
+        leases::{
+            Lease, UNKNOWN_TTL_MS, Waits, has_bound_keys, holders_ttl_ms, restored_with_keys,
+        },
+        switch::{LastSwitch, awaited_ttl_ms, founding_identity},
         writes::{LastWrite, last_write},
     };
 }

@@ -25,6 +25,7 @@ use quorate_core::{
         etcd::{EtcdCommand, Op},
         expiry::{EXPIRED_KEYS_MAX, ExpiryCommand, transaction_of},
         may_trim_much,
+        restore::founding_identity,
     },
 };
 
@@ -253,7 +254,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
 
         let identity = snapshot.summary().identity;
-        if identity != self.published.load().state.identity() {
+        if identity != founding_identity(&self.published.load().state) {
             let cluster = identity.cluster_id;
             let message = format!("the checkpoint belongs to another cluster: {cluster}");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

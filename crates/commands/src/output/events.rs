@@ -155,6 +155,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastSwitch(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => String::new(),

@@ -190,6 +190,7 @@ impl Command {
             | Self::RequireAllocations { .. }
             | Self::RaiseLevel { .. }
             | Self::RecordAction(_)
+            | Self::Switch { .. }
             | Self::SetClockBack { .. } => (vec![Need::of_area(Admin, Area::Members)], vec![]),
         }
     }

@@ -14,7 +14,7 @@ use crate::{
         key::{Key, Kind},
         level::{Level, WITH_ARCHIVE},
     },
-    cluster::restore::writes,
+    cluster::restore::{switch, writes},
     store::{
         hash,
         history::{self, History},
@@ -97,6 +97,7 @@ impl Builder {
         }
         if key.kind.is_internal() {
             let restored = match key.kind {
+                Kind::LastSwitch => self.state.restore_last_switch(&key, &record.value),
                 Kind::LastWrite => self.state.restore_last_write(&key, &record.value),
                 Kind::Expiry => self.state.restore_deadline(&key, &record),
                 Kind::Deletions => self.state.restore_deletions(&key, &record),
@@ -222,14 +223,15 @@ impl State {
     pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.history = History::starting_at(self.revision);
         let records = mem::take(&mut self.records);
-        let last_write = self.last_write_record();
+        let single = self.last_switch_record().into_iter().chain(self.last_write_record());
+        self.last_switch = None;
         self.last_write = None;
         let deadlines = mem::take(&mut self.deadlines).into_records();
         let internal = iter::once(self).flat_map(|rest| {
             let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
             rest.records_from(&lowest).collect::<Vec<_>>()
         });
-        records.into_entries().chain(last_write).chain(deadlines).chain(internal)
+        records.into_entries().chain(single).chain(deadlines).chain(internal)
     }
 
     /// Returns the keys whose records differ between `older` and this state, in key order. If one
@@ -238,6 +240,7 @@ impl State {
     #[must_use]
     pub fn changed_since(&self, older: &State) -> Vec<Key> {
         let mut keys = self.records.differences(&older.records);
+        keys.extend((self.last_switch != older.last_switch).then(|| switch::KEY.clone()));
         keys.extend((self.last_write != older.last_write).then(|| writes::KEY.clone()));
         keys.append(&mut self.deadlines.changed_since(&older.deadlines));
         keys.append(&mut self.deletions.changed_since(&older.deletions));

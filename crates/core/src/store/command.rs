@@ -16,7 +16,7 @@ use crate::{
     },
     base::{
         codec,
-        id::{Epoch, MemberId, Serial, SessionId, Term},
+        id::{Epoch, MemberId, RestoreEpoch, Serial, SessionId, Term},
         key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
         level::Level,
         name::Name,
@@ -237,6 +237,15 @@ pub enum Command {
     Link(LinkCommand),
     /// Records an operator's action on a coordinator, with the request's author and reason.
     RecordAction(MemberAction),
+    /// Continues this cluster after a rival has served in its place: raises the restore epoch, which evicts all sessions,
+    /// and grants nothing until the rival's leases have expired. Only the leader proposes it.
+    #[doc(hidden)]
+    Switch {
+        /// The new restore epoch is higher than this one. If the current one already is, nothing changes.
+        above: RestoreEpoch,
+        /// The longest TTL of the rival's holders, in milliseconds.
+        ttl_ms: u64,
+    },
 }
 
 /// A network whose partitions the leader splits or merges.

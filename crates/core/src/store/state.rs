@@ -21,7 +21,7 @@ use crate::{
         name::Name,
     },
     cluster::{
-        restore::writes::LastWrite,
+        restore::{switch::LastSwitch, writes::LastWrite},
         setting::{Settings, table::SettingTable},
     },
     connections::{
@@ -47,13 +47,14 @@ use crate::{
 pub struct Identity {
     /// The cluster.
     pub cluster_id: ClusterId,
-    /// A counter that increases with every restore.
+    /// A counter that increases with every restore, and when the cluster continues after a rival has served in its place.
     pub restore_epoch: RestoreEpoch,
 }
 
 /// The whole replicated state. Clones are cheap and share structure.
 #[derive(Debug, Clone)]
 pub struct State {
+    /// The identity that the cluster was founded with. [`State::identity`] has the current restore epoch.
     pub(crate) identity: Identity,
     /// The feature level in effect. Part of the hash once it is above the first release's level.
     pub(crate) level: Level,
@@ -93,6 +94,8 @@ pub struct State {
     pub(crate) deadlines: Deadlines,
     /// The last write of data, if one was recorded.
     pub(crate) last_write: Option<LastWrite>,
+    /// The last switch from a rival to this cluster, if there was one.
+    pub(crate) last_switch: Option<LastSwitch>,
     /// Each worker with the partitions that it warms up for. Derived from the records.
     pub(crate) targets: imbl::OrdSet<(Name, Key)>,
 }
@@ -124,6 +127,7 @@ impl State {
             deletions: InternalRecords::default(),
             deadlines: Deadlines::default(),
             last_write: None,
+            last_switch: None,
             targets: imbl::OrdSet::new(),
         }
     }
@@ -131,7 +135,12 @@ impl State {
     /// Returns the identity of the cluster that the state belongs to.
     #[must_use]
     pub fn identity(&self) -> Identity {
-        self.identity
+        match &self.last_switch {
+            Some(switch) => {
+                Identity { restore_epoch: RestoreEpoch(switch.restore_epoch), ..self.identity }
+            }
+            None => self.identity,
+        }
     }
 
     /// The revision of the last change.
@@ -171,6 +180,7 @@ impl State {
                     self.deletions.sum(),
                     self.deadlines.sum(),
                     self.last_write_hash(),
+                    self.last_switch_hash(),
                 ]
                 .into_iter()
                 .fold(self.sum, u64::wrapping_add),
@@ -198,7 +208,8 @@ impl State {
             + self.policies.count()
             + self.deletions.count()
             + self.deadlines.count()
-            + usize::from(self.last_write.is_some());
+            + usize::from(self.last_write.is_some())
+            + usize::from(self.last_switch.is_some());
         (self.records.len() + internal) as u64
     }
 
@@ -334,8 +345,10 @@ impl State {
     ) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         let rest = self.quotas.records.records_from(start).chain(self.policies.records_from(start));
         let first = self.deadlines.records_from(start).chain(self.deletions.records_from(start));
+        let last_switch = self.last_switch_record().filter(|(key, _)| key >= start);
         let last_write = self.last_write_record().filter(|(key, _)| key >= start);
-        last_write.into_iter().chain(first).chain(self.requests.records_from(start)).chain(rest)
+        let single = last_switch.into_iter().chain(last_write);
+        single.chain(first).chain(self.requests.records_from(start)).chain(rest)
     }
 
     /// Returns the retained history of changes.

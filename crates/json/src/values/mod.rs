@@ -86,6 +86,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastSwitch(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => Value::Null,

@@ -149,6 +149,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         | TypedRecord::Reply(..)
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
+        | TypedRecord::LastSwitch(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),

@@ -143,6 +143,7 @@ fn is_control(command: &Command) -> bool {
             | Command::ReportConnections { .. }
             | Command::Link(_)
             | Command::RecordAction(_)
+            | Command::Switch { .. }
             | Command::SetAlerts { .. }
             | Command::SetAccess(_)
             | Command::SetQuota(_)

@@ -251,6 +251,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Policy(_)
         | Command::Link(_)
         | Command::RecordAction(_)
+        | Command::Switch { .. }
         | Command::Pool(
             PoolCommand::Report(..) | PoolCommand::Restore(_) | PoolCommand::Enforce(_),
         )

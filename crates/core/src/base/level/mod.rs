@@ -98,7 +98,8 @@ pub const LEVELS: &[(Level, &str)] = &[
     ),
     (
         Level(12),
-        "capacity and named units pass from a shrinking grant to a growing one in one command",
+        "a cluster that continues after a rival takes a higher restore epoch; writes of data are counted; \
+         capacity and named units pass from a shrinking grant to a growing one in one command",
     ),
 ];
 
@@ -183,6 +184,8 @@ pub(crate) const WITH_VIEWS: Level = Level(11);
 /// The feature level from which a lease can name its job.
 pub const WITH_JOBS: Level = Level(11);
 
+/// From this level, a cluster can take a higher restore epoch than a rival's, and counts its writes of data.
+pub const WITH_SWITCHES: Level = Level(12);
 /// From this level, the capacity and the units that one grant gives up are available to others in the same command.
 pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
 

@@ -5,7 +5,7 @@
 use super::{
     Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
     WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS,
-    WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+    WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT,
 };
 use crate::{
     allocations::{grant::PoolCommand, pool::Holder},
@@ -90,6 +90,7 @@ impl Command {
             Self::Pool(command) => command.since(),
             Self::Link(_) => WITH_LINKS,
             Self::RecordAction(_) => WITH_ACTIONS,
+            Self::Switch { .. } => WITH_SWITCHES,
         }
     }
 }

@@ -14,13 +14,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use super::switch::awaited_ttl_ms;
 use crate::{
     base::{
-        id::SessionId,
+        id::{Revision, SessionId},
         key::{Key, Kind},
     },
     keys::{
-        etcd::{EtcdCommand, Op, Txn},
+        etcd::{EtcdCommand, Op, Txn, is_lease},
         expiry::transaction_of,
     },
     store::{
@@ -32,7 +33,7 @@ use crate::{
 };
 
 /// The TTL assumed for sessions that the state does not know: the default of all clients.
-const UNKNOWN_TTL_MS: u64 = 10_000;
+pub const UNKNOWN_TTL_MS: u64 = 10_000;
 /// A session with a longer TTL protects only its known keys. Otherwise one long lease would delay
 /// every lock.
 const LOCK_WAIT_MS_MAX: u64 = 60_000;
@@ -53,12 +54,14 @@ impl Waits {
     #[must_use]
     pub fn of_stale(state: &State) -> Self {
         let ttls = state.sessions().map(|(id, _)| ttl_ms(state, id));
-        let locks_ms = ttls.filter(|it| *it <= LOCK_WAIT_MS_MAX).fold(UNKNOWN_TTL_MS, u64::max);
+        let known = Self::of_complete(state);
+        let short_ttls = ttls.filter(|it| *it <= LOCK_WAIT_MS_MAX);
+        let locks_ms = short_ttls.fold(known.locks_ms.max(UNKNOWN_TTL_MS), u64::max);
         let workers = state.records_of(Kind::Worker).filter_map(|(_, it)| match &it.value {
             Record::Worker(worker) if worker.state == WorkerState::Active => worker.session,
             _ => None,
         });
-        let owners_ms = Self::of_complete(state).partitions_ms.max(UNKNOWN_TTL_MS);
+        let owners_ms = known.partitions_ms.max(UNKNOWN_TTL_MS);
         let partitions_ms = workers.map(|id| ttl_ms(state, id)).fold(owners_ms, u64::max);
         Self { locks_ms, partitions_ms }
     }
@@ -68,8 +71,34 @@ impl Waits {
     pub fn of_complete(state: &State) -> Self {
         let held = state.records_of(Kind::Partition).chain(state.records_of(Kind::Allocation));
         let ttls = held.filter_map(|(_, it)| it.value.session()).map(|id| ttl_ms(state, id));
-        Self { locks_ms: 0, partitions_ms: ttls.max().unwrap_or(0) }
+        let rival_ms = awaited_ttl_ms(state).unwrap_or(0);
+        Self { locks_ms: rival_ms, partitions_ms: ttls.fold(rival_ms, u64::max) }
     }
+}
+
+/// Returns how long the holders of a cluster can act after it has stopped, in milliseconds. 0: it has opened no session since
+/// revision `began`, so it has never had a holder. The cost is linear in the state and the history.
+///
+/// A rival does not know which keys are held, so it waits for the longest TTL of any. The exception is etcd's leases of over
+/// a minute, which expire data more often than they guard it.
+#[must_use]
+pub fn holders_ttl_ms(state: &State, began: Revision) -> u64 {
+    let opens_session = |it: &Change| it.key.kind == Kind::Session && it.previous.is_none();
+    let mut events = (began.get()..state.revision().get())
+        .map(|revision| state.history().get(Revision(revision).next()));
+    if !events.any(|event| event.is_none_or(|event| event.changes.iter().any(opens_session))) {
+        return 0;
+    }
+
+    let waits = Waits::of_stale(state);
+    let mut longest_ms = waits.locks_ms.max(waits.partitions_ms);
+    for (id, session) in state.sessions_after(None) {
+        let is_holder = state.bound_to(id).is_some_and(|keys| !keys.is_empty());
+        if is_holder && !is_lease(session) {
+            longest_ms = longest_ms.max(session.ttl_ms);
+        }
+    }
+    longest_ms
 }
 
 fn ttl_ms(state: &State, id: SessionId) -> u64 {

@@ -6,9 +6,11 @@
 //! grant's is larger because it has the new restore epoch.
 //!
 //! The former holders may not know yet that their sessions have ended. So `leases` keeps their keys
-//! until they expire, and says how long the new cluster must delay its grants.
+//! until they expire, and says how long the new cluster must delay its grants. `switch` gives a
+//! cluster the same protection when it continues after a rival has served in its place.
 
 pub(crate) mod leases;
+pub(crate) mod switch;
 pub(crate) mod writes;
 
 use std::sync::Arc;
@@ -51,6 +53,7 @@ impl State {
         self.forget_reports();
         self.forget_session_policies();
         self.identity = identity;
+        self.last_switch = None;
         self.without_history()
     }
 

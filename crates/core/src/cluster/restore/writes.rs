@@ -14,7 +14,7 @@ use crate::{
         extensible::extensible,
         id::{Revision, Term},
         key::{Key, Kind},
-        level::WITH_LAST_WRITE,
+        level::{WITH_LAST_WRITE, WITH_SWITCHES},
     },
     keys::{expiry::ExpiryCommand, reserved::NETWORKS},
     store::{
@@ -36,7 +36,7 @@ const SCALER: &str = "scaler";
 extensible! {
     /// The position of a write in the history of a cluster and its predecessors.
     pub struct LastWrite {
-        /// The restore epoch of the cluster that accepted it.
+        /// The restore epoch that the cluster which accepted it was founded with.
         1 => restore_epoch: u64, since WITH_LAST_WRITE;
         /// That cluster.
         2 => cluster_id: u64, since WITH_LAST_WRITE;
@@ -44,6 +44,8 @@ extensible! {
         3 => term: u64, since WITH_LAST_WRITE;
         /// Its revision. 0: there is no data.
         4 => revision: u64, since WITH_LAST_WRITE;
+        /// The number of writes up to this one, including those of the predecessors. Writes below feature level 12 are missing.
+        5 => count: u64, since WITH_SWITCHES;
     }
 }
 
@@ -106,7 +108,11 @@ impl State {
         };
         if self.level >= WITH_LAST_WRITE && !is_automatic && event.changes.iter().any(changes_data)
         {
-            self.last_write = Some(self.write_at(term, event.revision));
+            let mut write = self.write_at(term, event.revision);
+            if self.level >= WITH_SWITCHES {
+                write.count = self.last_write.as_ref().map_or(0, |last| last.count) + 1;
+            }
+            self.last_write = Some(write);
         }
     }
 
@@ -116,6 +122,7 @@ impl State {
             cluster_id: self.identity.cluster_id.get(),
             term: term.get(),
             revision: revision.get(),
+            count: 0,
         }
     }
 

@@ -53,7 +53,7 @@ pub fn lease_id(state: &State, session: SessionId) -> i64 {
 #[must_use]
 pub fn session_of_lease(state: &State, id: i64) -> Option<SessionId> {
     let Some(revision) = revision_of(state, id) else { return state.leases.get(&id).copied() };
-    let session = SessionId { restore: state.identity.restore_epoch, revision };
+    let session = SessionId { restore: state.identity().restore_epoch, revision };
     chosen_id(state.session(session)?).is_none().then_some(session)
 }
 

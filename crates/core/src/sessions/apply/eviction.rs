@@ -30,10 +30,11 @@ pub enum Eviction {
     Worker(Name),
 }
 
-/// Returns whether a live session has been evicted.
+/// Returns whether a live session has been evicted. A switch from a rival cluster evicts all that were opened before it.
 #[must_use]
 pub fn is_evicted(state: &State, id: SessionId) -> bool {
-    state.get(&Key::session(id)).is_some_and(|session| session.version > 1)
+    let Some(session) = state.get(&Key::session(id)) else { return false };
+    session.version > 1 || id.restore < state.identity().restore_epoch
 }
 
 /// Marks the session, and drains its workers so that they get no new partitions. Idempotent.

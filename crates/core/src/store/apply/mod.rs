@@ -29,7 +29,10 @@ use crate::{
         key::Key,
         level::{Level, WITH_GATE, WITH_LARGE_DELETES, WITH_LINKS},
     },
-    cluster::apply::{action, alert, clock, member},
+    cluster::{
+        apply::{action, alert, clock, member},
+        restore::switch,
+    },
     connections::apply::{connection, link},
     dataflow::apply::{definition, scale},
     keys::{
@@ -154,6 +157,7 @@ fn run(
             Some(who) => state.permits_at(state.level(), Some(&who), command, None),
             None => Ok(()),
         })
+        .and_then(|()| switch::check_grant(state, command))
         .and_then(|()| evaluate(state, at, command, origin));
     let (reply, mut effects) = match evaluated {
         Ok(evaluated) => evaluated,
@@ -199,6 +203,11 @@ fn run(
     }
     if let Ok(Reply::Evict { id, .. }) = outcome.result {
         exactly_once::drop_large_replies(state, id);
+    }
+    if let Command::Switch { above, .. } = command
+        && let Ok(Reply::OpenSession { id, .. }) = outcome.result
+    {
+        state.finish_switch(*above, id);
     }
 
     debug_assert_eq!(state.revision, outcome.revision, "a command makes at most one revision");
@@ -276,6 +285,7 @@ fn evaluate(
         // `run` raises the level.
         Command::RaiseLevel { to } => migrate(&mut draft, *to),
         Command::RecordAction(_) => Reply::Done,
+        Command::Switch { above, ttl_ms } => switch::begin(&mut draft, *above, *ttl_ms),
         Command::Link(command) => link::run(&mut draft, command)?,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),
@@ -353,6 +363,7 @@ fn is_bounded(command: &Command) -> bool {
             | Command::ReleasePartition { .. }
             | Command::ReleaseAllocation { .. }
             | Command::SetClockBack { .. }
+            | Command::Switch { .. }
     )
 }
 

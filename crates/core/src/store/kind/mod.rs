@@ -38,14 +38,14 @@ use crate::{
         level::{
             Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
             WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS,
-            WITH_REPORTS, WITH_THROUGHPUT, WITH_VIEWS,
+            WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT, WITH_VIEWS,
         },
         name::Name,
     },
     cluster::{
         action::Action,
         alert::{Alert, AlertId},
-        restore::writes::LastWrite,
+        restore::{switch::LastSwitch, writes::LastWrite},
     },
     connections::{
         connection::{Connection, ConnectionStatus},
@@ -541,6 +541,20 @@ define_kinds! {
         worker: None,
         session: None,
         size: size::path,
+        notice: None,
+    }
+
+    /// Internal: the last switch from a rival to this cluster.
+    LastSwitch(Arc<LastSwitch>) = 248 {
+        name: "last_switch",
+        since: WITH_SWITCHES,
+        area: Area::Settings,
+        id: Bytes,
+        value: LastSwitch,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
         notice: None,
     }
 }

@@ -4,3 +4,4 @@ mod actions;
 mod clock;
 mod last_write;
 mod restore;
+mod switch;

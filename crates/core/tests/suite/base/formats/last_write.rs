@@ -1,6 +1,9 @@
-//! The record of the last write.
+//! The records of the last write and the last switch.
 
-use quorate_core::{Kind, Record, internal::restore::LastWrite};
+use quorate_core::{
+    Command, Kind, Record, RestoreEpoch, Revision, SessionId,
+    internal::restore::{LastSwitch, LastWrite},
+};
 
 use super::Golden;
 
@@ -10,5 +13,13 @@ pub(super) fn add(golden: &mut Golden) {
     write.cluster_id = 2;
     write.term = 3;
     write.revision = 4;
-    golden.add("last_write.record", &(Kind::LastWrite, Record::LastWrite(write.into())));
+    golden.add("last_write.record", &(Kind::LastWrite, Record::LastWrite(write.clone().into())));
+    write.count = 5;
+    golden.add("last_write.counted", &(Kind::LastWrite, Record::LastWrite(write.into())));
+
+    let mut switch = LastSwitch::default();
+    switch.restore_epoch = 1;
+    switch.session = Some(SessionId { restore: RestoreEpoch(2), revision: Revision(3) });
+    golden.add("last_switch.record", &(Kind::LastSwitch, Record::LastSwitch(switch.into())));
+    golden.add("last_switch.command", &Command::Switch { above: RestoreEpoch(1), ttl_ms: 2 });
 }
