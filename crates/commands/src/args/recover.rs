@@ -74,6 +74,9 @@ When a restored or recovered cluster meets the former one, one serves and the ot
 have data of their own, the new one serves. This command overrides that while the members run.
 It needs a quorum of the chosen cluster. It deletes nothing, and you can choose again.
 
+The chosen cluster ends its sessions, takes a higher restore epoch, and grants no lock, partition
+or allocation until the other's leases have expired. So fencing tokens keep increasing.
+
 Examples:
   quorate choose 000d83d1a126edaa --config /etc/quorate/node.toml
   quorate choose 000d83d1a126edaa --peer 10.0.0.1:7201";

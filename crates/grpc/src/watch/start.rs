@@ -6,7 +6,10 @@
 use std::sync::Arc;
 
 use quorate_control::coordinator::HasStore;
-use quorate_core::{Identity as ClusterIdentity, Revision, internal::watch::Selection};
+use quorate_core::{
+    Identity as ClusterIdentity, RestoreEpoch, Revision,
+    internal::{restore::founding_identity, watch::Selection},
+};
 use quorate_proto::{
     ErrorDetails, Reason,
     convert::{ResumeToken, Start, WatchSpec},
@@ -124,20 +127,31 @@ impl Hub {
     }
 
     async fn resume(&self, token: ResumeToken, deadline: Instant) -> Result<Revision, Status> {
-        check_identity(token, self.coordinator.view().state.identity())?;
+        let mut view = self.coordinator.view();
+        let own = view.state.identity();
+        // This member may not have applied a switch from a rival cluster yet.
+        if token.cluster_id == own.cluster_id && token.restore_epoch > own.restore_epoch {
+            view = self.newest(deadline).await?;
+        }
+        check_identity(token, view.state.identity(), founding_identity(&view.state).restore_epoch)?;
         self.from(token.revision.next(), deadline).await
     }
 }
 
-fn check_identity(token: ResumeToken, own: ClusterIdentity) -> Result<(), Status> {
-    let theirs =
-        ClusterIdentity { cluster_id: token.cluster_id, restore_epoch: token.restore_epoch };
-    if theirs == own {
+/// Accepts the tokens of this cluster since its `founding`. A switch raises the restore epoch, but keeps the history.
+fn check_identity(
+    token: ResumeToken,
+    own: ClusterIdentity,
+    founding: RestoreEpoch,
+) -> Result<(), Status> {
+    if token.cluster_id == own.cluster_id
+        && (founding..=own.restore_epoch).contains(&token.restore_epoch)
+    {
         return Ok(());
     }
     let message = format!(
         "the token comes from cluster {} with restore epoch {}, but this is cluster {} with restore epoch {}",
-        theirs.cluster_id, theirs.restore_epoch, own.cluster_id, own.restore_epoch
+        token.cluster_id, token.restore_epoch, own.cluster_id, own.restore_epoch
     );
     let rule = "must come from a watch of this cluster, after its last restore";
     Err(ErrorDetails::new(Reason::WrongCluster, message).with_field("resume", rule).into())
@@ -151,7 +165,7 @@ fn future(from: Revision, newest: Revision) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{ClusterId, RestoreEpoch};
+    use quorate_core::ClusterId;
 
     use super::*;
 
@@ -167,9 +181,10 @@ mod tests {
             restore_epoch: RestoreEpoch(epoch),
             revision: Revision(3),
         };
-        check_identity(token(1, 2), own).unwrap();
+        check_identity(token(1, 2), own, RestoreEpoch(2)).unwrap();
+        check_identity(token(1, 1), own, RestoreEpoch(1)).unwrap();
         for wrong in [token(2, 2), token(1, 1), token(1, 3), token(0, 0)] {
-            let refused = check_identity(wrong, own).unwrap_err();
+            let refused = check_identity(wrong, own, RestoreEpoch(2)).unwrap_err();
             assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
             assert_eq!(details(&refused).reason, Some(Reason::WrongCluster));
         }

@@ -76,7 +76,8 @@ impl Replica {
         self.keep_addresses(&members);
         tasks.spawn_critical("connections", mesh::keep(members.clone(), stop.clone()));
         let leaderless = self.supervise_leaders(&members);
-        let sessions = self.start_sessions(&members);
+        let rivals = self.start_rivals(&members);
+        let sessions = self.start_sessions(&members, rivals.clone());
         let serving = Serving {
             disk: Arc::new(StallDetector::new(self.config.raft.stall_max(), checkpoints.clone())),
             cluster,
@@ -99,7 +100,7 @@ impl Replica {
             contact,
             transport: self.environment.transport.clone(),
             acknowledgements: self.acknowledgements.clone(),
-            rivals: self.start_rivals(&members),
+            rivals,
             pending: self.start_readiness(&members),
             deliveries: self.deliveries.clone(),
             read_errors: read_errors(&serving.checkpoints).clone(),
@@ -195,7 +196,7 @@ impl Replica {
         pending
     }
 
-    fn start_sessions(&self, members: &Members) -> Sessions {
+    fn start_sessions(&self, members: &Members, rivals: Arc<Rivals>) -> Sessions {
         Sessions::start(session::Parts {
             raft: members.raft.clone(),
             cluster: members.cluster,
@@ -204,6 +205,7 @@ impl Replica {
             reads: members.reads.clone(),
             contact: members.contact.clone(),
             transport: members.transport.clone(),
+            rivals,
             wait_max: members.contact_max,
             tasks: self.tasks.clone(),
             stop: self.stop.clone(),

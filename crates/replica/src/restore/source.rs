@@ -14,7 +14,6 @@ use quorate_tls_core::TlsError;
 use super::{internal::Options, stated_address};
 use crate::{
     bootstrap::{lineage, rivalry},
-    clock::{Clock as _, SystemClock},
     config::{self, ServerConfig},
     consensus::membership::rivals::{Report, Side, by_cluster, inherited_write},
     security::Security,
@@ -253,7 +252,8 @@ impl Source {
     fn inherit(&mut self, earlier: Lineage) {
         let Lineage { lock_wait_ms, partition_wait_ms, started_ms, .. } = earlier;
         let ends_ms = started_ms.saturating_add(lock_wait_ms.max(partition_wait_ms));
-        let is_waiting = started_ms == 0 || SystemClock.unix_ms() < ends_ms;
+        // The time of the last log entry proves that the wait was over. This machine's clock may have jumped since.
+        let is_waiting = started_ms == 0 || self.state.time_ms() < ends_ms;
         let lineage = &mut self.lineage;
         if is_waiting && self.options.lease_wait.is_none() {
             lineage.lock_wait_ms = lineage.lock_wait_ms.max(lock_wait_ms);

@@ -161,6 +161,10 @@ impl Keeper {
             return Err(not_leader(leader));
         }
 
+        if self.shared.parts.rivals.needs_switch(&view) {
+            return Err(self.no_answer("the cluster is switching back from a rival cluster"));
+        }
+
         let state = &view.state;
         // An unknown session has not ended if the entry that opens it may still be unapplied here.
         let may_open = |id: &SessionId| {
@@ -170,6 +174,10 @@ impl Keeper {
         };
         let (too_new, known): (Vec<_>, Vec<_>) = chunk.iter().copied().partition(may_open);
         kept.undecided.extend(too_new);
+        // An eviction may have been applied while the quorum confirmed this leader.
+        let (evicted, known): (Vec<_>, Vec<_>) =
+            known.into_iter().partition(|id| is_evicted(state, *id));
+        kept.ended.extend(evicted);
         deadlines.keep(&known, received, |id| state.session(id).is_some(), kept);
         Ok(())
     }

@@ -24,6 +24,7 @@
 //! - An expiry that was proposed in one term and logged in another is rejected by `core`.
 //! - A session that is evicted or has lost access is reported as ended, and is not renewed. Its deadline stays,
 //!   so it outlasts every lease that was acknowledged.
+//! - No session is renewed while the cluster has yet to switch from a rival, which evicts them all.
 //!
 //! This module must not know what a session holds.
 
@@ -43,7 +44,9 @@ use quorate_storage::Published;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    consensus::{Raft, contact::Contact, proposer::Proposer, reads::Reads},
+    consensus::{
+        Raft, contact::Contact, membership::rivals::Rivals, proposer::Proposer, reads::Reads,
+    },
     outcome::Unanswered,
     tasks::Tasks,
     transport::Transport,
@@ -60,6 +63,7 @@ pub(crate) struct Parts {
     pub(crate) reads: Reads,
     pub(crate) contact: Contact,
     pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) rivals: Arc<Rivals>,
     /// How long a keep-alive waits for a leader, and on the leader for its response.
     pub(crate) wait_max: Duration,
     pub(crate) tasks: Tasks,

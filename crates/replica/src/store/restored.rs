@@ -1,10 +1,15 @@
 //! The methods of [`Store`] that concern restores and recoveries.
 
-use quorate_core::{Command, Term, internal::restore::Lease};
+use std::time::Duration;
+
+use quorate_core::{Command, Term};
 use tokio::time::Instant;
 
 use super::{Store, Unanswered};
 pub use crate::consensus::membership::rivals::Sighting;
+
+/// How often a command that waits for the leases of another cluster checks whether they have ended.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Store {
     /// Returns the clusters that were lately seen in this one's place.
@@ -27,17 +32,22 @@ impl Store {
         Term(self.parts.rivals.last_log().map_or(0, |it| it.committed_leader_id().term))
     }
 
-    /// Fails if `command` would grant what a holder from before a restore may still have. Waits for
+    /// Fails if `command` would grant what a holder in another cluster may still have. Waits for
     /// up to half of the time until the deadline, so that the caller gets the reason.
     pub(super) async fn await_leases(
         &self,
         command: &Command,
         deadline: Instant,
     ) -> Result<(), Unanswered> {
-        let wait = || self.parts.rivals.lease_wait(Lease::granted_by(command)?);
-        let Some(left) = wait() else { return Ok(()) };
-        tokio::time::sleep(left.min(deadline.saturating_duration_since(Instant::now()) / 2)).await;
-        let Some(left) = wait() else { return Ok(()) };
+        let Some(mut left) = self.parts.rivals.lease_wait(command) else { return Ok(()) };
+        let give_up = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
+        while Instant::now() < give_up {
+            tokio::time::sleep_until(give_up.min(Instant::now() + left.min(CHECK_INTERVAL))).await;
+            match self.parts.rivals.lease_wait(command) {
+                Some(rest) => left = rest,
+                None => return Ok(()),
+            }
+        }
         Err(self.no_leader(&format!(
             "the cluster was restored or recovered, and grants no locks or leased keys until the \
              former holders' leases have expired: retry in {} s",

@@ -66,17 +66,10 @@ fn released_last_writes_decide_between_rivals() -> Result<()> {
     for &release in Release::WITH_GATE {
         let mut former = unpack(release, YIELDED_DATA)?;
         let mut restored = unpack(release, RESTORED_DATA)?;
-        let report =
-            read_rivalry(&former)?.yields_to.pop().context("the member has not yielded")?;
         // Without this file, the verdict depends only on the states and the lineage.
         fs::remove_file(former.folder().join(DATA).join(RIVALRY))?;
 
-        // Until the restored cluster has recorded its new address, it takes itself for a drill
-        // unless the former one also knows the old address.
         introduce(&former, &restored)?;
-        let seeds =
-            vec![former.peer().to_string(), restored.peer().to_string(), report.peer_address];
-        former.configure("cluster", "seeds", seeds)?;
 
         former.start()?;
         restored.spawn()?;

@@ -1,6 +1,6 @@
 //! Admits coordinators that an operator has added. See [`crate::bootstrap`] for the joining side.
 
-use quorate_core::{ClusterId, Level, MemberId};
+use quorate_core::{ClusterId, Level, MemberId, internal::restore::founding_identity};
 use quorate_proto::v1::{self, JoinRefusalReason, join_response::Result as Answer};
 
 use super::Members;
@@ -88,7 +88,7 @@ impl Members {
                 Standing::Voter | Standing::Learner => true,
                 Standing::Joining => false,
             };
-            let restore_epoch = now.view.state.identity().restore_epoch.get();
+            let restore_epoch = founding_identity(&now.view.state).restore_epoch.get();
             let cluster_id = self.cluster.get();
             return Ok(Answer::Admission(v1::Admission { cluster_id, restore_epoch, is_member }));
         }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use openraft::ChangeMembers;
 use quorate_core::{
     Level, MemberId, State,
-    internal::{check_memory, is_excluded},
+    internal::{check_memory, is_excluded, restore::founding_identity},
 };
 use quorate_proto::v1;
 use quorate_storage::MemberAddress;
@@ -48,7 +48,7 @@ impl Members {
                 log::info!(member = id, peer = request.peer_address, "a learner joins");
                 let mut response = v1::EnrollResponse::default();
                 response.member_id = id;
-                response.restore_epoch = now.view.state.identity().restore_epoch.get();
+                response.restore_epoch = founding_identity(&now.view.state).restore_epoch.get();
                 return Ok(response);
             }
         }

@@ -7,14 +7,15 @@
 //!
 //! A member suspends itself; none is told to. It then neither votes nor serves, but keeps comparing, so a verdict
 //! on outdated reports is corrected in the next round. It asks before it first votes, so former members that return
-//! form no quorum within reach of a successor that serves. A new cluster delays its grants from its start, until the
-//! leases of the former cluster have expired.
+//! form no quorum within reach of a successor that serves. The cluster that serves grants nothing until
+//! the other's leases have expired, and only with higher epochs (`leases`).
 //!
 //! Invariants: a member that reports that it has yielded is suspended. A request is recorded before it is
 //! answered, under the lock that a new cluster starts under: either the new cluster asks that member again, or that
 //! member learns of the start.
 
 mod compat;
+mod leases;
 mod report;
 mod round;
 mod side;
@@ -26,15 +27,18 @@ use std::{collections::BTreeMap, io, slice, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use quorate_core::{ClusterId, MemberId, internal::restore::Lease};
-use quorate_proto::v1::{self, ClusterChoice, Lineage, Rivalry, WritePosition};
+use quorate_core::{ClusterId, MemberId, Revision, internal::restore::holders_ttl_ms};
+use quorate_proto::v1::{self, ClusterChoice, ClusterLeases, Lineage, Rivalry, WritePosition};
 use quorate_storage::{Disk, LogId, Storage, internal::state_after_log};
 use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
 
-use self::{report::rank_of, round::Rival};
+use self::{
+    report::rank_of,
+    round::{Rival, Wait},
+};
 pub(crate) use self::{
     report::{Report, by_cluster, latest_choice},
     side::{Side, is_quorum},
@@ -86,12 +90,22 @@ pub(crate) struct Rivals {
     members: Members,
     parts: RivalsParts,
     known: Mutex<Knowledge>,
-    /// The last write in the log that ends with this entry.
-    last_write: tokio::sync::Mutex<Option<(Option<LogId>, WritePosition)>>,
+    /// The last summary that was made of the log.
+    summary: tokio::sync::Mutex<Option<LogSummary>>,
     /// Starts the next round early.
     news: Notify,
     /// Whether this member may participate.
     cleared: watch::Sender<bool>,
+}
+
+/// What a log contains, committed or not.
+#[derive(Clone, Copy)]
+struct LogSummary {
+    last_entry: Option<LogId>,
+    /// The revision at which the cluster began, as far as that was known.
+    began: Revision,
+    last_write: WritePosition,
+    leases: ClusterLeases,
 }
 
 #[derive(Default)]
@@ -106,15 +120,17 @@ struct Knowledge {
     /// `rivalry`, as it is on disk.
     stored: Rivalry,
     /// Why this member waits, if it does.
-    suspension: Option<String>,
+    suspension: Option<Wait>,
     /// The recent requests of rivals' members, and of peers that have yielded.
     requests: BTreeMap<(ClusterId, MemberId), Report>,
-    /// Whether such a member has appeared or yielded since this round began.
+    /// Whether such a member has appeared or yielded, or a switch has become necessary, since this round began.
     has_news: bool,
     /// The rivals' addresses, as of the last round.
     rival_addresses: Vec<String>,
     /// Whether the last round found a rival, and a quorum of this cluster.
     has_running_quorum: bool,
+    /// When the leases end that a rival may have renewed while it was last seen with a quorum.
+    rival_leases_end: Option<Instant>,
     sightings: BTreeMap<ClusterId, Sighting>,
     is_exiting: bool,
 }
@@ -138,12 +154,10 @@ impl Knowledge {
 
     /// Why this member waits, if an operator has rejected its cluster.
     fn rejection(&self) -> Option<String> {
-        let own = self.rivalry.cluster_id;
         let choice = self.rivalry.choice.as_ref()?;
-        choice.rejected_cluster_ids.contains(&own).then(|| {
+        choice.rejected_cluster_ids.contains(&self.rivalry.cluster_id).then(|| {
             let chosen = ClusterId(choice.chosen_cluster_id);
-            let cause = format!("its cluster was replaced by cluster {chosen}, which was chosen");
-            round::wait_reason(ClusterId(own), &cause)
+            format!("its cluster was replaced by cluster {chosen}, which was chosen")
         })
     }
 
@@ -175,45 +189,31 @@ impl Rivals {
             members,
             parts,
             known: Mutex::new(known),
-            last_write: tokio::sync::Mutex::default(),
+            summary: tokio::sync::Mutex::default(),
             news: Notify::new(),
             cleared: watch::Sender::new(false),
         };
 
-        let reason = rivals.report().remembered().next().map(|rival| {
-            let cause = format!("its cluster was replaced by cluster {}", rival.cluster());
-            round::wait_reason(rivals.members.cluster, &cause)
+        let wait = rivals.report().remembered().next().map(|rival| Wait {
+            cause: format!("its cluster was replaced by cluster {}", rival.cluster()),
+            writes: None,
         });
-        rivals.suspend(&mut rivals.known.lock(), reason);
+        rivals.suspend(&mut rivals.known.lock(), wait);
         rivals
     }
 
     /// Returns why this member serves nothing, as text that completes "waits for". `None`: it may serve.
     pub(crate) fn suspension(&self) -> Option<String> {
-        self.members.contact.is_suspended().then(|| self.known.lock().suspension.clone())?
+        if !self.members.contact.is_suspended() {
+            return None;
+        }
+        Some(self.known.lock().suspension.as_ref()?.explain(self.members.cluster))
     }
 
     /// Waits until this member has asked for rivals, and may participate.
     pub(crate) async fn cleared(&self) {
         // The sender lives as long as `self`.
         drop(self.cleared.subscribe().wait_for(|it| *it).await);
-    }
-
-    /// Returns how long a holder from before a restore may still have such a lease. `None`: none can.
-    pub(crate) fn lease_wait(&self, lease: Lease) -> Option<Duration> {
-        let known = self.known.lock();
-        if !known.is_informed && !self.members.raft.is_leader() {
-            return Some(ASK_INTERVAL);
-        }
-        let lineage = known.lineage.as_ref()?;
-        let wait_ms = match lease {
-            Lease::Key => lineage.lock_wait_ms,
-            Lease::Partition => lineage.partition_wait_ms,
-        };
-        // Clock rates may differ by 1%.
-        let wait = Duration::from_millis(wait_ms.saturating_add(wait_ms / 100));
-        let passed = known.started.map_or(Duration::ZERO, |at| at.elapsed());
-        wait.checked_sub(passed).filter(|left| !left.is_zero())
     }
 
     /// Returns the rivals that were seen lately.
@@ -244,6 +244,10 @@ impl Rivals {
 
         let sender = request.sender.map(Report::new);
         sender.iter().for_each(|it| self.note_request(it));
+        if let Some(peer) = sender.as_ref().filter(|it| it.cluster() == self.members.cluster) {
+            let mut known = self.known.lock();
+            self.require_switch(&mut known, peer.rival_leases());
+        }
         let report = match sender {
             Some(peer) if peer.cluster() == self.members.cluster && !peer.is_full() => {
                 self.report()
@@ -283,26 +287,30 @@ impl Rivals {
         }
     }
 
-    /// Suspends this member for `reason`, or resumes it unless an operator has rejected its cluster.
-    fn suspend(&self, known: &mut Knowledge, reason: Option<String>) {
-        let reason = known.rejection().or(reason);
-        if reason == known.suspension {
-            return;
+    /// Suspends this member for `wait`, or resumes it unless an operator has rejected its cluster.
+    fn suspend(&self, known: &mut Knowledge, mut wait: Option<Wait>) {
+        if let Some(cause) = known.rejection() {
+            wait = Some(Wait { cause, writes: wait.and_then(|wait| wait.writes) });
         }
-        match &reason {
-            Some(reason) => log::error!("this member serves nothing, and waits for {reason}"),
-            None => log::info!("no other cluster serves in its place: this member resumes"),
+
+        // The number of writes changes for as long as the rival serves, which is no news.
+        let cause_of = |wait: &Option<Wait>| wait.as_ref().map(|wait| wait.cause.clone());
+        if cause_of(&wait) != cause_of(&known.suspension) {
+            match wait.as_ref().map(|wait| wait.explain(self.members.cluster)) {
+                Some(reason) => log::error!("this member serves nothing, and waits for {reason}"),
+                None => log::info!("no other cluster serves in its place: this member resumes"),
+            }
+            self.members.contact.suspend(wait.is_some());
         }
-        self.members.contact.suspend(reason.is_some());
-        known.suspension = reason;
+        known.suspension = wait;
     }
 
     /// Takes over an operator's choice, unless a later one is known.
     fn adopt(&self, known: &mut Knowledge, choice: Option<&ClusterChoice>) {
         if choice.map(rank_of) > known.rivalry.choice.as_ref().map(rank_of) {
             known.rivalry.choice = choice.cloned();
-            let reason = known.suspension.clone();
-            self.suspend(known, reason);
+            let wait = known.suspension.clone();
+            self.suspend(known, wait);
             self.news.notify_one();
         }
     }
@@ -322,8 +330,9 @@ impl Rivals {
         let mut report =
             Report::of_log((members.cluster, members.me), logged.membership(), self.last_log());
         let recorded = || Some(logged.get_node(&members.me.get())?.peer.clone());
+        report.address = self.parts.address.clone().or_else(recorded).unwrap_or_default();
         let (wire, known) = (&mut report.wire, self.known.lock());
-        wire.peer_address = self.parts.address.clone().or_else(recorded).unwrap_or_default();
+        wire.peer_address.clone_from(&report.address);
         wire.cluster_name.clone_from(&members.cluster_name);
         wire.applied_index = members.published.load().index.get();
         wire.restore_epoch = known.restore_epoch;
@@ -341,35 +350,44 @@ impl Rivals {
         let has_quorum =
             self.members.contact.leader().is_some() && matches!(index.await, Ok(Ok(_)));
 
-        // In this order, a report that says "yielded" includes the writes before that.
+        // In this order, a report that says "yielded" includes the writes and sessions before that.
         let mut report = self.report();
-        let write = self.last_write().await?;
+        let began = report.wire.lineage.as_ref().map_or(0, |lineage| lineage.first_revision);
+        let LogSummary { last_write: write, leases, .. } = self.summary(Revision(began)).await?;
 
         let identity = report.identity();
         let wire = &mut report.wire;
         wire.has_quorum = has_quorum;
+        wire.leases = Some(leases);
         wire.last_write_revision = write.revision;
         wire.last_write = Some(writes::attributed(write, identity, wire.lineage.as_ref()));
         Ok(report)
     }
 
-    /// Returns the last write in the log. After a restart, acknowledged entries stay unapplied until there is a leader.
-    async fn last_write(&self) -> io::Result<WritePosition> {
-        let mut cached = self.last_write.lock().await;
-        let last_log = self.last_log();
-        if let Some((_, write)) = cached.filter(|(at, _)| *at == last_log) {
-            return Ok(write);
+    /// Sums up the whole log. After a restart, acknowledged entries stay unapplied until there is a leader.
+    async fn summary(&self, began: Revision) -> io::Result<LogSummary> {
+        let mut cached = self.summary.lock().await;
+        let last_entry = self.last_log();
+        if let Some(summary) = cached.filter(|it| it.last_entry == last_entry && it.began == began)
+        {
+            return Ok(summary);
         }
 
         let view = self.members.published.load();
-        let write = writes::of_state(&state_after_log(&self.parts.storage, &view).await?);
-        *cached = Some((last_log, write));
-        Ok(write)
+        let state = state_after_log(&self.parts.storage, &view).await?;
+        let mut leases = ClusterLeases::default();
+        leases.restore_epoch = state.identity().restore_epoch.get();
+        leases.ttl_ms = holders_ttl_ms(&state, began);
+        let summary =
+            LogSummary { last_entry, began, last_write: writes::of_state(&state), leases };
+        *cached = Some(summary);
+        Ok(summary)
     }
 
     /// Takes over what a member of this cluster knows of its past.
     fn learn(&self, peer: &Report) -> io::Result<()> {
         let (mut known, wire) = (self.known.lock(), &peer.wire);
+        self.require_switch(&mut known, peer.rival_leases());
         let lineage = wire.lineage.as_ref().filter(|it| it.cluster_id == wire.cluster_id);
         if let (Some(lineage), Some(age_ms)) = (lineage, wire.age_ms)
             && (!known.is_informed || known.started.is_none())

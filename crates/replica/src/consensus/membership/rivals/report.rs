@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_core::{ClusterId, Identity, MemberId, RestoreEpoch};
+use quorate_core::{
+    ClusterId, Identity, MemberId, RestoreEpoch, internal::restore::UNKNOWN_TTL_MS,
+};
 use quorate_proto::v1;
 use quorate_storage::{LogId, Membership};
 use tokio::time::Instant;
@@ -82,6 +84,22 @@ impl Report {
             let write = writes::at_revision(self.identity(), self.wire.last_write_revision);
             writes::attributed(write, self.identity(), self.wire.lineage.as_ref())
         })
+    }
+
+    /// What its cluster may have granted. A report that is old, or of an older release, excludes nothing.
+    pub(super) fn leases(&self) -> v1::ClusterLeases {
+        let mut leases = self.wire.leases.unwrap_or_default();
+        leases.restore_epoch = leases.restore_epoch.max(self.wire.restore_epoch);
+        let has_started = self.wire.lineage.is_none() || self.wire.age_ms.is_some();
+        if self.is_remembered || self.wire.leases.is_none() && has_started {
+            leases.ttl_ms = leases.ttl_ms.max(UNKNOWN_TTL_MS);
+        }
+        leases
+    }
+
+    /// What the member knows that its cluster must outrank.
+    pub(super) fn rival_leases(&self) -> Option<v1::ClusterLeases> {
+        self.wire.rivalry.as_ref()?.rival_leases
     }
 
     pub(crate) fn choice(&self) -> Option<&v1::ClusterChoice> {

@@ -1,6 +1,7 @@
 //! Turns the reports of one round into a verdict on each rival, and explains it. Pure.
 
-use quorate_core::ClusterId;
+use quorate_core::{ClusterId, internal::restore::UNKNOWN_TTL_MS};
+use quorate_proto::v1::ClusterLeases;
 
 use super::{
     report::{Report, by_cluster, latest_choice},
@@ -17,6 +18,14 @@ pub(super) struct Rival {
     pub(super) running_at: Option<String>,
     /// What this member does about it.
     pub(super) verdict: Verdict,
+}
+
+/// Why a member serves nothing.
+#[derive(Clone)]
+pub(super) struct Wait {
+    pub(super) cause: String,
+    /// How many writes each side has. `None`: the member has not compared them since it started.
+    pub(super) writes: Option<String>,
 }
 
 /// Returns this member's side and its rivals. `reports` are those of running members, including this one.
@@ -57,6 +66,27 @@ pub(super) fn judge(cluster: ClusterId, reports: Vec<Report>) -> (Side, Vec<Riva
 }
 
 impl Rival {
+    /// Returns the leases that the cluster of `member` must outrank before it grants anything, if there are any.
+    pub(super) fn leases_to_outrank(&self, member: &Report, own: &Side) -> Option<ClusterLeases> {
+        // A member that yields decides this when it resumes. A release before 0.4.0 reports no restore epoch.
+        if self.verdict == Verdict::Yield || self.side.is_legacy {
+            return None;
+        }
+
+        let mut leases = self.side.leases;
+        let is_related = self.side.is_kin(own) || self.side.has_started;
+        if is_related && self.side.has_predecessor_beside(own) {
+            leases.ttl_ms = leases.ttl_ms.max(UNKNOWN_TTL_MS);
+        }
+
+        // While this member waited, the rival may have switched to the next epoch unseen.
+        let own_epoch = member.leases().restore_epoch;
+        if member.remembered().any(|it| it.cluster() == self.side.cluster()) {
+            leases.restore_epoch = leases.restore_epoch.max(own_epoch.saturating_add(1));
+        }
+        (leases.ttl_ms > 0 && leases.restore_epoch >= own_epoch).then_some(leases)
+    }
+
     /// Says which side has data of its own.
     fn data(&self, own: &Side) -> String {
         let only = |side: &Side| format!("only cluster {} has data of its own", side.cluster());
@@ -68,8 +98,19 @@ impl Rival {
         }
     }
 
-    /// Why this member waits, as text that completes "waits for".
-    pub(super) fn wait_reason(&self, own: &Side) -> String {
+    /// Says how many writes would be lost with each side.
+    fn writes(&self, own: &Side) -> String {
+        format!(
+            "This cluster, {}, has {} that the other lacks. Cluster {} has {} that this one lacks",
+            own.cluster(),
+            own.describe_writes_beyond(&self.side),
+            self.side.cluster(),
+            self.side.describe_writes_beyond(own),
+        )
+    }
+
+    /// Why this member waits for it.
+    pub(super) fn wait(&self, own: &Side) -> Wait {
         let rival = format!("cluster {} at {}", self.side.cluster(), self.report.address);
         let data = self.data(own);
         let cause = match self.verdict {
@@ -81,7 +122,7 @@ impl Rival {
                 "its cluster was replaced by {rival}, after a restore or recovery, and {data}"
             ),
         };
-        wait_reason(own.cluster(), &cause)
+        Wait { cause, writes: Some(self.writes(own)) }
     }
 
     /// The message of the alert about it.
@@ -89,19 +130,25 @@ impl Rival {
         let cluster = self.side.cluster();
         format!(
             "cluster {cluster} was found at {address}, in the place of this one, after a restore \
-             or recovery, and {}. Nothing was discarded. Back up any data that only it has, and \
-             let its machines rejoin with empty data directories. Or start a quorum of it, and \
-             switch with `quorate choose {cluster} --config FILE`",
-            self.data(own)
+             or recovery, and {}. {}. Nothing was discarded. Back up any data that only it has, \
+             and let its machines rejoin with empty data directories. Or start a quorum of it, \
+             and switch with `quorate choose {cluster} --config FILE`",
+            self.data(own),
+            self.writes(own)
         )
     }
 }
 
-/// Adds the remedies to the cause of a wait.
-pub(super) fn wait_reason(own: ClusterId, cause: &str) -> String {
-    format!(
-        "an operator: {cause}. This member keeps its data. To join that cluster, stop it and empty \
-         its data directory (with node.id, run `quorate member rejoin --config FILE`). To continue \
-         with this member's cluster instead, run `quorate choose {own} --config FILE`"
-    )
+impl Wait {
+    /// Adds the remedies for a member of `own`. The text completes "waits for".
+    pub(super) fn explain(&self, own: ClusterId) -> String {
+        let cause = &self.cause;
+        let writes = self.writes.as_deref().unwrap_or("It has not compared their writes yet");
+        format!(
+            "an operator: {cause}. {writes}. This member keeps its data. To continue with its \
+             cluster, run `quorate choose {own} --config FILE`. To join the other cluster instead, \
+             stop this member and empty its data directory (with node.id, run `quorate member \
+             rejoin --config FILE`)"
+        )
+    }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, slice};
 
 use quorate_core::ClusterId;
-use quorate_proto::v1::{Lineage, WritePosition};
+use quorate_proto::v1::{ClusterLeases, Lineage, WritePosition};
 
 use super::{report::Report, writes};
 
@@ -17,6 +17,8 @@ pub(crate) struct Side {
     /// It was restored or recovered, and has served since.
     pub(super) has_started: bool,
     pub(super) last_write: WritePosition,
+    /// What it may have granted.
+    pub(super) leases: ClusterLeases,
     /// The clusters that a member has yielded to.
     pub(crate) yields_to: BTreeSet<ClusterId>,
     /// An operator has chosen another cluster.
@@ -31,7 +33,7 @@ pub(crate) struct Side {
     pub(super) has_older_release: bool,
     /// A member runs a release before 0.4.0.
     pub(super) is_legacy: bool,
-    /// Where it runs, or has started.
+    /// Where its members run.
     pub(super) addresses: BTreeSet<String>,
     /// Where else its members could run.
     pub(super) configured: BTreeSet<String>,
@@ -53,8 +55,13 @@ impl Side {
             side.has_running_quorum |= wire.has_quorum || wire.has_running_quorum;
             side.has_older_release |= report.is_of_older_release();
             side.is_legacy |= report.is_legacy;
-            side.addresses.extend(report.addresses().chain([&report.address]).cloned());
+            side.addresses.extend(report.addresses().cloned());
+            side.addresses.extend([report.address.clone(), wire.peer_address.clone()]);
             side.configured.extend(wire.configured_addresses.iter().cloned());
+
+            let leases = report.leases();
+            side.leases.restore_epoch = side.leases.restore_epoch.max(leases.restore_epoch);
+            side.leases.ttl_ms = side.leases.ttl_ms.max(leases.ttl_ms);
         }
         side.last_write = most_recent(reports).map(Report::last_write).unwrap_or_default();
 
@@ -65,7 +72,6 @@ impl Side {
             side.lineage.clone_from(&wire.lineage);
             side.has_started = wire.age_ms.is_some();
         }
-        side.addresses.extend(side.lineage.iter().map(|it| it.first_address.clone()));
         side.addresses.remove("");
         side
     }
@@ -100,7 +106,30 @@ impl Side {
     /// been restored from the backup of an unrelated cluster, or of a successor.
     pub(crate) fn is_rival(&self, other: &Self) -> bool {
         let is_restored = self.lineage.is_some() || other.lineage.is_some();
-        self.id != other.id && (self.is_kin(other) || is_restored && self.name == other.name)
+        let is_related = self.is_kin(other) || is_restored && self.name == other.name;
+        let (old, new) = if self.is_newer(other) { (other, self) } else { (self, other) };
+        self.id != other.id && is_related && !new.is_apart_from(old)
+    }
+
+    /// Whether this cluster was set up beside `old` and not in its place, as a restore drill is: it has a configuration of its
+    /// own, and has never had to do with a machine on which `old` runs now. It may use machines that `old` has given up.
+    fn is_apart_from(&self, old: &Self) -> bool {
+        let former = self.lineage.iter().flat_map(|it| &it.former_addresses);
+        let mut known = self.places().chain(&self.configured).chain(former);
+        // Equal configurations may spell the members' addresses differently, or name only seeds that are down.
+        let has_own_configuration =
+            !self.configured.is_empty() && self.configured != old.configured;
+        has_own_configuration && !known.any(|address| old.addresses.contains(address))
+    }
+
+    /// The addresses at which it runs, or has started.
+    pub(super) fn places(&self) -> impl Iterator<Item = &String> {
+        self.addresses.iter().chain(self.lineage.iter().map(|it| &it.first_address))
+    }
+
+    /// Whether it continues a cluster that `other` does not, so that `other` knows nothing of what that has granted.
+    pub(super) fn has_predecessor_beside(&self, other: &Self) -> bool {
+        self.former().iter().any(|id| *id != other.id && !other.former().contains(id))
     }
 
     /// Keeps only the reports of this cluster and of its rivals. A former address may belong to any cluster.
@@ -131,10 +160,35 @@ impl Side {
         let includes = |it: &WritePosition| {
             it.cluster_id == write.cluster_id && writes::compare(it, write).is_ge()
         };
-        let inherited = other.lineage.iter().flat_map(|it| &it.source_writes);
-        write.revision > 0
-            && write.cluster_id != other.id
-            && !inherited.chain([&other.last_write]).any(includes)
+        write.revision > 0 && write.cluster_id != other.id && !other.last_writes().any(includes)
+    }
+
+    /// Says how many writes it has that `other` lacks.
+    pub(super) fn describe_writes_beyond(&self, other: &Self) -> String {
+        if !self.has_data_beyond(other) {
+            return "no write".to_owned();
+        }
+
+        let mut shared = WritePosition::default();
+        for own in self.last_writes() {
+            for theirs in other.last_writes().filter(|it| it.cluster_id == own.cluster_id) {
+                let earlier = std::cmp::min_by(*own, *theirs, writes::compare);
+                shared = std::cmp::max_by(shared, earlier, writes::compare);
+            }
+        }
+        // Writes were not counted below feature level 12.
+        let is_exact = shared.count > 0 || shared.revision == 0;
+        let bound = if is_exact { "" } else { "at least " };
+        match self.last_write.count.saturating_sub(shared.count) {
+            0 => "an unknown number of writes".to_owned(),
+            1 => format!("{bound}1 write"),
+            count => format!("{bound}{count} writes"),
+        }
+    }
+
+    /// Its last write, and the last that it has of each predecessor.
+    fn last_writes(&self) -> impl Iterator<Item = &WritePosition> {
+        self.lineage.iter().flat_map(|it| &it.source_writes).chain([&self.last_write])
     }
 }
 

@@ -17,7 +17,7 @@ use super::{
 use crate::{bootstrap::BootstrapError, consensus::responses::in_contact, transport::Lane};
 use quorate_platform::log;
 
-/// Interval between the rounds of a new cluster that does not serve yet.
+/// Interval between the rounds of a new cluster that does not serve yet, and of one that has yet to switch.
 const START_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which the leader of a restored cluster asks the addresses outside its membership.
 const OUTSIDE_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,7 +53,10 @@ impl Rivals {
                 Err(error) => log::warn!(%error, "cannot compare this member's log with a rival's"),
             }
 
-            let is_starting = !*self.cleared.borrow() && !self.members.contact.is_suspended();
+            self.switch().await;
+            let is_held_up =
+                !*self.cleared.borrow() || self.needs_switch(&self.members.published.load());
+            let is_starting = is_held_up && !self.members.contact.is_suspended();
             tokio::select! {
                 biased;
                 () = self.news.notified() => {}
@@ -72,7 +75,8 @@ impl Rivals {
 
         let has_rivals = !known.recent_requests().is_empty()
             || !known.rival_addresses.is_empty()
-            || known.suspension.is_some();
+            || known.suspension.is_some()
+            || self.pending_switch(&known, &self.members.published.load()).is_some();
         let is_restored = known.restore_epoch > 0;
         match leader {
             _ if has_rivals => Reach::Rivals,
@@ -168,12 +172,17 @@ impl Rivals {
         self.adopt(&mut known, latest_choice(&reports));
         let (own, rivals) = round::judge(cluster, reports);
         known.has_running_quorum = !rivals.is_empty() && is_quorum(&ours);
-        known.rival_addresses = rivals.iter().flat_map(|it| it.side.addresses.clone()).collect();
+        known.rival_addresses = rivals.iter().flat_map(|it| it.side.places()).cloned().collect();
         if reach < Reach::Rivals && !rivals.is_empty() {
             self.news.notify_one();
             return Ok(());
         }
 
+        let member = ours.iter().rfind(|it| it.member() == (cluster, self.members.me));
+        let member = member.expect("the reports include this member's");
+        for rival in &rivals {
+            self.note_rival_leases(&mut known, member, &own, rival);
+        }
         self.follow_verdicts(&mut known, &own, &rivals)?;
         if let Err(error) = self.store(&mut known) {
             log::error!(%error, "cannot store the known rivals; retrying");
@@ -216,7 +225,10 @@ impl Rivals {
                 with(Verdict::Yield).map(|it| it.report.to_stored()).collect();
         }
         let awaited = with(Verdict::Yield).chain(with(Verdict::Hold)).next();
-        self.suspend(known, awaited.map(|rival| rival.wait_reason(own)));
+        // The next round first tells the peers of any switch that has become necessary.
+        if awaited.is_some() || !known.has_news {
+            self.suspend(known, awaited.map(|rival| rival.wait(own)));
+        }
         Ok(())
     }
 }

@@ -103,10 +103,10 @@ fn is_forced_out(old: &Side, new: &Side) -> bool {
     new.is_forced() && new.is_kin(old)
 }
 
-/// False for a restore drill on other machines, and for an unrelated backup that has not served.
+/// False for a restore drill on other machines that names those of `old`, and for an unrelated backup that has not served.
 fn can_replace(old: &Side, new: &Side) -> bool {
     let is_in_place =
-        new.addresses.iter().any(|it| old.addresses.contains(it) || old.configured.contains(it));
+        new.places().any(|it| old.addresses.contains(it) || old.configured.contains(it));
     if new.is_kin(old) {
         return is_in_place || !new.replaces(old.cluster());
     }

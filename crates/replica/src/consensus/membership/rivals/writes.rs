@@ -5,7 +5,10 @@
 
 use std::cmp::Ordering;
 
-use quorate_core::{Identity, State, internal::restore::last_write};
+use quorate_core::{
+    Identity, State,
+    internal::restore::{founding_identity, last_write},
+};
 use quorate_proto::v1::{Lineage, WritePosition};
 
 pub(super) fn compare(one: &WritePosition, other: &WritePosition) -> Ordering {
@@ -23,12 +26,13 @@ pub(super) fn of_state(state: &State) -> WritePosition {
     position.cluster_id = write.cluster_id;
     position.term = write.term;
     position.revision = write.revision;
+    position.count = write.count;
     position
 }
 
 /// Returns the last write that a new cluster inherits from `state`, whose cluster has this lineage.
 pub(crate) fn inherited_write(state: &State, lineage: Option<&Lineage>) -> WritePosition {
-    let mut write = attributed(of_state(state), state.identity(), lineage);
+    let mut write = attributed(of_state(state), founding_identity(state), lineage);
     // An unrecorded write may be followed by deletions, which the state includes but does not show.
     if write.term == 0 && write.cluster_id == state.identity().cluster_id.get() {
         write.revision = state.revision().get();
@@ -57,7 +61,9 @@ pub(super) fn attributed(
     }
     // A forced rollback counts as a write, so that a later recovery does not undo it.
     if lineage.is_forced {
-        return at_revision(cluster, lineage.first_revision);
+        let mut rollback = at_revision(cluster, lineage.first_revision);
+        rollback.count = write.count;
+        return rollback;
     }
 
     lineage.source_writes.first().copied().unwrap_or_else(|| {

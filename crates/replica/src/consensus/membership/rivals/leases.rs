@@ -1,0 +1,138 @@
+//! Keeps this cluster from granting what a holder in another cluster may still have.
+//!
+//! | the other cluster | this one |
+//! | --- | --- |
+//! | is its predecessor | delays its grants from its start, as its lineage says |
+//! | has just had a quorum | delays its grants for the other's TTL |
+//! | has had holders under a higher restore epoch, or while this one waited | commits a switch (`quorate_core`'s `restore::switch`) |
+//!
+//! Invariant: a member stores the need for a switch, and tells its peers, before it participates again. Until the switch is
+//! applied, it renews no session, opens none, and grants nothing.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use quorate_core::{
+    Command, Origin, Request, RestoreEpoch,
+    internal::restore::{Lease, WITH_SWITCHES, awaited_ttl_ms},
+};
+use quorate_platform::log;
+use quorate_proto::v1::ClusterLeases;
+use quorate_storage::{EncodedRequest, View};
+use tokio::time::Instant;
+
+use super::{ASK_INTERVAL, Knowledge, Report, Rivals, Side, round::Rival};
+use crate::consensus::proposer;
+
+impl Rivals {
+    /// Returns how long `command` must wait at most for the holders of another cluster. `None`: it need not.
+    pub(crate) fn lease_wait(&self, command: &Command) -> Option<Duration> {
+        let lease = Lease::granted_by(command);
+        if lease.is_none() && !matches!(command, Command::OpenSession { .. }) {
+            return None;
+        }
+        let view = self.members.published.load();
+        if self.needs_switch(&view) {
+            return Some(ASK_INTERVAL);
+        }
+
+        let lease = lease?;
+        let known = self.known.lock();
+        if !known.is_informed && !self.members.raft.is_leader() {
+            return Some(ASK_INTERVAL);
+        }
+        let now = Instant::now();
+        let mut until = known.rival_leases_end.unwrap_or(now);
+        if let Some(lineage) = &known.lineage {
+            let wait_ms = match lease {
+                Lease::Key => lineage.lock_wait_ms,
+                Lease::Partition => lineage.partition_wait_ms,
+            };
+            until = until.max(lease_end(known.started.unwrap_or(now), wait_ms));
+        }
+        if let Some(ttl_ms) = awaited_ttl_ms(&view.state) {
+            until = until.max(lease_end(now, ttl_ms));
+        }
+        (until > now).then(|| until - now)
+    }
+
+    /// Whether this cluster has yet to take a higher restore epoch than a rival's.
+    pub(crate) fn needs_switch(&self, view: &View) -> bool {
+        self.pending_switch(&self.known.lock(), view).is_some()
+    }
+
+    pub(super) fn pending_switch(&self, known: &Knowledge, view: &View) -> Option<ClusterLeases> {
+        let leases = known.rivalry.rival_leases?;
+        if leases.restore_epoch < view.state.identity().restore_epoch.get() {
+            return None;
+        }
+        // A cluster that cannot switch must not wait for it. After a restart, the view may show too low a level.
+        let is_behind = view.term.get() < self.members.raft.metrics().borrow_watched().current_term;
+        (view.state.level() >= WITH_SWITCHES || is_behind).then_some(leases)
+    }
+
+    /// Notes what `rival` may have granted. `member` is this member's full report.
+    pub(super) fn note_rival_leases(
+        &self,
+        known: &mut Knowledge,
+        member: &Report,
+        own: &Side,
+        rival: &Rival,
+    ) {
+        if rival.side.has_quorum && rival.report.wire.leases.is_some() {
+            let end = lease_end(Instant::now(), rival.side.leases.ttl_ms);
+            known.rival_leases_end = known.rival_leases_end.max(Some(end));
+        }
+        self.require_switch(known, rival.leases_to_outrank(member, own));
+    }
+
+    /// Records that the cluster must switch to a restore epoch above that of `leases`.
+    pub(super) fn require_switch(&self, known: &mut Knowledge, leases: Option<ClusterLeases>) {
+        let current = self.members.published.load().state.identity().restore_epoch.get();
+        let is_pending = |leases: &ClusterLeases| leases.restore_epoch >= current;
+        let Some(mut leases) = leases.filter(is_pending) else { return };
+        if let Some(earlier) = known.rivalry.rival_leases.filter(is_pending) {
+            leases.restore_epoch = leases.restore_epoch.max(earlier.restore_epoch);
+            leases.ttl_ms = leases.ttl_ms.max(earlier.ttl_ms);
+        }
+
+        if known.rivalry.rival_leases != Some(leases) {
+            known.rivalry.rival_leases = Some(leases);
+            known.has_news = true;
+            self.news.notify_one();
+        }
+    }
+
+    /// Commits the switch, if one is needed and this member leads. A failure is retried after the next round.
+    pub(super) async fn switch(&self) {
+        let view = self.members.published.load();
+        let Some(leases) = self.pending_switch(&self.known.lock(), &view) else { return };
+        let leads = self.members.contact.leader() == Some(self.members.me);
+        if !leads || view.state.level() < WITH_SWITCHES {
+            return;
+        }
+
+        let command =
+            Command::Switch { above: RestoreEpoch(leases.restore_epoch), ttl_ms: leases.ttl_ms };
+        let origin = Origin::new("leader", "a rival cluster has served in this one's place");
+        let request = EncodedRequest::new(&Request { origin, ..command.into() });
+        let outcome = match self.members.proposer.submit(request, proposer::Origin::Forwarded) {
+            Ok(waiting) => tokio::time::timeout(self.members.contact_max, waiting).await,
+            Err(error) => return log::warn!(%error, "cannot switch from a rival cluster; retrying"),
+        };
+        if let Ok(Ok(Ok(_))) = outcome {
+            log::warn!(
+                wait_ms = leases.ttl_ms,
+                "a rival cluster has had holders: this one takes a higher restore epoch, ends its \
+                 sessions, and grants nothing until the rival's leases have expired"
+            );
+        }
+    }
+}
+
+/// Returns when a lease that was renewed at `renewed` has surely ended. Clock rates may differ by 1%.
+fn lease_end(renewed: Instant, ttl_ms: u64) -> Instant {
+    /// Longer than any TTL, and short enough to add to an instant.
+    const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
+    renewed + Duration::from_millis(ttl_ms.saturating_add(ttl_ms / 100)).min(YEAR)
+}
