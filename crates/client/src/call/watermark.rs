@@ -1,7 +1,7 @@
 //! The highest revision that a client has seen, which keeps its reads monotonic.
 //!
-//! Invariant: the revision only increases, and belongs to the cluster and restore epoch of the
-//! first response.
+//! Invariant: the revision only increases, and belongs to the cluster of the first response. That cluster keeps its history
+//! when it takes a higher restore epoch after a rival; a restore or a recovery gives it a new id.
 
 use std::sync::{
     OnceLock,
@@ -11,6 +11,7 @@ use std::sync::{
 use parking_lot::Mutex;
 use quorate_core::{ClusterId, RestoreEpoch, Revision};
 use quorate_proto::convert::Header;
+use tokio::sync::Notify;
 
 /// A cluster's id and restore epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,26 +23,40 @@ pub(crate) struct Identity {
 /// The cluster that a client is bound to, and the highest revision seen from it.
 #[derive(Debug, Default)]
 pub(crate) struct Watermark {
-    identity: OnceLock<Identity>,
+    cluster_id: OnceLock<ClusterId>,
+    /// The highest restore epoch seen from that cluster.
+    restore_epoch: AtomicU64,
     revision: AtomicU64,
-    /// The other cluster that responded with the highest restore epoch, if that is higher than this one's.
-    successor: Mutex<Option<Identity>>,
+    /// The other cluster that responded with the highest restore epoch.
+    other: Mutex<Option<Identity>>,
+    doubt: Notify,
 }
 
 impl Watermark {
     /// Creates a watermark that accepts only this cluster.
     pub(crate) fn of(identity: Identity) -> Self {
-        Self { identity: identity.into(), ..Self::default() }
+        Self {
+            cluster_id: identity.cluster_id.into(),
+            restore_epoch: identity.restore_epoch.get().into(),
+            ..Self::default()
+        }
     }
 
     /// Returns the restored cluster that has responded in place of this client's, if any.
     pub(crate) fn successor(&self) -> Option<Identity> {
-        *self.successor.lock()
+        let own = RestoreEpoch(self.restore_epoch.load(Ordering::Acquire));
+        self.other.lock().filter(|other| other.restore_epoch > own)
+    }
+
+    /// Waits until a response suggests that all sessions of this client have ended: it is from another cluster, or has a higher
+    /// restore epoch. Only one task may wait.
+    pub(crate) async fn sessions_in_doubt(&self) {
+        self.doubt.notified().await;
     }
 
     /// Returns the id of the cluster, once it has responded.
     pub(crate) fn cluster_id(&self) -> Option<ClusterId> {
-        self.identity.get().map(|it| it.cluster_id)
+        self.cluster_id.get().copied()
     }
 
     /// Returns the highest revision seen.
@@ -64,19 +79,29 @@ impl Watermark {
     /// Checks that a response is from the expected cluster. The first response sets the
     /// expectation.
     pub(crate) fn check(&self, answered: Identity) -> Result<(), String> {
-        let known = *self.identity.get_or_init(|| answered);
-        if known == answered {
+        let Identity { cluster_id, restore_epoch } = answered;
+        let own_id = *self.cluster_id.get_or_init(|| {
+            self.restore_epoch.store(restore_epoch.get(), Ordering::Release);
+            cluster_id
+        });
+        let own_epoch = RestoreEpoch(self.restore_epoch.load(Ordering::Acquire));
+        if cluster_id == own_id {
+            if restore_epoch > own_epoch {
+                self.restore_epoch.fetch_max(restore_epoch.get(), Ordering::AcqRel);
+                self.doubt.notify_one();
+            }
             return Ok(());
         }
-        let Identity { cluster_id, restore_epoch } = answered;
-        let mut successor = self.successor.lock();
-        if restore_epoch > successor.unwrap_or(known).restore_epoch {
-            *successor = Some(answered);
+
+        let mut other = self.other.lock();
+        if other.is_none_or(|other| restore_epoch > other.restore_epoch) {
+            *other = Some(answered);
         }
+        self.doubt.notify_one();
         Err(format!(
             "the response is from cluster {cluster_id} (restore epoch {restore_epoch}), but this \
-             client uses cluster {} (restore epoch {}); after a restore, restart the client",
-            known.cluster_id, known.restore_epoch
+             client uses cluster {own_id} (restore epoch {own_epoch}); after a restore, restart \
+             the client"
         ))
     }
 }

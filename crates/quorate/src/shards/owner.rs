@@ -113,9 +113,9 @@ impl Owner {
         }
     }
 
-    /// Makes a copy that is denied unready, and lets its routers say why.
+    /// Makes a copy unready that is denied, or finds another cluster than its own, and lets its routers say why.
     fn note_failure(&self, error: &quorate_client::Error) {
-        if is_denial(error) {
+        if is_denial(error) || error.reason() == Some(Reason::WrongCluster) {
             self.table.note_denial(error.message());
         }
     }

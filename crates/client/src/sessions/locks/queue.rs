@@ -29,7 +29,7 @@ use crate::{
     keys::transaction::entries,
     sessions::{
         exactly_once::Issued,
-        session::{Holding, Lease, Session},
+        session::{Holding, Lease, Session, SessionLoss},
     },
     streams::watch::WatchOptions,
 };
@@ -143,11 +143,17 @@ impl QueueEntry {
 
     /// Returns the revision of the read and this entry's predecessor, if any.
     pub(super) async fn predecessor(&self) -> Result<(Revision, Option<Key>), LockError> {
-        let QueueListing { revision, places, .. } = tokio::select! {
+        let QueueListing { revision, restore, places } = tokio::select! {
             biased;
             lost = self.session.lost() => return Err(lost.into()),
             listed = list(self.client(), &self.name) => listed?,
         };
+        if restore > self.session.id().restore {
+            // A switch from a rival cluster has evicted the session, and the rival's holder may still run.
+            self.session.lease().end(SessionLoss::Ended);
+            return Err(SessionLoss::Ended.into());
+        }
+
         let mine = places.iter().position(|(key, _)| *key == self.key);
         let mine = mine.ok_or(LockError::Gone(LockLoss::Removed))?;
         let before = mine.checked_sub(1).map(|before| places[before].0.clone());
@@ -235,8 +241,13 @@ async fn removed(client: &Client, key: &Key, after: Revision) {
         match client.get(key).await {
             Ok(found) if found.value.is_none() => return,
             Ok(found) => after = found.revision(),
-            // A different cluster, or one from before a restore: treat the entry as gone.
-            Err(error) if error.kind() == ErrorKind::Rejected => return,
+            // If another cluster responds, the keeper finds out whether the session has ended.
+            Err(error)
+                if error.kind() == ErrorKind::Rejected
+                    && error.reason() != Some(Reason::WrongCluster) =>
+            {
+                return;
+            }
             Err(error) => {
                 log::debug!(%error, ?watched, "cannot check whether the queue position is still held");
                 tokio::time::sleep(RETRY).await;

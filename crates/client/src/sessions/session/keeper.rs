@@ -5,6 +5,9 @@
 //!                           \-> error, timeout: another coordinator, immediately if one is untried
 //! ```
 //!
+//! All holders learn of a restore here, whatever their TTL. When any call or watch of the client meets another cluster, all
+//! sessions are renewed immediately. They end unless their own cluster still responds.
+//!
 //! Invariants: only one request is in flight at a time, so each response matches it. A session that
 //! its holder considers lost is no longer renewed. The task ends when no sessions remain.
 
@@ -42,6 +45,9 @@ use crate::{
 const INTERVALS_PER_TTL: u32 = 3;
 /// The maximum number of sessions in one request.
 const SESSIONS_MAX: usize = 1_000;
+/// The longest wait for one coordinator once a restored cluster has responded. That cluster may not know of a long TTL, and
+/// then waits only as long as for the default one.
+const REPLACED_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 /// The sessions that a client renews, and the background task that renews them.
 #[derive(Debug)]
@@ -87,6 +93,7 @@ impl Keeper {
                 kept: self.kept.clone(),
                 stream: None,
                 tried: TriedEndpoints::default(),
+                responders: Responders::default(),
                 rounds: 0,
             };
             table.task =
@@ -124,7 +131,16 @@ struct Task {
     kept: Arc<KeptSessions>,
     stream: Option<Stream>,
     tried: TriedEndpoints,
+    responders: Responders,
     rounds: u32,
+}
+
+/// Who has responded at the endpoints that were tried in vain.
+#[derive(Default)]
+struct Responders {
+    has_other_cluster: bool,
+    /// A coordinator that refuses does not name its cluster.
+    may_have_own_cluster: bool,
 }
 
 struct Stream {
@@ -151,6 +167,7 @@ impl Task {
                     tokio::select! {
                         biased;
                         () = added.added.notified() => {}
+                        () = self.link.watermark.sessions_in_doubt() => self.make_all_due(),
                         () = sleep_until(until) => {}
                     }
                 }
@@ -163,6 +180,13 @@ impl Task {
                     }
                 }
             }
+        }
+    }
+
+    fn make_all_due(&self) {
+        let now = Instant::now();
+        for kept in self.kept.table.lock().sessions.values_mut() {
+            kept.due = now;
         }
     }
 
@@ -185,7 +209,11 @@ impl Task {
         due.truncate(SESSIONS_MAX);
         let shortest = due.iter().map(|kept| kept.interval).min().unwrap_or_default();
         let sessions = due.into_iter().map(|kept| kept.lease.clone()).collect();
-        Action::Send { sessions, response_timeout: shortest * 2 / 3 }
+        let mut response_timeout = shortest * 2 / 3;
+        if self.link.watermark.successor().is_some() {
+            response_timeout = response_timeout.min(REPLACED_TIMEOUT_MAX);
+        }
+        Action::Send { sessions, response_timeout }
     }
 
     /// Sends one keep-alive request, and returns the sessions that the response reports as ended.
@@ -239,6 +267,7 @@ impl Task {
         let pool = &self.link.pool;
         pool.pick(&mut self.tried).unwrap_or_else(|| {
             self.tried = TriedEndpoints::default();
+            self.responders = Responders::default();
             pool.pick(&mut self.tried).expect("a pool is never empty")
         })
     }
@@ -248,6 +277,7 @@ impl Task {
             self.link.pool.succeeded(stream.index);
         }
         (self.tried, self.rounds) = (TriedEndpoints::default(), 0);
+        self.responders = Responders::default();
         let mut table = self.kept.table.lock();
         for lease in sent {
             if ended.contains(&lease.id()) {
@@ -275,10 +305,17 @@ impl Task {
             log::debug!(endpoint = %pool.endpoint(stream.index), %error, "keep-alive failed");
             pool.failed(stream.index);
             self.tried.add(stream.index);
+            match error.reason() {
+                Some(Reason::WrongCluster) => self.responders.has_other_cluster = true,
+                Some(_) => self.responders.may_have_own_cluster = true,
+                None => {}
+            }
         }
         if self.tried.len() >= pool.len() {
-            if self.link.watermark.successor().is_some() {
-                // A restore has ended every session, and what they held may be granted again.
+            // A restore ends every session, and so does a cluster that was set up anew. What they held may be granted again.
+            let is_replaced =
+                self.responders.has_other_cluster && !self.responders.may_have_own_cluster;
+            if is_replaced || self.link.watermark.successor().is_some() {
                 let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
                 sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
             }

@@ -235,7 +235,8 @@ async fn a_worker_name_in_use_is_an_error_and_the_next_call_retries() {
 #[tokio::test(crate = "simulated")]
 async fn a_release_pauses_between_retries_and_fails_on_another_cluster() {
     let broken = || Step::Fail(Status::unavailable("broken off"));
-    let restored = Step::Answer(v1::ResponseHeader { restore_epoch: 1, ..header(6) });
+    let restored =
+        Step::Answer(v1::ResponseHeader { cluster_id: 0xc2, restore_epoch: 1, ..header(6) });
     let one = Coordinator::new([broken(), broken(), Step::Answer(header(5)), restored]);
     let client = without_deduplication(&[one.endpoint()]);
     let id = PartitionId { network: Name::new("net").unwrap(), index: 0 };

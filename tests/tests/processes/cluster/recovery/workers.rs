@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use quorate::{Client, Route};
-use quorate_core::Name;
+use quorate_core::{Epoch, Name};
 use quorate_testkit::internal::{DEADLINE, until_blocking};
 use quorate_worker::{Caller, CallerOptions};
 use tokio::{runtime::Runtime, sync::watch};
@@ -89,4 +89,51 @@ fn shards_singletons_and_followed_values_continue() {
     until_blocking("the shard", || shards.owned().iter().any(|it| it.epoch().restore.get() > 0));
     runtime.block_on(async { shards.owned()[0].put("cart", "1").await }).unwrap();
     until_blocking("the route", || matches!(gateway.try_route("a"), Some(Route::Remote(_))));
+}
+
+#[test]
+#[ignore = "slow"]
+fn locks_and_grants_with_a_long_ttl_are_lost_as_soon_as_their_holders_reach_the_new_cluster() {
+    let site = Site::with_seeds(1);
+    let running = site.serve(1);
+    site.succeed("quorate pool create gpus --capacity gpu=1");
+    let mut jobs = ["lock job", "pool run gpus --amount gpu=1"].map(|hold| {
+        site.start(&format!("exec quorate {hold} --ttl 50m -- sh -c 'echo holds; exec sleep 3000'"))
+    });
+    until_blocking("both jobs run", || jobs.iter().all(|job| job.stdout().contains("holds")));
+
+    let _running = go_back(&site, running);
+    for job in &mut jobs {
+        assert!(job.code().is_some_and(|code| code != 0), "{}", job.stderr());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_copy_that_followed_a_recovery_follows_the_switch_back() {
+    let site = Site::with_seeds(3);
+    let runtime = Runtime::new().unwrap();
+    let _entered = runtime.enter();
+    let [first, second, third] = site.form();
+    let client = Client::connect([1, 2, 3].map(|machine| site.client(machine))).unwrap();
+    let shards = runtime.block_on(client.shards("carts", 1).serve_at("127.0.0.1:1")).unwrap();
+    let epoch_above = |lower: Option<Epoch>| {
+        let held = || shards.owned().first().map(|shard| shard.epoch());
+        until_blocking("a higher epoch", || held() > lower);
+        held()
+    };
+    let original = epoch_above(None);
+
+    drop(third);
+    site.succeed("quorate kv put orders 8");
+    drop((first, second));
+    site.succeed("quorate recover --config 3.toml --yes --lease-wait 0s");
+    let recovered = site.serve(3);
+    let followed = epoch_above(original);
+
+    let _majority = [site.serve(1), site.serve(2)];
+    let _recovered = recovered.waits();
+    epoch_above(followed);
+    // The host's own client has never left the original cluster.
+    assert_eq!(runtime.block_on(async { client.value("orders").await }).unwrap().unwrap(), "8");
 }

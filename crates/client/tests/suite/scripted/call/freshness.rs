@@ -65,10 +65,20 @@ async fn clones_of_a_client_share_the_highest_seen_revision() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_response_from_another_cluster_or_restore_epoch_is_an_error() {
+async fn a_cluster_that_raises_its_restore_epoch_stays_the_same_cluster() {
+    let switched = v1::ResponseHeader { restore_epoch: 1, ..header(50) };
+    let one = Coordinator::new([Step::Answer(header(5)), Step::Answer(switched)]);
+    let client = without_deduplication(&[one.endpoint()]);
+    client.get("k").await.unwrap();
+    client.get("k").await.unwrap();
+    assert_eq!(client.seen_revision(), Revision(50));
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_response_from_another_cluster_is_an_error() {
     let others = [
         v1::ResponseHeader { cluster_id: 0xc2, ..header(50) },
-        v1::ResponseHeader { restore_epoch: 1, ..header(50) },
+        v1::ResponseHeader { cluster_id: 0xc2, restore_epoch: 1, ..header(50) },
     ];
     for other in others {
         let steps = [Step::Answer(header(5)), Step::Answer(other), Step::Answer(other)];
