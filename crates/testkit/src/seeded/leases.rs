@@ -28,18 +28,6 @@ fn bind(key: &'static str, session: SessionId) -> Command {
     Command::Transaction(Transaction { success: vec![put], ..Transaction::default() })
 }
 
-/// Opens a session and binds a key to it, as far as the cluster allows that now.
-pub(super) async fn try_lock(world: &World, machine: u64) {
-    let Some(coordinator) = world.coordinator(machine) else { return };
-    let deadline = Instant::now() + SECOND / 5;
-    let open = Command::OpenSession { ttl_ms: 5_000, label: "".into() };
-    if let Ok(opened) = coordinator.propose(open, deadline).await
-        && let Ok(Reply::OpenSession { id, .. }) = opened.outcome.result
-    {
-        drop(coordinator.propose(bind("lock", id), deadline).await);
-    }
-}
-
 /// Asserts that what has just become possible waited for `ttl_s`, and little longer.
 #[track_caller]
 fn assert_waited(since: Instant, ttl_s: u64) {

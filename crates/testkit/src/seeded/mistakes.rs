@@ -6,13 +6,14 @@
 //! ```
 //!
 //! The targets are any subset of the machines, and a backup has any age. A command that refuses is not repeated.
-//! A new cluster may be recovered again. Clients take locks in all clusters, and write to some. Any machines restart
-//! at any moment, for up to 40 s. The oracle, once all machines run and reach each other:
+//! A new cluster may be recovered again. Clients write to some clusters, and hold a lock, a shard and a GPU in most. Any
+//! machines restart at any moment, for up to 40 s. `holders` checks the holders all the time. The oracle, once all machines run and reach each other:
 //!
 //! - one cluster serves, and further restarts let no other serve;
 //! - a cluster without data of its own has not displaced one that has acknowledged writes;
 //! - the original cluster has not displaced a new one that has acknowledged a write;
 //! - the others wait and say why, an alert names them, and one that is chosen serves all its writes;
+//! - the cluster that serves grants all three things again;
 //! - once their machines are wiped, all are members of the cluster that serves.
 //!
 //! With `--force`, a new cluster continues instead, and the others exit.
@@ -24,6 +25,7 @@ use std::{
 
 use quorate_node::restore::internal::SilentRival;
 use quorate_node::{
+    Coordinator,
     coordinator::{Freshness, Role},
     core::{ClusterId, Kind, State},
     service::is_serving,
@@ -33,7 +35,7 @@ use tokio::time::Instant;
 
 use super::{
     deploys::{deployed, pick, run_seeds, up_to},
-    leases::try_lock,
+    holders::{self, Holders, Thing},
     offline::{self, Source},
     world::{Event, SECOND, World, draw, scenario},
 };
@@ -59,6 +61,13 @@ struct Operator<'a> {
     has_restored_learner: bool,
     /// One in how many visits writes to the original cluster, and to the others. `None`: none does.
     write_rarity: [Option<u64>; 2],
+    /// Whether the original cluster has holders, and whether the others have.
+    has_holders: [bool; 2],
+    holders: Holders,
+    /// Since when a majority of each cluster's voters has run.
+    running_since: BTreeMap<ClusterId, Instant>,
+    /// When the network was last partitioned, or a restart under way.
+    disturbed_at: Instant,
     original: ClusterId,
     served: BTreeMap<ClusterId, Served>,
     is_partitioned: bool,
@@ -92,8 +101,13 @@ impl Operator<'_> {
 
     /// Takes backups of several ages, the last of which may lack nothing.
     async fn back_up(&mut self) {
+        self.world.check_data(&self.fleet).await;
+        let coordinator = self.world.coordinator(self.fleet[0]).unwrap().clone();
+        holders::set_up(&coordinator).await;
         for _ in 0..3 {
             self.world.check_data(&self.fleet).await;
+            self.hold(&coordinator).await;
+            self.world.pass(SECOND / 4).await;
             self.backups.push(self.world.coordinator(self.fleet[0]).unwrap().view().state.clone());
         }
         if chance(2) {
@@ -159,6 +173,7 @@ impl Operator<'_> {
         let outcome = offline::replace(self.world, machine, Source::Survivor, false).await;
         self.note(format!("recover m{machine} again: {outcome:?}"));
         if let Ok(successor) = outcome {
+            self.holders.note_made(successor);
             self.viable.remove(&cluster);
             self.viable.insert(successor);
             if let Some(served) = self.served.remove(&cluster).filter(|it| it.has_acknowledged) {
@@ -185,7 +200,10 @@ impl Operator<'_> {
         };
         let outcome = offline::replace(self.world, machine, source, self.is_forcing).await;
         self.note(format!("{act} on m{machine}: {outcome:?}"));
-        self.viable.extend(outcome);
+        if let Ok(cluster) = outcome {
+            self.viable.insert(cluster);
+            self.holders.note_made(cluster);
+        }
     }
 
     async fn start(&mut self, machines: &[u64]) {
@@ -238,6 +256,7 @@ impl Operator<'_> {
                 self.restart_some();
             }
 
+            self.note_running();
             let mut serving = BTreeSet::new();
             for machine in shuffled(&self.fleet) {
                 if let Some(cluster) = self.cluster_of(machine).filter(|it| !serving.contains(it))
@@ -252,6 +271,62 @@ impl Operator<'_> {
                 return all;
             }
             self.world.pass(SECOND * 2 / 5).await;
+        }
+    }
+
+    fn note_running(&mut self) {
+        let mut members: BTreeMap<ClusterId, Vec<&Coordinator>> = BTreeMap::new();
+        for coordinator in self.fleet.iter().filter_map(|it| self.world.coordinator(*it)) {
+            members.entry(coordinator.cluster_id()).or_default().push(coordinator);
+        }
+        members.retain(|_, running| {
+            let newest = running.iter().map(|it| it.view()).max_by_key(|view| view.index).unwrap();
+            let voters: Vec<u64> = newest.membership.voter_ids().collect();
+            let votes = running.iter().filter(|it| voters.contains(&it.member_id().get()));
+            2 * votes.count() > voters.len()
+        });
+
+        self.running_since.retain(|cluster, _| members.contains_key(cluster));
+        for cluster in members.into_keys() {
+            self.running_since.entry(cluster).or_insert_with(Instant::now);
+        }
+        if self.is_partitioned || !self.world.is_calm() {
+            self.disturbed_at = Instant::now();
+        }
+    }
+
+    /// Notes the clusters that `cluster`, which serves, must have met: they ran when it started, or have run beside it for long.
+    fn note_meetings(&mut self, cluster: ClusterId) {
+        let Some(own_since) = self.running_since.get(&cluster).copied() else { return };
+        for (other, since) in &self.running_since {
+            let reachable_since = self.disturbed_at.max(*since);
+            if own_since > reachable_since || reachable_since.elapsed() >= MEETING_MAX {
+                self.holders.note_meeting(cluster, *other);
+            }
+        }
+    }
+
+    async fn hold(&mut self, coordinator: &Coordinator) {
+        if !self.has_holders[usize::from(coordinator.cluster_id() != self.original)] {
+            return;
+        }
+        if chance(10) {
+            self.holders.release(coordinator).await;
+        }
+        if let Err(violation) = self.holders.step(coordinator).await {
+            self.require(false, &violation);
+        }
+    }
+
+    /// Checks that the cluster grants all three things.
+    async fn check_grants(&mut self, winner: ClusterId) {
+        self.has_holders = [true; 2];
+        let deadline = Instant::now() + 4 * MEETING_MAX;
+        let mut granted = BTreeSet::new();
+        while granted.len() < Thing::ALL.len() {
+            self.require(Instant::now() < deadline, &format!("only {granted:?} were granted"));
+            self.watch(SECOND / 2).await;
+            granted.extend(self.holders.held(winner).into_keys());
         }
     }
 
@@ -277,9 +352,8 @@ impl Operator<'_> {
         let mut keys: BTreeSet<_> =
             data.map(|(key, _)| String::from_utf8_lossy(&key.bytes).into_owned()).collect();
 
-        if chance(4) {
-            try_lock(self.world, machine).await;
-        }
+        self.note_meetings(cluster);
+        self.hold(&coordinator).await;
         let rarity = self.write_rarity[usize::from(cluster != self.original)];
         let has_written = rarity.is_some_and(chance) && self.world.write(machine).await;
         keys.extend(self.world.acknowledged.last().filter(|_| has_written).cloned());
@@ -399,6 +473,10 @@ fn run(seed: u64) {
             has_restored_learner: false,
             is_forcing: seed % 10 == 9,
             write_rarity: [(); 2].map(|()| pick(&[None, None, Some(1), Some(12)])),
+            has_holders: [(); 2].map(|()| !chance(5)),
+            holders: Holders::default(),
+            running_since: BTreeMap::new(),
+            disturbed_at: Instant::now(),
             served: BTreeMap::new(),
             is_partitioned: false,
             has_restarts: !chance(4),
@@ -416,6 +494,7 @@ fn run(seed: u64) {
             operator.check_others_wait(winner);
             winner = operator.choose_any(winner).await;
         }
+        operator.check_grants(winner).await;
         operator.check_restarts_change_nothing(winner).await;
         operator.rejoin(winner).await;
     });

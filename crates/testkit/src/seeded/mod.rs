@@ -4,6 +4,7 @@
 
 mod deploys;
 mod founding;
+mod holders;
 mod leases;
 mod membership;
 mod mistakes;

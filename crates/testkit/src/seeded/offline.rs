@@ -33,19 +33,22 @@ pub(super) async fn replace(
     let seeds = world.config(machine).seeds.clone().unwrap().addresses;
     let (prober, mut options) = (Prober::new(Arc::new(transport), seeds), Options::default());
     options.is_forced = is_forced;
+    let former_epoch;
     let (id, checked) = match source {
         Source::Backup(state) => {
+            former_epoch = state.identity().restore_epoch;
             let backup = (*state, "shop".to_owned());
             (MemberId(1), restore::Source::of_backup(backup, None, &prober, options).await)
         }
         Source::Survivor => {
             let contents = read_disk(mounted(&old), Executor::Tasks).await.unwrap().unwrap();
+            former_epoch = contents.state.identity().restore_epoch;
             let checked = restore::Source::of_survivor((&contents, &old), &prober, options).await;
             (contents.identity.member_id, checked)
         }
     };
     let source = checked.map_err(|refusal| refusal.reason)?;
-    let restore_epoch = RestoreEpoch(world.clock.unix_ms() / 1_000);
+    let restore_epoch = RestoreEpoch((world.clock.unix_ms() / 1_000).max(former_epoch.get() + 1));
     let identity = Identity { cluster_id: ClusterId(draw() >> 11), restore_epoch };
     let address = MemberAddress { peer: address(machine), client: String::new() };
     let disk = MemoryDisk::new();

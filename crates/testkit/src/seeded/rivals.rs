@@ -1,11 +1,19 @@
 //! The rule between two clusters, in the situations that `mistakes` draws rarely or cannot time.
 
-use quorate_node::service::is_serving;
+use std::collections::BTreeMap;
+
+use quorate_node::{
+    core::{ClusterId, Epoch},
+    service::is_serving,
+};
+use tokio::time::Instant;
 
 use quorate_node::restore::internal::SilentRival::{IsStopped, MayServe};
 
 use super::{
+    holders::{self, Holders, Thing},
     offline::{self, Source},
+    transport::address,
     world::{SECOND, World, scenario},
 };
 
@@ -70,6 +78,9 @@ fn former_members_interrupt_neither_writes_nor_joins_nor_a_recovery() {
         }
         assert!(says(world, 1, "both have data") && says(world, 2, "both have data"));
         assert!(world.rival_alerts(3).contains("both have data"));
+        world.pass(2 * SECOND).await;
+        assert!(says(world, 1, "1 write that the other") && says(world, 1, "51 writes that this"));
+        assert!(world.rival_alerts(3).contains("51 writes that the other lacks"));
 
         world.crash(&[3]);
         world.pass(5 * SECOND).await;
@@ -129,5 +140,111 @@ fn a_choice_reaches_a_cluster_that_was_down_and_can_be_undone() {
         assert!(!world.write(1).await);
         world.acknowledged = new_keys;
         world.check_data(&[3]).await;
+    });
+}
+
+/// Lets the holders of a machine's cluster run until they have all three things. Returns their tokens.
+async fn hold_all(
+    world: &mut World,
+    holders: &mut Holders,
+    machine: u64,
+) -> BTreeMap<Thing, Epoch> {
+    let deadline = Instant::now() + 40 * SECOND;
+    loop {
+        assert!(Instant::now() < deadline, "{holders:?}\n{}", world.describe());
+        world.pass(SECOND / 4).await;
+        let Some(coordinator) = world.coordinator(machine) else { continue };
+        holders.step(coordinator).await.unwrap();
+        let held = holders.held(coordinator.cluster_id());
+        if held.len() == Thing::ALL.len() {
+            return held;
+        }
+    }
+}
+
+fn cluster_of(world: &World, machine: u64) -> ClusterId {
+    world.coordinator(machine).unwrap().cluster_id()
+}
+
+/// Starts a cluster whose holders have all three things, and which has a write that the returned backup lacks.
+async fn start_with_holders(world: &mut World, holders: &mut Holders) -> Source {
+    world.start(&[1, 2, 3]);
+    world.settle(&[1, 2, 3], &[]).await;
+    holders::set_up(world.coordinator(1).unwrap()).await;
+    hold_all(world, holders, 1).await;
+    let backup = Box::new(world.coordinator(1).unwrap().view().state.clone());
+    world.check_data(&[1, 2, 3]).await;
+    world.has_replaced = true;
+    Source::Backup(backup)
+}
+
+#[test]
+fn epochs_rise_and_holders_take_turns_through_every_switch() {
+    scenario(5, 3, async |world| {
+        let mut holders = Holders::default();
+        let backup = start_with_holders(world, &mut holders).await;
+        let original = cluster_of(world, 1);
+        world.crash(&[1, 2, 3]);
+        let restored = offline::replace(world, 3, backup, false).await.unwrap();
+        holders.note_made(restored);
+        world.start(&[3]);
+        hold_all(world, &mut holders, 3).await;
+
+        // The majority has more data, and returns. It loses power while it waits, and the restored member is gone by then.
+        world.start(&[1, 2]);
+        holders.note_meeting(original, restored);
+        world.until("the majority", |world| serves(world, 1)).await;
+        world.crash(&[1, 2, 3]);
+        world.start(&[1, 2]);
+        hold_all(world, &mut holders, 1).await;
+
+        world.start(&[3]);
+        world.until("the restored member", |world| says(world, 3, "only cluster")).await;
+        for (machine, chosen, other) in [(3, restored, original), (1, original, restored)] {
+            offline::choose(world, machine, MayServe).await.unwrap();
+            holders.note_meeting(chosen, other);
+            hold_all(world, &mut holders, machine).await;
+        }
+        world.check_data(&[1, 2]).await;
+    });
+}
+
+#[test]
+fn a_cluster_that_was_not_used_or_is_a_drill_disturbs_no_holder() {
+    scenario(6, 3, async |world| {
+        let mut holders = Holders::default();
+        let backup = start_with_holders(world, &mut holders).await;
+        let held = hold_all(world, &mut holders, 1).await;
+        world.isolate(&[3]);
+        world.crash(&[3]);
+        offline::replace(world, 3, backup, false).await.unwrap();
+        world.start(&[3]);
+        while !serves(world, 3) {
+            hold_all(world, &mut holders, 1).await;
+        }
+        world.network.heal();
+        for _ in 0..40 {
+            assert_eq!(hold_all(world, &mut holders, 1).await, held);
+        }
+        assert!(says(world, 3, "has no write that the other lacks"), "{}", world.describe());
+
+        // The cluster is recovered on machine 1, and gives up machine 3, which then hosts a drill.
+        let live_backup = Box::new(world.coordinator(1).unwrap().view().state.clone());
+        world.crash(&[1, 2, 3]);
+        offline::replace(world, 1, Source::Survivor, false).await.unwrap();
+        world.start(&[1]);
+        let held = hold_all(world, &mut holders, 1).await;
+        let own_backup = Box::new(world.coordinator(1).unwrap().view().state.clone());
+        world.config(3).seeds.as_mut().unwrap().addresses = vec![address(3)];
+        for backup in [own_backup, live_backup] {
+            world.crash(&[3]);
+            offline::replace(world, 3, Source::Backup(backup), false).await.unwrap();
+            world.start(&[3]);
+            for _ in 0..40 {
+                assert_eq!(hold_all(world, &mut holders, 1).await, held);
+                world.write(3).await;
+            }
+            assert!(world.write(3).await && world.write(1).await, "{}", world.describe());
+        }
     });
 }
