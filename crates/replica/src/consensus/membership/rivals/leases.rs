@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | is its predecessor | delays its grants from its start, as its lineage says |
 //! | has just had a quorum | delays its grants for the other's TTL |
-//! | has had holders under a higher restore epoch, or while this one waited | commits a switch (`quorate_core`'s `restore::switch`) |
+//! | has had holders under a higher restore epoch, or while this one did not serve | commits a switch (`quorate_core`'s `restore::switch`) |
 //!
 //! Invariant: a member stores the need for a switch, and tells its peers, before it participates again. Until the switch is
 //! applied, it renews no session, opens none, and grants nothing.
@@ -71,19 +71,36 @@ impl Rivals {
         (view.state.level() >= WITH_SWITCHES || is_behind).then_some(leases)
     }
 
-    /// Notes what `rival` may have granted. `member` is this member's full report.
-    pub(super) fn note_rival_leases(
+    /// Notes a rival's report that shows it serving. Every report counts, since the rival may yield before the next round.
+    pub(super) fn note_service(&self, known: &mut Knowledge, rival: &Report) {
+        let Some(leases) = rival.wire.leases else { return };
+        if !rival.wire.has_quorum || leases.ttl_ms == 0 {
+            return;
+        }
+
+        let end = lease_end(Instant::now(), leases.ttl_ms);
+        known.rival_leases_end = known.rival_leases_end.max(Some(end));
+        let is_newcomer = known.lineage.is_some() && known.started.is_none();
+        if self.members.contact.leader().is_none() && !is_newcomer {
+            known.served_instead = Some(leases);
+        }
+    }
+
+    /// Decides whether the cluster must switch. `member` is this member's full report.
+    pub(super) fn judge_leases(
         &self,
         known: &mut Knowledge,
         member: &Report,
         own: &Side,
-        rival: &Rival,
+        rivals: &[Rival],
     ) {
-        if rival.side.has_quorum && rival.report.wire.leases.is_some() {
-            let end = lease_end(Instant::now(), rival.side.leases.ttl_ms);
-            known.rival_leases_end = known.rival_leases_end.max(Some(end));
+        if let Some(mut leases) = known.served_instead.take() {
+            leases.restore_epoch = leases.restore_epoch.max(member.leases().restore_epoch);
+            self.require_switch(known, Some(leases));
         }
-        self.require_switch(known, rival.leases_to_outrank(member, own));
+        for rival in rivals {
+            self.require_switch(known, rival.leases_to_outrank(member, own));
+        }
     }
 
     /// Records that the cluster must switch to a restore epoch above that of `leases`.

@@ -131,6 +131,8 @@ struct Knowledge {
     has_running_quorum: bool,
     /// When the leases end that a rival may have renewed while it was last seen with a quorum.
     rival_leases_end: Option<Instant>,
+    /// The leases of a rival that served while this member had no leader, until a round has judged them.
+    served_instead: Option<ClusterLeases>,
     sightings: BTreeMap<ClusterId, Sighting>,
     is_exiting: bool,
 }
@@ -281,6 +283,9 @@ impl Rivals {
         }
 
         known.requests.insert(sender.member(), sender.clone());
+        if sender.cluster() != self.members.cluster {
+            self.note_service(&mut known, sender);
+        }
         if before.is_none_or(|it| it.has_yielded() != sender.has_yielded()) {
             known.has_news = true;
             self.news.notify_one();

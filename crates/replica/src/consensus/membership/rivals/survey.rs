@@ -169,6 +169,9 @@ impl Rivals {
         Side::of(&ours).retain_related(&mut reports);
 
         let mut known = self.known.lock();
+        for rival in reports.iter().filter(|it| it.cluster() != cluster) {
+            self.note_service(&mut known, rival);
+        }
         self.adopt(&mut known, latest_choice(&reports));
         let (own, rivals) = round::judge(cluster, reports);
         known.has_running_quorum = !rivals.is_empty() && is_quorum(&ours);
@@ -179,9 +182,8 @@ impl Rivals {
         }
 
         let member = ours.iter().rfind(|it| it.member() == (cluster, self.members.me));
-        let member = member.expect("the reports include this member's");
-        for rival in &rivals {
-            self.note_rival_leases(&mut known, member, &own, rival);
+        if let Some(member) = member.filter(|it| it.is_full()) {
+            self.judge_leases(&mut known, member, &own, &rivals);
         }
         self.follow_verdicts(&mut known, &own, &rivals)?;
         if let Err(error) = self.store(&mut known) {
