@@ -32,6 +32,10 @@ pub(crate) fn read_amount(resource: &str, text: &str) -> PyResult<(String, u64)>
     read.map_err(|error| PyValueError::new_err(format!("{resource}: {error}")))
 }
 
+fn read_change(json: &str) -> PyResult<PoolChange> {
+    serde_json::from_str(json).map_err(|error| PyValueError::new_err(error.to_string()))
+}
+
 impl Pool {
     pub(crate) fn new(client: &Client, pool: &str, face: CallAdapter) -> PyResult<Self> {
         Ok(Self { client: InRuntime::new(client.clone()), name: name(pool)?, face })
@@ -45,8 +49,7 @@ impl Pool {
 #[pymethods]
 impl Pool {
     fn change(&self, py: Python<'_>, change: &str, creates: bool) -> PyResult<Py<PyAny>> {
-        let change: PoolChange =
-            serde_json::from_str(change).map_err(|it| PyValueError::new_err(it.to_string()))?;
+        let change = read_change(change)?;
         let pool = self.handle()?;
         self.face.run(py, async move {
             if creates {
@@ -56,6 +59,11 @@ impl Pool {
             };
             Ok(())
         })
+    }
+
+    fn create_if_absent(&self, py: Python<'_>, settings: &str) -> PyResult<Py<PyAny>> {
+        let call = self.handle()?.create_if_absent(&read_change(settings)?);
+        self.face.run(py, async move { Ok(call.await.map(drop)?) })
     }
 
     fn delete(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {

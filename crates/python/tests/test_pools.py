@@ -132,3 +132,14 @@ def test_a_network_names_its_pool(client):
     with pytest.raises(quorate.Rejected, match="network pooled names pool training"):
         client.delete_pool("training")
     client.delete_network("pooled")
+
+
+def test_a_pool_that_is_created_if_absent_keeps_later_changes(client):
+    def capacity():
+        return next(pool.capacity for pool in client.pools() if pool.name == "kept")
+
+    client.create_pool("kept", {"slot": 2}, if_absent=True)
+    assert capacity() == {"slot": 2}
+    client.set_pool("kept", {"slot": 50})
+    client.create_pool("kept", {"slot": 2}, if_absent=True)
+    assert capacity() == {"slot": 50}

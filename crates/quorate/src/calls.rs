@@ -16,7 +16,7 @@ pub use quorate_client::{
     error::ConvertError,
     evictions::{EvictSession, EvictWorker},
     expiry::{ExpiresAt, PutExpiring},
-    leases::{CreatePool, SetPool},
+    leases::{CreatePool, CreatePoolIfAbsent, SetPool},
     network::{ApplyNetwork, DeleteNetwork, GetNetwork, ListNetworks, ListPartitions},
     plan::{ExplainPartition, PlanNetwork, WhatIfLost},
     policies::{CordonWorker, ListCordons, ListHolds, PinPartitions, ResumePartitions},

@@ -248,7 +248,7 @@ impl PolicyCommand {
 impl PoolCommand {
     fn needs(&self) -> Needs {
         match self {
-            Self::Create(name, _) | Self::Set(name, _) => {
+            Self::Create(name, _) | Self::CreateIfAbsent(name, _) | Self::Set(name, _) => {
                 (vec![Need::of(Right::Admin, Key::pool(name))], vec![])
             }
             Self::Acquire(it) | Self::AcquireFor(it, _) => {

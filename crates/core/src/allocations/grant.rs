@@ -141,6 +141,8 @@ pub enum PoolCommand {
     Enforce(AllocationId),
     /// Like `Acquire`, and records the job.
     AcquireFor(Acquire, Box<Job>),
+    /// Creates a pool unless it exists. The reply counts the pools that were created.
+    CreateIfAbsent(Name, Box<PoolChange>),
 }
 
 /// A request for a lease.

@@ -169,7 +169,7 @@ class Client:
         """Every change of entries whose keys begin so: from a revision on, or after the `token` of a change.
 
         Without `since` it is every change after what this client has seen: none is lost between reading and watching. A client
-        that has seen nothing yet begins when it is first asked for a change.
+        that has seen nothing yet begins at this call, however much later it is first asked for a change.
 
         If the history no longer has a change, iteration raises `Rejected` with the reason `COMPACTED`: read the entries again
         and start a new watch, or use `follow`. A cancelled wait loses nothing.
@@ -241,14 +241,21 @@ class Client:
         grace: float | None = None,
         starving_after: float | None = None,
         idle_timeout: float | None = None,
+        if_absent: bool = False,
     ) -> None:
         """Creates or replaces a pool. A resource has an amount, or a list of units: `{"memory": "64GiB", "gpu": [0, 1]}`.
 
         The times are in seconds, and default to 30, 30 and never. With 0, the last two mean never, but leases
         are always protected from starvation.
+
+        With `if_absent`, an existing pool stays as it is, so a program that runs at every start keeps an operator's changes.
         """
         times = {"grace": grace, "starving_after": starving_after, "idle_timeout": idle_timeout}
-        await self.native.pool(name).change(change(capacity, tenants or {}, (), **times), True)
+        settings = change(capacity, tenants or {}, (), **times)
+        if if_absent:
+            await self.native.pool(name).create_if_absent(settings)
+        else:
+            await self.native.pool(name).change(settings, True)
 
     async def set_pool(
         self,

@@ -49,6 +49,27 @@ changes! {
     SetPool = set;
 }
 
+/// Creates a pool unless it exists. Returns whether it did.
+#[derive(Debug, Clone)]
+pub struct CreatePoolIfAbsent(pub(super) v1::ChangePoolRequest);
+
+impl Write for CreatePoolIfAbsent {}
+
+impl Operation for CreatePoolIfAbsent {
+    type Output = bool;
+    rpc!(Write, pool_service_client::PoolServiceClient.create_if_absent(ChangePoolRequest) -> PoolResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = self.0.clone();
+        request.context = carried.context;
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<bool, ConvertError> {
+        Ok(answer.created)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub(super) struct Enqueue(pub(super) v1::LeaseRequest, pub(super) SessionId);
 

@@ -27,7 +27,7 @@ use quorate_core::{AllocationId, PoolChange};
 
 pub use self::{
     acquire::{Acquire, AcquireError},
-    calls::{CreatePool, SetPool},
+    calls::{CreatePool, CreatePoolIfAbsent, SetPool},
     grant::{PoolGrant, RevocationNotice},
 };
 use crate::{call::Call, client::Client, error::Error};
@@ -71,9 +71,27 @@ impl PoolHandle {
         )
     }
 
-    /// Creates the pool, or replaces all its settings but the starvation threshold.
+    /// Creates the pool, or replaces all its settings but the starvation threshold. A program that runs at every start
+    /// should use [`PoolHandle::create_if_absent`], which keeps an operator's changes.
     pub fn create(&self, settings: &PoolChange) -> Call<CreatePool> {
         Call::new(&self.client, CreatePool(calls::change_request(&self.name, settings)))
+    }
+
+    /// Creates the pool unless it exists, atomically, and returns whether it did. An existing pool stays as it is, and
+    /// `settings` are then ignored. It needs feature level 12.
+    ///
+    /// ```no_run
+    /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use quorate_core::{Name, PoolChange};
+    ///
+    /// let mut settings = PoolChange::default();
+    /// settings.capacity.insert(Name::new("slot")?, 20);
+    /// let is_new = client.pool("connections").create_if_absent(&settings).await?.value;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn create_if_absent(&self, settings: &PoolChange) -> Call<CreatePoolIfAbsent> {
+        Call::new(&self.client, CreatePoolIfAbsent(calls::change_request(&self.name, settings)))
     }
 
     /// Changes some settings of the pool, atomically. Capacity and limits may be lowered below what is granted: nothing is

@@ -360,3 +360,30 @@ async fn a_preemption_is_cancelled_if_a_change_of_the_pool_makes_it_needless() {
         cluster.shutdown().await;
     }
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_pool_that_is_created_if_absent_has_one_creator_and_keeps_later_changes() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    let with_slots = |slots| {
+        let mut settings = PoolChange::default();
+        settings.capacity.insert(name("slot"), slots);
+        settings
+    };
+    let slots = async || {
+        let pools = client.list_pools().await.unwrap().value;
+        pools[0].pool.value.capacity.get(&name("slot"))
+    };
+
+    let create = |slots| cluster.client().pool("slots").create_if_absent(&with_slots(slots));
+    let created =
+        futures::future::join_all([1, 2, 3].map(|slots| create(slots).into_future())).await;
+    let winners: Vec<_> =
+        (1..).zip(created).filter(|(_, call)| call.as_ref().unwrap().value).collect();
+    assert!(matches!(winners[..], [(winner, _)] if winner == slots().await));
+
+    let changed = client.pool("slots").set(&with_slots(50)).await.unwrap().revision();
+    assert!(!create(1).await.unwrap().value);
+    assert_eq!(slots().await, 50);
+    assert_eq!(client.list_pools().await.unwrap().value[0].pool.modified, changed);
+}

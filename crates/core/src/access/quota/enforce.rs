@@ -235,6 +235,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::RequestAllocation(_)
         | Command::Pool(
             PoolCommand::Create(..)
+            | PoolCommand::CreateIfAbsent(..)
             | PoolCommand::Set(..)
             | PoolCommand::Acquire(_)
             | PoolCommand::AcquireFor(..),

@@ -44,6 +44,7 @@ use crate::{
 pub(crate) fn run(draft: &mut Draft<'_>, command: &PoolCommand) -> Result<Reply, Rejection> {
     match command {
         PoolCommand::Create(name, change) => pool::create(draft, name, change),
+        PoolCommand::CreateIfAbsent(name, change) => pool::create_if_absent(draft, name, change),
         PoolCommand::Set(name, change) => pool::set(draft, name, change),
         PoolCommand::Acquire(request) => acquire(draft, request, None),
         PoolCommand::AcquireFor(request, job) => acquire(draft, request, Some(job)),

@@ -54,6 +54,19 @@ pub(crate) fn create(
     store_changed(draft, name, (pool, Units::new()), change)
 }
 
+/// Creates a pool, or leaves an existing one as it is.
+pub(crate) fn create_if_absent(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &PoolChange,
+) -> Result<Reply, Rejection> {
+    if draft.state().pool(name).is_some() {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+    create(draft, name, change)?;
+    Ok(Reply::Changed { changed: 1 })
+}
+
 pub(crate) fn set(
     draft: &mut Draft<'_>,
     name: &Name,

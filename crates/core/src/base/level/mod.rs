@@ -98,7 +98,8 @@ pub const LEVELS: &[(Level, &str)] = &[
     ),
     (
         Level(12),
-        "capacity and named units pass from a shrinking grant to a growing one in one command",
+        "capacity and named units pass from a shrinking grant to a growing one in one command; a pool can be created \
+         if it is absent",
     ),
 ];
 
@@ -185,6 +186,8 @@ pub const WITH_JOBS: Level = Level(11);
 
 /// From this level, the capacity and the units that one grant gives up are available to others in the same command.
 pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
+/// From this level, a pool can be created on the condition that it is absent.
+pub(crate) const WITH_POOL_IF_ABSENT: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

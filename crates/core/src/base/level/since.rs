@@ -5,7 +5,7 @@
 use super::{
     Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
     WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS,
-    WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
+    WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_REPLICAS, WITH_REPORTS, WITH_THROUGHPUT,
 };
 use crate::{
     allocations::{grant::PoolCommand, pool::Holder},
@@ -109,6 +109,7 @@ impl PoolCommand {
             | Self::Restore(_)
             | Self::Enforce(_) => WITH_LEASES,
             Self::AcquireFor(..) => WITH_JOBS,
+            Self::CreateIfAbsent(..) => WITH_POOL_IF_ABSENT,
         }
     }
 }

@@ -79,7 +79,11 @@ fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(No
         _ if changes.is_empty() && effects.policies.is_empty() => return None,
         Command::Policy(command) => of_policy(command)?,
         Command::PutPool { name, .. } => (pool_event(state, name), Action::on([name])),
-        Command::Pool(PoolCommand::Create(name, change) | PoolCommand::Set(name, change)) => {
+        Command::Pool(
+            PoolCommand::Create(name, change)
+            | PoolCommand::CreateIfAbsent(name, change)
+            | PoolCommand::Set(name, change),
+        ) => {
             let settings = serde_json::to_string(change).unwrap_or_default();
             (pool_event(state, name), Action::on([name]).with_detail(&settings))
         }

@@ -53,6 +53,10 @@ impl PoolService for Leases {
         self.change(request, PoolCommand::Create).await
     }
 
+    async fn create_if_absent(&self, request: Request<v1::ChangePoolRequest>) -> Applied {
+        self.change(request, PoolCommand::CreateIfAbsent).await
+    }
+
     async fn set(&self, request: Request<v1::ChangePoolRequest>) -> Applied {
         self.change(request, PoolCommand::Set).await
     }
@@ -133,11 +137,13 @@ impl Leases {
         context: Option<v1::WriteContext>,
         caller: Caller,
     ) -> Applied {
+        let may_create = matches!(command, PoolCommand::CreateIfAbsent(..));
         let command = Command::Pool(command);
         let sender = Sender::new(context, &command, caller)?;
         let (header, reply) = self.sessions.writer.commit(command, &sender).await?;
         let mut response = v1::PoolResponse::default();
         response.header = Some(header.into());
+        response.created = may_create && reply == Reply::Changed { changed: 1 };
         if let Reply::RequestAllocation { id } = reply {
             response.allocation = id.to_string();
         }

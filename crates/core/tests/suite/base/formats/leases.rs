@@ -59,4 +59,7 @@ pub(super) fn add(golden: &mut Golden) {
     let mut status = AllocationStatus::default();
     status.job = Some(job);
     golden.add("leases.job", &(command, Record::AllocationStatus(status.into())));
+
+    let if_absent = PoolCommand::CreateIfAbsent(name("p"), Box::default());
+    golden.add("leases.if_absent", &Command::Pool(if_absent));
 }
