@@ -8,7 +8,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 18] = [
+const EXTENSIBLE: [&str; 19] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/eviction.proto",
@@ -24,6 +24,7 @@ const EXTENSIBLE: [&str; 18] = [
     "quorate/v1/roster.proto",
     "quorate/v1/seed.proto",
     "quorate/v1/sender.proto",
+    "quorate/v1/timeline.proto",
     "quorate/v1/token.proto",
     "quorate/v1/export.proto",
     "quorate/v1/view.proto",

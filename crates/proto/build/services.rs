@@ -3,11 +3,13 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 4] = [
+const ADDED: [(&str, &str); 6] = [
     ("ClusterService", "Replication"),
     ("ConnectionService", "ListPaths"),
     ("PartitionService", "ListRoutes"),
+    ("PoolService", "CreateIfAbsent"),
     ("ResourceService", "ListGrants"),
+    ("StoreService", "Timeline"),
 ];
 
 /// The services that clients do not call: those between coordinators, and the one that workers serve.

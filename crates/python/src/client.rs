@@ -184,6 +184,7 @@ impl Client {
             true => Some(Start::Snapshot),
             false => since.as_ref().map(watch::start).transpose()?,
         };
+        let _runtime = runtime()?.enter();
         Ok(Watch::new(self.client.checked()?, self.face, prefix.0, start, with_previous))
     }
 

@@ -41,6 +41,22 @@ def test_a_change_after_a_read_is_delivered_or_reported_as_compacted():
             assert raised.value.reason == "COMPACTED"
 
 
+def test_a_new_client_gets_a_change_from_before_its_first_wait():
+    with quorate.testing.cluster(1) as cluster, cluster.client() as writer, cluster.client() as reader:
+        changes = reader.watch("orders/")
+        writer.put("orders/17", "paid")
+        writer.put("orders/18", "paid")
+        assert next(changes).key == "orders/17"
+
+        async def watch_and_write():
+            async with quorate.Client(cluster.endpoints) as client:
+                changes = client.watch("parcels/")
+                writer.put("parcels/17", "sent")
+                return await asyncio.wait_for(anext(changes), 60)
+
+        assert asyncio.run(watch_and_write()).key == "parcels/17"
+
+
 def test_cancelled_waits_lose_no_change(run):
     async def work(client):
         await client.get("n")

@@ -500,6 +500,12 @@ impl Store {
         self.published.marks()
     }
 
+    /// Returns revisions that this member has applied, oldest first, each with the time that has passed since.
+    #[must_use]
+    pub fn timeline(&self) -> Vec<(Revision, Duration)> {
+        quorate_storage::internal::timeline(&self.published)
+    }
+
     /// Returns a handle to another member on the control lane, for short calls.
     pub(crate) fn peer(&self, id: MemberId, address: &str) -> Arc<dyn Peer> {
         self.parts.transport.peer(id, address, Lane::Control)

@@ -8,14 +8,14 @@ use openraft::{
     EntryPayload,
     storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _},
 };
-use quorate_core::{Stamp, State, Term, apply_request};
+use quorate_core::{Revision, Stamp, State, Term, apply_request};
 
 pub use crate::disk::aside::{DataDir, FORMER_CLUSTERS, LINEAGE, RIVALRY, holds_member, is_vacant};
 pub use crate::read_errors::{ReadError, ReadErrors};
 pub use crate::view_cache::ViewCache;
 use crate::{
     Checkpoint, Checkpoints, Disk, Executor, LogId, Membership, NodeIdentity, OpenError, Options,
-    Proposal, SledDisk, SledOptions, Started, Storage, View,
+    Proposal, Published, SledDisk, SledOptions, Started, Storage, View,
 };
 
 /// Returns the read errors of the disk that holds these checkpoints.
@@ -153,4 +153,10 @@ fn apply_entry(state: &mut State, id: LogId, proposal: &Proposal) -> io::Result<
         apply_request(state, at, request);
     }
     Ok(())
+}
+
+/// Returns revisions that were published, oldest first, each with the time that has passed since.
+#[must_use]
+pub fn timeline(published: &Published) -> Vec<(Revision, Duration)> {
+    published.timeline.lock().ages(tokio::time::Instant::now())
 }

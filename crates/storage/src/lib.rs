@@ -88,6 +88,7 @@ mod read_errors;
 pub mod restore;
 pub mod runtime;
 pub mod storage;
+mod timeline;
 pub mod view;
 mod view_cache;
 

@@ -10,9 +10,9 @@ use std::{
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use quorate_core::{LogIndex, Revision, State, StateHash, Term};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
-use crate::{raft_types::StoredMembership, view_cache::ViewCache};
+use crate::{raft_types::StoredMembership, timeline::Timeline, view_cache::ViewCache};
 
 /// An immutable state with its log position. Holding it never blocks apply, but forces apply to
 /// copy what it changes. A task that inspects every view should therefore drop it before waiting.
@@ -64,6 +64,7 @@ pub struct Published {
     view: RwLock<Arc<View>>,
     applied: watch::Sender<LogIndex>,
     marks: Mutex<VecDeque<Mark>>,
+    pub(crate) timeline: Mutex<Timeline>,
     pub(crate) cache: OnceLock<Arc<ViewCache>>,
 }
 
@@ -76,6 +77,7 @@ impl Published {
             view: RwLock::new(Arc::new(view)),
             applied,
             marks: Mutex::default(),
+            timeline: Mutex::default(),
             cache: OnceLock::new(),
         }
     }
@@ -95,6 +97,7 @@ impl Published {
     /// Publishes a newer view.
     pub fn publish(&self, view: View) {
         let index = view.index;
+        self.record_time(&view.state);
         // Free the old view only after releasing the lock.
         let _older = std::mem::replace(&mut *self.lock(), Arc::new(view));
         self.applied.send_replace(index);
@@ -115,9 +118,14 @@ impl Published {
         let mut view = self.lock();
         let result = change(Arc::make_mut(&mut view));
         let index = view.index;
+        self.record_time(&view.state);
         drop(view);
         self.applied.send_replace(index);
         result
+    }
+
+    fn record_time(&self, state: &State) {
+        self.timeline.lock().record(state.identity(), state.revision(), Instant::now());
     }
 
     /// Locks the view for a change.

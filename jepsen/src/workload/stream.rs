@@ -219,6 +219,7 @@ impl Streams {
             let id = self.fresh();
             self.tell(id, Told::Asked(asked.clone()));
             let mut watch = client.watch(options(&asked));
+            self.tell(id, Told::Opened);
             let told = loop {
                 let event = tokio::select! {
                     () = self.stop.cancelled() => break Told::Left,

@@ -62,6 +62,11 @@ pub fn get_direct(client: &Client, key: &Key, at_least: Revision) -> Option<Opti
     read(client, at_least, |state| entry(state, key)).map(Response::into_value)
 }
 
+/// Returns the header of the newest state of the coordinator in this process, if there is one and it runs.
+pub(crate) fn header(client: &Client) -> Option<Header> {
+    read(client, Revision(0), |_| Some(())).map(|response| response.header)
+}
+
 /// Returns a small number that identifies the calling thread.
 pub(crate) fn thread_number() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);

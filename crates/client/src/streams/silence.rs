@@ -32,6 +32,11 @@ struct Arrival {
 }
 
 impl Silence {
+    /// Returns when a wait that was cancelled would have ended.
+    pub(crate) fn deadline(&self, max: Duration) -> Option<Instant> {
+        self.since?.checked_add(max)
+    }
+
     /// Waits for a message. Returns `None` once the stream has been silent for `max`. Cancel safe if `message` is.
     pub(crate) async fn limit<T>(
         &mut self,

@@ -52,7 +52,8 @@ impl From<v1::ResumeToken> for ResumeToken {
 /// Where a stream starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Start {
-    /// Every change after the cluster's revision at the time of the call.
+    /// Every change after the cluster's revision at the time of the call. In the client library, that is the call of
+    /// `watch`, however much later the first event is read.
     #[default]
     Now,
     /// Every change from this revision on, inclusive. 0 is the same as 1.

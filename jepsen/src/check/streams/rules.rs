@@ -167,7 +167,9 @@ impl<'a> Follower<'a, '_> {
         if self.snapshot.is_some() {
             self.report(format!("changes of {revision} before the end of the snapshot"));
         }
-        if self.at.is_none() && revision <= self.floor() {
+        // The client library starts earlier if it cannot prove that a change preceded its call.
+        let is_exact = self.stream.asked.node.is_some();
+        if is_exact && self.at.is_none() && revision <= self.floor() {
             self.report(format!("revision {revision} is from before the stream was asked for"));
         }
         if let Err(at) = self.advance(Advance::Changes(revision), &format!("revision {revision}")) {

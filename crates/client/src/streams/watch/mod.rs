@@ -8,14 +8,21 @@
 //! ```
 //!
 //! Invariants: no change is skipped or duplicated. At most one message is buffered here; the rest
-//! waits on the connection, bounded by its flow-control window. Nothing runs outside calls of
-//! [`Watch::next`], but its timers and calls in flight are kept in the [`Watch`], so a cancelled call loses no progress.
+//! waits on the connection, bounded by its flow-control window. Apart from one read that finds the start (`now`), nothing
+//! runs outside calls of [`Watch::next`]. Its timers and calls in flight are kept in the [`Watch`], so a cancelled call
+//! loses no progress.
 
 mod cursor;
+mod now;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::VecDeque,
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
-use futures::{FutureExt as _, Stream, TryFutureExt as _};
+use futures::{FutureExt as _, Stream};
 use http::uri::PathAndQuery;
 use quorate_core::{
     Filter, Level, Revision,
@@ -29,13 +36,12 @@ use quorate_proto::{
 };
 use tokio::{
     sync::watch,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, Sleep, sleep_until, timeout},
 };
 use tonic::{Code, Request, Response, Status, Streaming, client::Grpc};
 
 use crate::{
     call::{
-        Call,
         authorized::AuthorizedChannel,
         endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
         in_flight::InFlight,
@@ -43,10 +49,12 @@ use crate::{
     },
     client::Client,
     error::{Effect, Error},
-    keys::records::Count,
     streams::{
         silence::Silence,
-        watch::cursor::{Cursor, Step},
+        watch::{
+            cursor::{Cursor, Step},
+            now::Now,
+        },
     },
 };
 
@@ -81,6 +89,14 @@ pub struct WatchOptions {
 
 impl Client {
     /// Watches committed changes. Connects when the first event is requested.
+    ///
+    /// With the default, [`Start::Now`], every write that any client begins after this call arrives, however late the
+    /// watch is first read. If the history no longer has it by then, the watch fails with `COMPACTED` or resyncs.
+    ///
+    /// No change up to [`Client::seen_revision`] arrives, so none that this client has written or read. Other clients'
+    /// earlier changes arrive only if the coordinator cannot prove that they were earlier. That concerns those that it
+    /// applied at about the time of the call, and all of them if it was started after the call. To exclude these too,
+    /// await a linearizable read before this call.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
@@ -122,12 +138,24 @@ pub fn filter_problem(filter: &Filter) -> Option<String> {
 }
 
 /// A change stream. See [`Client::watch`].
+///
+/// Call [`Watch::next`], or use it as a [`Stream`], which ends after a permanent error.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
+/// use futures::{StreamExt as _, TryStreamExt as _};
+///
+/// let events: Vec<_> = client.watch(Default::default()).take(3).try_collect().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Watch {
     client: Client,
     options: WatchOptions,
     cursor: Cursor,
-    finding_now: InFlight<Result<Header, Error>>,
+    /// Set until [`Start::Now`] is resolved to a revision.
+    now: Option<Box<Now>>,
     connecting: InFlight<Result<Connection, Error>>,
     connection: Option<Connection>,
     ready: VecDeque<Step>,
@@ -139,6 +167,10 @@ pub struct Watch {
     only: Option<EndpointIndex>,
     /// The header of the last message.
     header: Option<Header>,
+    /// Wakes the reader of the [`Stream`], in place of the timers that end with each poll.
+    alarm: Option<Pin<Box<Sleep>>>,
+    /// Whether the [`Stream`] has yielded the permanent error.
+    is_terminated: bool,
 }
 
 #[derive(Debug)]
@@ -167,9 +199,9 @@ impl Watch {
     fn new(client: Client, options: WatchOptions) -> Self {
         Self {
             cursor: Cursor::new(options.start),
+            now: (options.start == Start::Now).then(|| Box::new(Now::new(&client))),
             client,
             options,
-            finding_now: InFlight::none(),
             connecting: InFlight::none(),
             connection: None,
             ready: VecDeque::new(),
@@ -179,6 +211,8 @@ impl Watch {
             ended: None,
             only: None,
             header: None,
+            alarm: None,
+            is_terminated: false,
         }
     }
 
@@ -245,8 +279,9 @@ impl Watch {
         if let Some(until) = self.attempts.retry_at.filter(|at| *at > Instant::now()) {
             sleep_until(until).await;
         }
-        if self.cursor.start() == Start::Now {
-            self.find_now().await?;
+        if let Some(now) = &mut self.now {
+            self.cursor = Cursor::new(Start::Resume(now.find(&self.client).await?));
+            self.now = None;
         }
         if self.connection.is_none() {
             self.connect().boxed().await?;
@@ -267,18 +302,6 @@ impl Watch {
         self.process(message)?;
         self.client.channels().succeeded(index);
         self.attempts = Attempts::new();
-        Ok(())
-    }
-
-    /// Resolves `Start::Now` to a revision, so that no change is missed if the connection is lost
-    /// before its first message.
-    async fn find_now(&mut self) -> Result<(), Error> {
-        let start =
-            || Call::new(&self.client, Count::nothing()).into_future().map_ok(|it| it.header);
-        let header = self.finding_now.resume_or(start).await?;
-        let Header { cluster_id, restore_epoch, revision, .. } = header;
-        let token = ResumeToken { cluster_id, restore_epoch, revision };
-        self.cursor = Cursor::new(Start::Resume(token));
         Ok(())
     }
 
@@ -393,6 +416,34 @@ impl Watch {
             interval => interval,
         };
         SILENCE_MIN.max(interval.saturating_mul(SILENCE_INTERVALS))
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<WatchEvent, Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let watch = self.get_mut();
+        if watch.is_terminated {
+            return Poll::Ready(None);
+        }
+
+        loop {
+            let polled_at = Instant::now();
+            let polled = pin!(watch.next()).poll(context);
+            if let Poll::Ready(next) = polled {
+                watch.is_terminated = next.is_err() && watch.ended.is_some();
+                return Poll::Ready(Some(next));
+            }
+
+            // Calls in flight keep their timers. The pause and the limit on silence do not.
+            let due = match &watch.connection {
+                Some(connection) => connection.silence.deadline(watch.silence_max()),
+                None => watch.attempts.retry_at.filter(|at| *at > polled_at),
+            };
+            let Some(due) = due else { return Poll::Pending };
+            ready!(watch.alarm.insert(Box::pin(sleep_until(due))).as_mut().poll(context));
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod allocations;
 mod call;
+mod from_now;
 mod keys;
 mod registry;
 mod sessions;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::stream::BoxStream;
 use prost::Message as _;
+use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     KeyRange, Operation, State, Transaction,
     internal::{Visible, range_need},
@@ -211,6 +212,24 @@ async fn read_in_turn(
 
 #[async_trait]
 impl StoreService for Store {
+    async fn timeline(
+        &self,
+        request: Request<v1::TimelineRequest>,
+    ) -> Result<Response<v1::TimelineResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        let (_, header) = self.reader.view(request.read, &caller, &[]).await?;
+
+        let mut response = v1::TimelineResponse::default();
+        response.header = Some(header.into());
+        for (revision, age) in self.reader.coordinator().store().timeline() {
+            let mut applied = v1::AppliedRevision::default();
+            applied.revision = revision.get();
+            applied.age_us = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+            response.revisions.push(applied);
+        }
+        Ok(Response::new(response))
+    }
+
     async fn range(
         &self,
         request: Request<v1::RangeRequest>,

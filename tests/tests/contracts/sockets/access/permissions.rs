@@ -178,6 +178,7 @@ fn of_pools(all: &mut Requests) {
     requests! { all:
         // On the wire, these begin with the same fields as PoolService's requests.
         "Pool/Create": DeletePoolRequest { name: n() };
+        "Pool/CreateIfAbsent": DeletePoolRequest { name: n() };
         "Pool/ListWaits": DeletePoolRequest { name: n() };
         "Pool/ReportUse": CloseSessionRequest { session: session() };
         "Pool/Set": DeletePoolRequest { name: n() };
@@ -225,6 +226,7 @@ fn of_data(all: &mut Requests) {
         }] };
         "Store/Put": PutRequest { key: put().key, value: put().value };
         "Store/Range": RangeRequest { selector: selector() };
+        "Store/Timeline": StatusRequest {};
         "Store/Transaction": TransactionRequest { success: vec![v1::Operation {
             operation: Some(v1::operation::Operation::Put(v1::PutOperation { key: put().key, ..Default::default() }))
         }] };

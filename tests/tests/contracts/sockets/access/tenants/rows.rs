@@ -82,6 +82,7 @@ fn of_kind(kind: Kind) -> Vec<Row> {
     let all = json!({ "kind": kind, "prefix": "" });
     rows! {
         Filtered "store/range" { "selector": all }
+        Accounts "store/timeline" {}
         Filtered "store/transaction" { "success": [{ "get": { "selector": all } }] }
         Filtered "watch" { "snapshot": true, "filter": { "kinds": [kind] } }
         Accounts "watch" { "snapshot": true, "filter": { "kinds": [kind], "worker": "wb" } }
@@ -190,6 +191,8 @@ fn of_leases(world: &World) -> Vec<Row> {
     rows! {
         Operators "pool/create" { "name": "shared" }
         Operators "pool/set" { "name": "shared", "grace_ms": 1 }
+        Operators "pool/create-if-absent" { "name": "shared" }
+        Owner "pool/create-if-absent" { "name": "payroll" }
         Owner "pool/create" { "name": "payroll", "capacity": { "gpu": 1 } }
         Owner "pool/set" { "name": "payroll", "grace_ms": 1 }
         Owner "pool/list-waits" { "pool": "payroll" }
