@@ -24,6 +24,7 @@ pub(crate) mod endpoint_pool;
 mod exchange;
 pub(crate) mod in_flight;
 pub(crate) mod log_limit;
+mod not_a_future;
 pub(crate) mod pages;
 mod pipeline;
 mod probe;
@@ -218,6 +219,23 @@ macro_rules! rpc {
 pub(crate) use rpc;
 
 /// A call that has not been sent yet. Set its options, then await it.
+///
+/// Where a future is needed, add `into_future()`. The future borrows nothing.
+///
+/// ```no_run
+/// # async fn example(client: quorate_client::Client) {
+/// let written = tokio::spawn(client.put("color", "blue").into_future());
+/// let read = futures::future::join_all(["a", "b"].map(|key| client.get(key).into_future())).await;
+/// # }
+/// ```
+///
+/// Without it, the compiler's error says so:
+///
+/// ```compile_fail,E0277
+/// # fn example(client: quorate_client::Client) {
+/// tokio::spawn(client.put("color", "blue"));
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a call does nothing unless it is awaited"]
 pub struct Call<O> {
