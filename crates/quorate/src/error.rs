@@ -5,10 +5,29 @@ use std::time::Duration;
 use quorate_client::{AcquireError, LockError, network_file::FileError, security::TlsError};
 use quorate_core::{
     access::{InvalidAccountName, InvalidPermission},
+    key::UnknownKind,
     name::InvalidName,
 };
 
 /// Why a node, shard set, router, lock or typed value failed.
+///
+/// The errors of calls, locks, pools and names convert into it. So one conversion lets a handler use `?` on all of them:
+///
+/// ```
+/// struct AppError(quorate::Error);
+///
+/// impl<E: Into<quorate::Error>> From<E> for AppError {
+///     fn from(error: E) -> Self {
+///         Self(error.into())
+///     }
+/// }
+///
+/// async fn pay(client: quorate::Client) -> Result<(), AppError> {
+///     client.put("orders/17", "paid").await?;
+///     client.values::<u64>("stock/").update("pears", |count| count?.checked_sub(1)).await?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -84,6 +103,35 @@ pub enum Error {
     Acquire(AcquireError),
 }
 
+impl Error {
+    /// Returns whether the same call may succeed later, without risk of being applied twice: the cluster was unavailable
+    /// or overloaded, a shard had no owner, other writers came first, or a lock or pool stayed busy.
+    ///
+    /// It is false for a write whose [outcome](crate::store::CallError::outcome) is unknown.
+    ///
+    /// ```
+    /// fn http_status(error: &quorate::Error) -> u16 {
+    ///     if error.is_retryable() { 503 } else { 500 }
+    /// }
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Call(error) => error.is_retryable(),
+            Self::NoOwner { .. } | Self::Contended { .. } => true,
+            Self::Lock(error) => matches!(error, LockError::Timeout),
+            Self::Acquire(error) => matches!(error, AcquireError::Timeout(_)),
+            Self::Invalid(_)
+            | Self::Start(_)
+            | Self::Failed(_)
+            | Self::Stopped
+            | Self::Decode { .. }
+            | Self::Encode { .. }
+            | Self::StateLost { .. } => false,
+        }
+    }
+}
+
 impl From<AcquireError> for Error {
     fn from(error: AcquireError) -> Self {
         match error {
@@ -111,4 +159,11 @@ macro_rules! invalid_argument {
         }
     )*};
 }
-invalid_argument!(FileError, InvalidAccountName, InvalidName, InvalidPermission, TlsError);
+invalid_argument!(
+    FileError,
+    InvalidAccountName,
+    InvalidName,
+    InvalidPermission,
+    TlsError,
+    UnknownKind
+);

@@ -45,6 +45,7 @@ mod mirror;
 #[cfg(feature = "coordinator-core")]
 mod node;
 mod pause;
+mod put;
 mod session;
 mod shards;
 mod singleton;
@@ -65,7 +66,7 @@ pub use self::{
         StatefulShards, WarmUp, WarmUps,
     },
     singleton::{JobError, Singleton, SingletonContext},
-    values::{FollowedMap, Values},
+    values::{FollowedMap, ValueEvent, Values, ValuesTransaction, ValuesWatch},
 };
 #[cfg(feature = "coordinator-core")]
 pub use node::{Node, NodeBuilder, StartError, StartErrorKind};
@@ -88,6 +89,8 @@ pub mod store {
     //! [`RawClient`], which has those calls.
 
     pub use bytes::Bytes;
+
+    pub use crate::put::IntoValue;
     pub use quorate_client::{
         Backoff, Call, Client as RawClient, ClientConfig, Code, Consistency, DeletedRecords,
         Endpoint, Error as CallError, ErrorKind, FirstEndpoint, FoundRecord, Header, IntoKey,

@@ -14,6 +14,10 @@ use std::{
     time::Duration,
 };
 
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
+};
 use quorate_client::{
     Leadership, LockError, Session, SessionOptions, TransactionBuilder,
     internal::{RunLock, is_denial, when_some},
@@ -22,7 +26,6 @@ use quorate_core::Epoch;
 use quorate_platform::task::inherit;
 use tokio::{
     sync::watch,
-    task::JoinHandle,
     time::{sleep, timeout},
 };
 use tokio_util::{
@@ -45,12 +48,14 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 /// The error of a singleton's job. It is logged.
 pub type JobError = Box<dyn std::error::Error + Send + Sync>;
 
-/// This copy's candidacy for a singleton. Dropping it cancels the job and resigns in the background.
-#[derive(Debug)]
+/// This copy's candidacy for a singleton. Cheap to clone. Dropping the last clone cancels the job and resigns in the
+/// background.
+#[derive(Debug, Clone)]
 #[must_use = "dropping a singleton cancels its job"]
 pub struct Singleton {
-    task: JoinHandle<()>,
-    stop: DropGuard,
+    task: Shared<BoxFuture<'static, ()>>,
+    stop: CancellationToken,
+    _stop_on_drop: Arc<DropGuard>,
     denial: watch::Receiver<Option<quorate_client::Error>>,
 }
 
@@ -109,7 +114,9 @@ impl Client {
             .background
             .owners
             .spawn_on(inherit(candidate.run(self.clone())), &self.background.runtime);
-        Singleton { task, stop: stop.drop_guard(), denial }
+        // An error means that the node was shut down, which ends the job too.
+        let task = task.map(drop).boxed().shared();
+        Singleton { task, _stop_on_drop: Arc::new(stop.clone().drop_guard()), stop, denial }
     }
 }
 
@@ -124,12 +131,11 @@ impl Singleton {
         }
     }
 
-    /// Cancels the job, waits until it has ended, and resigns. A job that heeds [`SingletonContext::stopping`] is asked
+    /// Cancels the job, waits until it has ended, and resigns, also for its clones. A job that heeds [`SingletonContext::stopping`] is asked
     /// to return instead.
     pub async fn stop(self) {
-        drop(self.stop);
-        // An error means that the node was shut down, which ends the job too.
-        drop(self.task.await);
+        self.stop.cancel();
+        self.task.await;
     }
 }
 

@@ -266,6 +266,7 @@ fn assemble(
     Ok(Node {
         client,
         is_graceful: false,
+        temporary: None,
         running: Some(Running { coordinator, routes, direct, threads, consensus }),
     })
 }

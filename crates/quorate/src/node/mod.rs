@@ -7,6 +7,7 @@ mod builder;
 mod calls;
 mod direct;
 mod start_error;
+mod temporary;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, thread, time::Duration};
 
@@ -36,6 +37,8 @@ pub struct Node {
     running: Option<Running>,
     /// Whether the stop waits for other copies. A dropped node does not.
     is_graceful: bool,
+    /// The data directory of [`Node::temporary`].
+    temporary: Option<temporary::TemporaryDir>,
 }
 
 struct Running {
@@ -119,6 +122,7 @@ impl Node {
             return;
         };
         let (client, is_graceful) = (self.client.clone(), self.is_graceful);
+        let temporary = self.temporary.take();
         let stop = move || {
             threads.handle().block_on(async {
                 if is_graceful {
@@ -137,6 +141,7 @@ impl Node {
                 coordinator.shutdown().await;
             });
             drop((threads, consensus));
+            drop(temporary);
             drop(done);
         };
         if let Err(error) = thread::Builder::new().name("quorate-stop".into()).spawn(stop) {

@@ -72,6 +72,8 @@ impl Events {
             let event = self.queue.lock().pop();
             if event.is_some() || is_finished {
                 self.read.notify_one();
+                // Notifications merge, so a clone may be waiting although more events are queued.
+                self.changed.notify_one();
                 return event;
             }
             self.finished.run_until_cancelled(self.changed.notified()).await;

@@ -31,12 +31,14 @@ mod warm_up;
 
 use std::{sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Shared},
+};
 use quorate_client::{definition::OwnershipOptions, internal::resize};
 use quorate_platform::task::inherit;
 use tokio::{
     sync::{mpsc, oneshot},
-    task::JoinHandle,
     time::sleep,
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -273,10 +275,18 @@ impl ShardSet {
         let task = background
             .owners
             .spawn_on(inherit(owner.run(registered, remarked)), &background.runtime);
-        let (unsubscribe, _stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
+        let (unsubscribe, stop_on_drop) = (Unsubscribe(events), stop.clone().drop_guard());
         registration.await.map_err(|_| Error::Stopped)??;
         background.served.lock().insert(self.name.clone(), served);
-        Ok(Shards { router, events: unsubscribe, warm_ups, task, stop, _stop_on_drop })
+        Ok(Shards {
+            router,
+            events: Arc::new(unsubscribe),
+            warm_ups,
+            // An error means that the node was shut down, which ends the ownership too.
+            task: task.map(drop).boxed().shared(),
+            stop,
+            _stop_on_drop: Arc::new(stop_on_drop),
+        })
     }
 
     /// Returns a router for a program that owns no shards, such as a gateway. The set need not
@@ -296,16 +306,25 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// This copy's share of a shard set. Dropping it hands the shards off in the background.
-#[derive(Debug)]
+/// This copy's share of a shard set. Cheap to clone. Dropping the last clone hands the shards off in the background.
+///
+/// ```no_run
+/// # async fn example(client: quorate::Client) -> Result<(), quorate::Error> {
+/// let shards = client.shards("carts", 64).serve_at("10.0.0.7:8080").await?;
+/// let for_handler = shards.clone();
+/// tokio::spawn(async move { for_handler.router().route("cart/17").await.map(drop) });
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone)]
 #[must_use = "dropping it gives the shards up"]
 pub struct Shards {
     router: Router,
-    events: Unsubscribe,
+    events: Arc<Unsubscribe>,
     warm_ups: WarmUps,
-    task: JoinHandle<()>,
+    task: Shared<BoxFuture<'static, ()>>,
     stop: CancellationToken,
-    _stop_on_drop: DropGuard,
+    _stop_on_drop: Arc<DropGuard>,
 }
 
 /// Keeps unread events from delaying a handoff once nobody can read them.
@@ -333,7 +352,7 @@ impl Shards {
     }
 
     /// Waits for the next change of ownership. Returns `None` once this copy has left the set.
-    /// Cancel-safe.
+    /// Cancel-safe. Clones share the events, so each goes to one of them.
     ///
     /// Reading events is optional. Once you have called this, every shard's handoff waits for you to
     /// read and drop its `Leaving`. Requests can reach a shard before you read its `Gained`.
@@ -354,11 +373,10 @@ impl Shards {
         self.stop.cancel();
     }
 
-    /// Leaves the set without further events. Returns when the shards are released.
+    /// Leaves the set without further events, also for its clones. Returns when the shards are released.
     pub async fn leave(self) {
         self.stop.cancel();
-        drop(self.events);
-        // An error means that the node was shut down, which ends the ownership too.
-        drop(self.task.await);
+        self.events.0.unsubscribe();
+        self.task.await;
     }
 }

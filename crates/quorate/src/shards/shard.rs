@@ -260,6 +260,11 @@ impl Shard {
         self.0.state.inbox.loads.set(&self.0.state.partition, load);
     }
 
+    /// Returns whether both handles are of the same shard and epoch.
+    pub(crate) fn is_same_ownership(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0.state, &other.0.state)
+    }
+
     pub(super) fn set_leaving(&self, is_leaving: bool) {
         self.0.state.is_leaving.send_replace(is_leaving);
     }

@@ -27,7 +27,7 @@ pub struct StatefulShardSet<S> {
     state: PhantomData<fn() -> S>,
 }
 
-/// This copy's share of a [`StatefulShardSet`]. Dropping it saves and hands off the shards in the
+/// This copy's share of a [`StatefulShardSet`]. Cheap to clone. Dropping the last clone saves and hands off the shards in the
 /// background, where failures are only logged.
 #[must_use = "dropping it gives the shards up"]
 pub struct StatefulShards<S> {
@@ -213,6 +213,12 @@ impl<S: 'static> StatefulShards<S> {
 #[must_use]
 pub fn state_of<S: 'static>(shard: &ShardGuard) -> Option<&S> {
     shard.state.as_ref()?.get()
+}
+
+impl<S> Clone for StatefulShards<S> {
+    fn clone(&self) -> Self {
+        Self { shards: self.shards.clone(), keeper: self.keeper.clone(), state: PhantomData }
+    }
 }
 
 impl<S> fmt::Debug for StatefulShardSet<S> {

@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use quorate_core::{Filter, Key, Kind};
+use quorate_core::Key;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -50,11 +50,9 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Values<T> {
     /// Fails with [`Error::Call`].
     pub async fn follow(&self) -> Result<FollowedMap<T>, Error> {
         let Self { client, prefix, .. } = self.clone();
-        let key_prefix = prefix.to_string().into();
-        let filter = Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() };
         // A snapshot is no older than what the client has seen, so this makes it linearizable.
         client.get(&*prefix).await?;
-        let mirror = LiveMirror::open(&client.raw, filter).await?;
+        let mirror = LiveMirror::open(&client.raw, self.filter()).await?;
         let keys: Vec<_> = mirror.keys().cloned().collect();
         let (contents, _) = watch::channel(Contents { values: BTreeMap::new(), problem: None });
         let (invalid, log) = Default::default();

@@ -4,6 +4,8 @@
 //! read or an update.
 
 mod map;
+mod transaction;
+mod watch;
 
 use std::{collections::BTreeMap, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -11,10 +13,14 @@ use bytes::Bytes;
 use quorate_client::{
     Backoff, Consistency, FoundRecord, TransactionBuilder, entries, internal::delay,
 };
-use quorate_core::{Key, Record, Revision, text_file};
+use quorate_core::{Filter, Key, Kind, Record, Revision, Versioned, text_file};
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use self::map::FollowedMap;
+pub use self::{
+    map::FollowedMap,
+    transaction::ValuesTransaction,
+    watch::{ValueEvent, ValuesWatch},
+};
 use crate::{Client, Error, Shard};
 
 /// The pauses of an update that conflicts with other writers.
@@ -75,15 +81,19 @@ impl<T> Values<T> {
     /// # Errors
     /// Fails with [`Error::Call`].
     pub async fn delete(&self, key: &str) -> Result<bool, Error> {
-        let key = self.key(key);
-        Ok(self.transaction().when_exists(&key).delete(&key).commit().await?.value.succeeded)
+        Ok(self.transaction().when_exists(key).delete(key).commit().await?.is_some())
     }
 
     fn key(&self, key: &str) -> String {
         [&self.prefix, key].concat()
     }
 
-    fn transaction(&self) -> TransactionBuilder {
+    fn filter(&self) -> Filter {
+        let key_prefix = self.prefix.to_string().into();
+        Filter { kinds: vec![Kind::Entry], key_prefix, ..Filter::default() }
+    }
+
+    fn raw_transaction(&self) -> TransactionBuilder {
         self.shard.as_ref().map_or_else(|| self.client.transaction(), Shard::transaction)
     }
 
@@ -105,9 +115,29 @@ impl<T: DeserializeOwned> Values<T> {
     /// # Errors
     /// Fails with [`Error::Decode`] or [`Error::Call`].
     pub async fn get(&self, key: &str) -> Result<Option<T>, Error> {
+        Ok(self.get_versioned(key).await?.map(|found| found.value))
+    }
+
+    /// Like [`Values::get`], with the revisions at which the value was created and last modified. A
+    /// [transaction](Values::transaction) can require that it has not been modified since.
+    ///
+    /// ```no_run
+    /// # async fn example(stock: quorate::Values<u64>) -> Result<(), quorate::Error> {
+    /// if let Some(pears) = stock.get_versioned("pears").await? {
+    ///     println!("{} since revision {}", pears.value, pears.modified);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`Values::get`].
+    pub async fn get_versioned(&self, key: &str) -> Result<Option<Versioned<T>>, Error> {
         let key = self.key(key);
-        let found = self.read(&key, self.consistency).await?;
-        found.map(|found| decode(&key, bytes_of(&found.value))).transpose()
+        let Some(found) = self.read(&key, self.consistency).await? else { return Ok(None) };
+        let Versioned { created, modified, version, .. } = *found;
+        let value = decode(&key, bytes_of(&found.value))?;
+        Ok(Some(Versioned { created, modified, version, value }))
     }
 
     /// Reads all values, in pages at one revision, like `all` of the client's `range`.
@@ -140,7 +170,8 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
     /// # Errors
     /// Fails with [`Error::Encode`] or [`Error::Call`].
     pub async fn put(&self, key: &str, value: &T) -> Result<Revision, Error> {
-        Ok(self.write(&self.key(key), value)?.commit().await?.revision())
+        let write = self.write(self.raw_transaction(), &self.key(key), value)?;
+        Ok(write.commit().await?.revision())
     }
 
     /// Replaces a value atomically (compare-and-swap), and returns what it wrote.
@@ -162,7 +193,7 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
             let found = self.read(&key, Consistency::Linearizable).await?;
             let current = found.as_ref().map(|it| decode(&key, bytes_of(&it.value))).transpose()?;
             let Some(value) = change(current) else { return Ok(None) };
-            let write = self.write(&key, &value)?;
+            let write = self.write(self.raw_transaction(), &key, &value)?;
             let write = match found {
                 Some(found) => write.when_modified_at(&key, found.modified),
                 None => write.when_absent(&key),
@@ -175,8 +206,14 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
         Err(Error::Contended { key })
     }
 
-    fn write(&self, key: &str, value: &T) -> Result<TransactionBuilder, Error> {
-        let write = self.transaction().put(key, encode(key, value)?);
+    /// Adds the put of a whole key to a transaction.
+    fn write(
+        &self,
+        transaction: TransactionBuilder,
+        key: &str,
+        value: &T,
+    ) -> Result<TransactionBuilder, Error> {
+        let write = transaction.put(key, encode(key, value)?);
         Ok(self.ttl.into_iter().fold(write, TransactionBuilder::ttl))
     }
 }
@@ -224,10 +261,14 @@ fn decode_entry<T: DeserializeOwned>(
     record: &Record,
 ) -> Result<(String, T), Error> {
     let whole = String::from_utf8_lossy(&key.bytes);
-    match name(prefix, key) {
-        Some(name) => Ok((name.to_owned(), decode(&whole, bytes_of(record))?)),
-        None => Err(Error::Decode { key: whole.into(), cause: "the key is not UTF-8".into() }),
-    }
+    Ok((decode_name(prefix, key)?, decode(&whole, bytes_of(record))?))
+}
+
+fn decode_name(prefix: &str, key: &Key) -> Result<String, Error> {
+    name(prefix, key).map(str::to_owned).ok_or_else(|| Error::Decode {
+        key: String::from_utf8_lossy(&key.bytes).into(),
+        cause: "the key is not UTF-8".into(),
+    })
 }
 
 fn name<'a>(prefix: &str, key: &'a Key) -> Option<&'a str> {

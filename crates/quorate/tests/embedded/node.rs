@@ -3,7 +3,7 @@
 use std::{error::Error as _, io, time::Duration};
 
 use quorate::{
-    Error, Node, ShardEvent, StartErrorKind,
+    Error, Node, ShardEvent, StartErrorKind, ValueEvent,
     store::{ErrorKind, SessionOptions, Start, WatchEvent, WatchOptions, WriteOutcome},
 };
 use quorate_testkit::internal::{soon, until};
@@ -238,4 +238,36 @@ async fn a_rolling_restart_on_empty_disks_keeps_the_quorum() {
         nodes.push_back(node);
     }
     assert!(nodes[2].client().get("k").await.unwrap().value.is_some());
+}
+
+#[tokio::test]
+async fn temporary_nodes_are_separate_and_leave_nothing_behind() {
+    let prefix = format!("quorate-{}-", std::process::id());
+    let directories = || {
+        let names = std::fs::read_dir(std::env::temp_dir()).unwrap().flatten();
+        names.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)).count()
+    };
+    let (first, second) = tokio::try_join!(Node::temporary(), Node::temporary()).unwrap();
+    assert_eq!(directories(), 2);
+    first.client().put("key", "value").await.unwrap();
+    assert_eq!(second.client().value("key").await.unwrap(), None);
+
+    first.shutdown().await;
+    drop(second);
+    assert_eq!(directories(), 0);
+}
+
+#[tokio::test]
+async fn a_watch_on_a_node_begins_exactly_at_its_call() {
+    let (_rig, node) = single().await;
+    let writer = remote(&node).values::<u32>("");
+    writer.put("before", &1).await.unwrap();
+    let mut changes = node.client().values::<u32>("").watch();
+    let revision = writer.put("after", &2).await.unwrap();
+
+    let first = soon("the change", changes.next()).await.unwrap().unwrap();
+    assert_eq!(first, ValueEvent::Put { key: "after".into(), value: 2, revision });
+    node.shutdown().await;
+    assert!(soon("an error", changes.next()).await.unwrap().is_err());
+    assert!(changes.next().await.is_none());
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use futures::{StreamExt as _, TryStreamExt as _};
 use quorate::{
-    Error,
-    store::{LockError, Reason, SessionOptions},
+    Error, ValueEvent,
+    store::{LockError, Name, Reason, SessionOptions, Start},
 };
 use quorate_testkit::{
     SimCluster,
@@ -101,6 +102,106 @@ async fn writes_through_a_shard_are_fenced() {
         let Some(Error::Call(error)) = error else { panic!("not fenced: {error:?}") };
         assert_eq!(error.reason(), Some(Reason::StaleEpoch));
     }
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_transaction_writes_values_of_several_types_together_or_not_at_all() -> Result<(), Error>
+{
+    let cluster = SimCluster::serving(1).await;
+    let client = connect(&cluster);
+    let stock = client.values::<u32>("stock/");
+    let prices = client.values::<f64>("price/").with_ttl(Duration::from_secs(60));
+    let created = stock.put("tea", &5).await?;
+    let sell = |price| {
+        let sale = stock.transaction().when_modified_at("tea", created).put("tea", &4);
+        sale.on(&prices).when_absent("tea").put("tea", &price).commit()
+    };
+
+    assert!(matches!(sell(f64::NAN).await, Err(Error::Encode { key, .. }) if key == "price/tea"));
+    let sold = sell(1.5).await?.unwrap();
+    assert_eq!(sell(2.5).await?, None);
+    let tea = stock.get_versioned("tea").await?.unwrap();
+    assert_eq!((tea.value, tea.created, tea.modified, tea.version), (4, created, sold, 2));
+    assert_eq!(prices.get("tea").await?, Some(1.5));
+    assert!(client.expires_at("price/tea").await?.value.is_some());
+    assert!(client.expires_at("stock/tea").await?.value.is_none());
+
+    let guarded = client.transaction().when_exists("permit");
+    assert_eq!(stock.transaction_of(guarded).delete("tea").commit().await?, None);
+    Ok(())
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_transaction_never_drops_the_fence_of_a_shard() {
+    let cluster = SimCluster::serving(1).await;
+    let client = connect(&cluster);
+    let shards = serve(&client, 2, 0).await;
+    until("it owns the shards", async || shards.owned().len() == 2).await;
+    let plain = client.values::<u32>("count/");
+    let [first, second] = [0, 1].map(|number| plain.through(&shards.owned()[number]));
+
+    let same = plain.through(&shards.owned()[0]);
+    first.transaction().on(&same).put("a", &1).on(&plain).put("b", &1).commit().await.unwrap();
+    for unfenced in [
+        plain.transaction().on(&first),
+        second.transaction().on(&first),
+        first.transaction_of(client.transaction()),
+    ] {
+        assert!(matches!(unfenced.put("a", &2).commit().await, Err(Error::Invalid(_))));
+    }
+
+    client.close().await;
+    let late = first.transaction().on(&plain).put("a", &3).commit().await;
+    assert!(matches!(late, Err(Error::Call(error)) if error.reason() == Some(Reason::StaleEpoch)));
+    assert_eq!(plain.get("a").await.unwrap(), Some(1));
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_typed_watch_has_only_entries_and_continues_after_an_invalid_one() -> Result<(), Error> {
+    let cluster = SimCluster::serving(3).await;
+    let client = connect(&cluster);
+    let carts = client.values::<u32>("carts/");
+    let old = carts.put("old", &1).await?;
+    let mut changes = carts.watch();
+
+    // Its partitions have the keys carts/0 and carts/1.
+    let _shards = serve(&client, 2, 0).await;
+    client.put("carts/invalid", "many").await?;
+    let revision = carts.transaction().put("new", &2).delete("invalid").commit().await?.unwrap();
+    let invalid = soon("an error", changes.next()).await.unwrap();
+    assert!(matches!(invalid, Err(Error::Decode { key, .. }) if key == "carts/invalid"));
+    let put = |key: &str, value, revision| ValueEvent::Put { key: key.into(), value, revision };
+    let events: Vec<_> = soon("the changes", changes.take(2).try_collect()).await?;
+    let deleted = ValueEvent::Delete { key: "invalid".into(), revision };
+    assert_eq!(events, [put("new", 2, revision), deleted]);
+
+    let snapshot = carts.watch_from(Start::Snapshot).take(3);
+    let events: Vec<_> = soon("the snapshot", snapshot.try_collect()).await?;
+    assert_eq!(events[..2], [put("new", 2, revision), put("old", 1, old)]);
+    assert!(matches!(events[2], ValueEvent::SnapshotEnd { .. }));
+    Ok(())
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_typed_watch_that_falls_behind_fails_unless_it_started_with_a_snapshot() {
+    let cluster = SimCluster::serving(1).await;
+    let client = connect(&cluster);
+    let program = cluster.program();
+    let counts = program.connect().values::<u32>("count/");
+    client.put_setting(&Name::new("history_bytes_max").unwrap(), "0").await.unwrap();
+    let mut changes = counts.watch();
+    let mut mirror = counts.watch_from(Start::Snapshot);
+    assert!(matches!(mirror.next().await, Some(Ok(ValueEvent::SnapshotEnd { .. }))));
+
+    program.isolate();
+    client.put("count/k", "1").await.unwrap();
+    client.put("other", "1").await.unwrap();
+    tokio::time::timeout(Duration::from_secs(20), mirror.next()).await.unwrap_err();
+    program.heal();
+    assert!(matches!(changes.next().await, Some(Err(Error::Call(_)))));
+    assert!(changes.next().await.is_none());
+    assert!(matches!(mirror.next().await, Some(Ok(ValueEvent::Resync))));
+    assert!(matches!(mirror.next().await, Some(Ok(ValueEvent::Put { value: 1, .. }))));
 }
 
 #[tokio::test(crate = "simulated")]

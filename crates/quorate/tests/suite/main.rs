@@ -5,6 +5,7 @@
 mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
+mod handlers;
 mod keys;
 mod registry;
 mod sessions;
