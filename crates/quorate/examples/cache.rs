@@ -5,7 +5,7 @@
 //!     curl -L -X PUT 127.0.0.1:8081/ann -d pears
 //!     curl -L 127.0.0.1:8082/ann
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use axum::{
     body::Bytes,
@@ -74,7 +74,7 @@ async fn load(
     Ok(cache.into())
 }
 
-type Shards = State<Arc<StatefulShards<Mutex<Cache>>>>;
+type Shards = State<StatefulShards<Mutex<Cache>>>;
 
 async fn handle(shards: Shards, method: Method, Path(name): Path<String>, body: Bytes) -> Response {
     let unavailable = |error: String| (StatusCode::SERVICE_UNAVAILABLE, error).into_response();
@@ -108,7 +108,7 @@ async fn main() -> Result<(), JobError> {
     let (set, own) = (client.shards("cache", 16), client.clone());
     let set = set.with_state(move |it, warm| load(own.clone(), it, warm), async |_, _| Ok(()));
     let set = set.standbys(1, move |it| follow(client.clone(), it));
-    let shards = Arc::new(set.serve_at(http).await?);
+    let shards = set.serve_at(http).await?;
     let app = axum::Router::new().route("/{name}", axum::routing::get(handle).put(handle));
     tokio::spawn(axum::serve(listener, app.with_state(shards.clone())).into_future());
     tokio::signal::ctrl_c().await?;

@@ -10,21 +10,18 @@
 //! curl -L -X POST 127.0.0.1:8081/carts/17
 //! ```
 
-use std::sync::Arc;
-
 use axum::{
     extract::{Path, State},
     http::{Method, StatusCode, Uri},
     response::{IntoResponse as _, Redirect, Response},
 };
-use quorate::{Client, Node, Route, StatefulShards};
+use quorate::{Client, Error, Node, Route, StatefulShards};
 use tokio::{
     signal::unix::{SignalKind, signal},
     sync::Mutex,
 };
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
+#[derive(Clone)]
 struct Carts {
     client: Client,
     /// Only a shard's owner writes to it, so a local mutex makes read-modify-write atomic.
@@ -32,7 +29,7 @@ struct Carts {
 }
 
 impl Carts {
-    async fn serve(&self, cart: &str, method: Method, uri: &Uri) -> Result<Response, Failure> {
+    async fn serve(&self, cart: &str, method: Method, uri: &Uri) -> Result<Response, Error> {
         let key = format!("carts/{cart}");
         let shard = match self.shards.router().route(&key).await? {
             Route::Local(shard) => shard,
@@ -53,7 +50,7 @@ impl Carts {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Failure> {
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_env_filter("warn,quorate=info,openraft=off")
@@ -81,9 +78,9 @@ async fn main() -> Result<(), Failure> {
         .with_state(async |_, _| Ok(Mutex::new(())), async |_, _| Ok(()));
     let shards =
         set.standbys(1, async |_| Ok(Mutex::new(()))).serve_at(listener.local_addr()?).await?;
-    let carts = Arc::new(Carts { client, shards });
+    let carts = Carts { client, shards };
 
-    let serve = async |carts: State<Arc<Carts>>, Path(cart): Path<String>, method, uri: Uri| {
+    let serve = async |carts: State<Carts>, Path(cart): Path<String>, method, uri: Uri| {
         let served = carts.serve(&cart, method, &uri).await;
         served.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
     };

@@ -35,6 +35,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(30);
 /// The uses of one shard's users.
 type Counts = BTreeMap<String, u64>;
 
+#[derive(Clone)]
 struct Limiter {
     client: Client,
     limits: FollowedMap<u64>,
@@ -102,8 +103,8 @@ fn unavailable(error: impl std::fmt::Display) -> (StatusCode, String) {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
 }
 
-fn app(limiter: Arc<Limiter>) -> axum::Router {
-    type App = State<Arc<Limiter>>;
+fn app(limiter: Limiter) -> axum::Router {
+    type App = State<Limiter>;
     let count = async |app: App, Path(user): Path<String>, uri: Uri| {
         timeout(REQUEST_MAX, app.route(&user, &uri))
             .await
@@ -134,7 +135,7 @@ async fn main() -> Result<(), JobError> {
     let listener = tokio::net::TcpListener::bind(http).await?;
 
     let node = Node::builder("limiter", data_dir).listen(peer).seeds(seeds).start().await?;
-    let limiter = Arc::new(Limiter::start(node.client(), http).await?);
+    let limiter = Limiter::start(node.client(), http).await?;
 
     let mut terminate = signal(SignalKind::terminate())?;
     let (close, closed) = tokio::sync::oneshot::channel::<()>();

@@ -21,9 +21,8 @@ impl Default for Tuning {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let data = tempfile::tempdir()?;
-    let node = Node::builder("shop", data.path()).listen("127.0.0.1:0").start().await?;
+async fn main() -> Result<(), quorate::Error> {
+    let node = Node::temporary().await?;
     let client = node.client();
 
     let mut tuning = client.follow::<Tuning>("tuning").await?;

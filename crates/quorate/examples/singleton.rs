@@ -16,14 +16,12 @@ async fn sweep(
     context: SingletonContext,
     swept: mpsc::Sender<usize>,
 ) -> Result<(), JobError> {
-    let mut sweeps: u64 = match client.value("sweeps").await? {
-        Some(sweeps) => str::from_utf8(&sweeps)?.parse()?,
-        None => 0,
-    };
+    let counts = client.values::<u64>("counts/");
+    let mut sweeps = counts.get("sweeps").await?.unwrap_or(0);
     loop {
         sweeps += 1;
         // Fenced: the write fails once another copy can lead.
-        context.transaction().put("sweeps", sweeps.to_string()).commit().await?;
+        counts.transaction_of(context.transaction()).put("sweeps", &sweeps).commit().await?;
         println!("copy {copy} did sweep {sweeps} in epoch {}", context.epoch());
         swept.send(copy).await?;
         tokio::time::sleep(Duration::from_millis(500)).await;
