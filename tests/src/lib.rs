@@ -33,7 +33,7 @@ pub fn is_long() -> bool {
     std::env::var_os("QUORATE_LONG").is_some()
 }
 
-/// The examples of docs/guides/embedding.md. One of them derives `serde::Deserialize`.
+/// The examples of docs/guides/embedding.md. One of them derives `serde::Deserialize`, and one builds an `axum::Router`.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/guides/embedding.md")]
 pub struct Embedding;

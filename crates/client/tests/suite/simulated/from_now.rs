@@ -1,15 +1,20 @@
 //! A watch from now begins at its call, and not at its first read (guarantee 9). A watch as a `Stream`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
-use quorate_client::{Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions};
+use quorate_client::{
+    Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, session::Clock,
+};
 use quorate_core::{Revision, fixtures::name};
 use quorate_testkit::{
     SimCluster,
     internal::{simulated, soon},
 };
-use tokio::time::sleep;
+use tokio::{
+    runtime::Handle,
+    time::{Instant, sleep},
+};
 
 use super::streams::{follow, only_entries};
 
@@ -99,10 +104,22 @@ async fn only_the_compaction_of_a_later_write_fails_it_and_ends_its_stream() {
     assert!(matches!(&events[..], [Err(error)] if error.reason() == Some(Reason::Compacted)));
 }
 
+/// Reads the simulated time on any thread. Outside its runtime, tokio's clock is the real one.
+#[derive(Debug)]
+struct RuntimeClock(Handle, Instant);
+
+impl Clock for RuntimeClock {
+    fn now(&self) -> Duration {
+        let _entered = self.0.enter();
+        self.1.elapsed()
+    }
+}
+
 #[tokio::test(crate = "simulated")]
 async fn it_can_be_opened_outside_a_runtime() {
     let cluster = SimCluster::serving(1).await;
-    let client = cluster.client();
+    let clock = Arc::new(RuntimeClock(Handle::current(), Instant::now()));
+    let client = cluster.program().client_with(|config| config.clock = clock);
     let watch = std::thread::scope(|scope| scope.spawn(|| from_now(&client)).join().unwrap());
     let written = write(&cluster.client()).await;
     assert_eq!(follow(watch, written).await, [written]);
