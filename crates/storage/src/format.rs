@@ -52,12 +52,13 @@ impl From<&Vote> for VoteRecord {
     }
 }
 
-impl From<VoteRecord> for Vote {
-    fn from(record: VoteRecord) -> Self {
-        if record.committed {
-            Self::new_committed(record.term, record.voted_for)
+impl VoteRecord {
+    /// Not a `From`: `Vote` is an associated type, so that would conflict with every `impl<T> From<T>` in a host's crate.
+    pub(crate) fn restore(self) -> Vote {
+        if self.committed {
+            Vote::new_committed(self.term, self.voted_for)
         } else {
-            Self::new(record.term, record.voted_for)
+            Vote::new(self.term, self.voted_for)
         }
     }
 }
@@ -229,7 +230,7 @@ mod tests {
         for pair in votes.windows(2) {
             assert!(pair[0] < pair[1]);
             assert!(VoteRecord::from(&pair[0]) < VoteRecord::from(&pair[1]));
-            assert_eq!(Vote::from(VoteRecord::from(&pair[0])), pair[0]);
+            assert_eq!(VoteRecord::from(&pair[0]).restore(), pair[0]);
         }
     }
 

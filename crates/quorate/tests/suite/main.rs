@@ -5,6 +5,7 @@
 mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
+mod host;
 mod keys;
 mod registry;
 mod sessions;

@@ -31,7 +31,7 @@ use crate::{
     error::OpenError,
     format::{Position, VoteRecord},
     fragment::{self, Found},
-    raft_types::{LogId, Vote},
+    raft_types::LogId,
 };
 
 /// A verified log, and the changes to make before it is used.
@@ -122,7 +122,7 @@ impl Recovery {
     }
 
     fn finish_view(&mut self) {
-        self.view.vote = self.record.vote.map(Vote::from);
+        self.view.vote = self.record.vote.map(VoteRecord::restore);
         self.view.purged = self.record.purged.map(LogId::from);
         self.view.last = self.record.last.map(LogId::from);
         self.view.committed = self.record.committed.map(LogId::from);
