@@ -405,7 +405,7 @@ impl Replica {
             tokio::select! {
                 biased;
                 message = removal.noticed() => BootstrapError::Removed { me, message },
-                message = announcing => BootstrapError::Removed { me, message },
+                error = announcing => error,
                 message = confirmed.lost() => BootstrapError::OlderCopy { me, message },
                 error = rivals.run() => error,
                 error = entering => error,
@@ -431,7 +431,12 @@ impl Replica {
             let reason = if is_seeded { seeded::stop_reason(&error) } else { error.to_string() };
             fatal.send_replace(Some(Fatal(reason)));
             // It may have a quorum, and must not use it until its host reacts.
-            if matches!(error, BootstrapError::Replaced { .. } | BootstrapError::Contested { .. }) {
+            if matches!(
+                error,
+                BootstrapError::Replaced { .. }
+                    | BootstrapError::Contested { .. }
+                    | BootstrapError::Separate { .. }
+            ) {
                 stop.cancel();
             }
         });

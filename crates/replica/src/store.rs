@@ -7,6 +7,7 @@
 mod membership;
 mod peers;
 mod restored;
+mod separate;
 
 use std::{
     collections::BTreeMap,
@@ -33,6 +34,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use self::restored::Sighting;
+pub(crate) use self::separate::SeparateClusters;
 use crate::{
     consensus::{
         Raft,
@@ -83,6 +85,7 @@ pub(crate) struct Parts {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) members: Members,
     pub(crate) rivals: Arc<Rivals>,
+    pub(crate) separate: Arc<SeparateClusters>,
     pub(crate) sessions: Sessions,
     pub(crate) tasks: Tasks,
     /// A member that has not responded for longer than this counts as unreachable.

@@ -128,6 +128,8 @@ pub struct HealthContext {
     pub(super) read_error: Option<ReadError>,
     /// The clusters that were seen in this one's place, each with a peer address.
     pub(super) rivals: Vec<quorate_replica::store::Sighting>,
+    /// The unrelated clusters of the same name that were met through seeds, each with a peer address.
+    pub(super) separate: BTreeMap<quorate_core::ClusterId, String>,
 }
 
 impl HealthContext {

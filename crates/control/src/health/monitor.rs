@@ -191,6 +191,7 @@ impl Monitor {
             marks: self.marks.clone(),
             read_error: self.coordinator.store().last_read_error(),
             rivals: self.coordinator.store().rivals(),
+            separate: self.coordinator.store().separate_clusters(),
         }
     }
 

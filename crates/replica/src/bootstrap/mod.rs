@@ -123,6 +123,23 @@ pub enum BootstrapError {
         /// Which cluster serves, and where.
         message: String,
     },
+    /// This member founded a cluster alone, and one of its seeds belongs to another.
+    #[error(
+        "this coordinator is the only member of cluster {own}, but its seed {seed} was found in \
+         cluster {other}, and only one of them may serve. Copies that first run without seeds each \
+         found a cluster, and clusters never merge. Its data is unchanged. To join cluster {other}, \
+         back up and empty this data directory. To keep this data instead, stop the other copies, \
+         back up and empty their data directories, and start them before this one"
+    )]
+    #[non_exhaustive]
+    Separate {
+        /// This member's cluster.
+        own: ClusterId,
+        /// The cluster that takes precedence.
+        other: ClusterId,
+        /// The seed at which that was found.
+        seed: String,
+    },
     /// The cluster that responded is not the one this member is configured for, or requires a
     /// higher feature level.
     #[error("member {me} cannot join the cluster at {at}: {message}")]

@@ -90,6 +90,7 @@ impl Replica {
             install_idle_max: Duration::from_millis(self.config.raft.install_idle_ms_max),
             members: members.clone(),
         };
+        let separate = self.seeded.as_ref().map(|seeded| seeded.context.state.separate.clone());
         let parts = Parts {
             me,
             cluster,
@@ -100,6 +101,7 @@ impl Replica {
             transport: self.environment.transport.clone(),
             acknowledgements: self.acknowledgements.clone(),
             rivals: self.start_rivals(&members),
+            separate: separate.unwrap_or_default(),
             pending: self.start_readiness(&members),
             deliveries: self.deliveries.clone(),
             read_errors: read_errors(&serving.checkpoints).clone(),

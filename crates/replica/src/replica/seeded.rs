@@ -22,7 +22,7 @@ use crate::{
         membership::{Autopilot, Members},
     },
     outcome::Freshness,
-    seeds::{Discovery, Endpoints, SeededMember},
+    seeds::{self, Discovery, Endpoints, SeededMember},
     store::Store,
     transport::seed::Seed,
 };
@@ -56,6 +56,7 @@ impl Applicant {
             (&config, seeds, endpoints),
             (storage.clone(), environment.disk.clone()),
             environment.transport.clone(),
+            environment.clock.clone(),
             environment.draw_cluster_id,
         )?;
         Ok(Self { config, environment, storage, discovery })
@@ -119,8 +120,8 @@ impl Replica {
         }
     }
 
-    /// Starts enrollment and the autopilot. Every founder writes the initial membership before it
-    /// votes, so that founding does not depend on any single one of them.
+    /// Starts enrollment and the autopilot, unless this member yields to another cluster. Every founder writes the
+    /// initial membership before it votes, so that founding does not depend on any single one of them.
     pub(super) async fn start_seeded(
         &self,
         seeded: &SeededMember,
@@ -134,6 +135,14 @@ impl Replica {
             }
         }
         let context = &seeded.context;
+        let count = members
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().nodes().count());
+        let count = count.await.map_err(|error| StartError::Consensus(error.to_string()))?;
+        context.state.set_member_count(count);
+        // Before enrollment starts: with a second member, this cluster could no longer yield.
+        seeds::admit(context).await?;
+
         context.state.attach(members.clone());
         let autopilot =
             Autopilot::new(members.clone(), context.client.clone(), context.seeds.subscribe());

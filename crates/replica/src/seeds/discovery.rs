@@ -14,11 +14,12 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     Context, Endpoints, SeedState, SeededMember,
     announcer::ANNOUNCE_INTERVAL,
-    decision::{Responses, Round, Step},
+    decision::{Round, Step},
     plan,
 };
 use crate::{
     bootstrap::{BootstrapError, former_clusters},
+    clock::Clock,
     config::{Config, Seeds},
     transport::{Transport, seed::SeedClient},
 };
@@ -36,7 +37,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Discovery {
     pub(crate) context: Arc<Context>,
     storage: Storage,
-    disk: Arc<dyn Disk>,
     draw: fn() -> u64,
     /// How long all seeds must be empty before founding. A surviving member contacts them within that time, even if
     /// its last probe was lost and had to time out.
@@ -49,11 +49,13 @@ impl Discovery {
         (config, seeds, endpoints): (&Config, Seeds, Endpoints),
         (storage, disk): (Storage, Arc<dyn Disk>),
         transport: Arc<dyn Transport>,
+        clock: Arc<dyn Clock>,
         draw: fn() -> u64,
     ) -> Result<Self, BootstrapError> {
         let mut state = v1::ProbeResponse::default();
         state.cluster_name = config.cluster.name.to_string();
         state.process = draw();
+        state.seeds = seeds.distinct();
         if let Some(identity) = storage.identity() {
             if identity.cluster_name != state.cluster_name {
                 let (found, wanted) = (identity.cluster_name, state.cluster_name);
@@ -64,6 +66,7 @@ impl Discovery {
             if storage.has_data() {
                 (state.cluster_id, state.member_id) =
                     (identity.cluster_id.get(), identity.member_id.get());
+                state.is_restored = identity.restore_epoch.get() > 0;
             }
         }
         // Losing the record is as safe as a wipe.
@@ -80,12 +83,14 @@ impl Discovery {
             state,
             client,
             own,
+            disk,
+            clock,
             endpoints,
             own_seed: None.into(),
         });
         context.locate(None);
         let quiet_period = config.raft.call_max() + 2 * ANNOUNCE_INTERVAL;
-        let discovery = Self { context, storage, disk, draw, quiet_period };
+        let discovery = Self { context, storage, draw, quiet_period };
         if needs_token {
             discovery.store(draw(), None)?;
         }
@@ -155,7 +160,7 @@ impl Discovery {
 
     /// Starts with existing data, unless this member was removed.
     async fn restart(&self, identity: NodeIdentity) -> Result<SeededMember, BootstrapError> {
-        let responses = self.probe_seeds().await;
+        let responses = self.context.probe_seeds().await;
         if let Some(other) = responses.values().flatten().find(|it| it.removed_sender) {
             let message = format!("member {} reported it", other.member_id);
             return Err(self.removed(&identity, message));
@@ -166,7 +171,7 @@ impl Discovery {
     /// Resets the founding record and returns the removal error. The record outlives the archived
     /// data, so that a leader can recognize a former member that asks to join again.
     fn removed(&self, identity: &NodeIdentity, message: String) -> BootstrapError {
-        let stored = self.update_record(|record| {
+        let stored = self.context.update_record(|record| {
             (record.token, record.plan) = ((self.draw)(), None);
             record.former_cluster_id = identity.cluster_id.get();
             record.former_member_id = identity.member_id.get();
@@ -176,7 +181,7 @@ impl Discovery {
 
     async fn next_step(&self) -> Step {
         let (state, seeds) = (&self.context.state, self.context.seeds());
-        let mut responses = self.probe_seeds().await;
+        let mut responses = self.context.probe_seeds().await;
         let me = state.get();
         let mut others = BTreeSet::from_iter(state.known_members());
         for seed in responses.values().flatten() {
@@ -185,7 +190,7 @@ impl Discovery {
         let founders = plan::accepted(&me).into_iter().flat_map(plan::founders);
         others.extend(founders.map(|(_, member)| member.peer_address.clone()));
         others.retain(|address| !address.is_empty() && !seeds.contains(address));
-        responses.extend(self.probe(others).await);
+        responses.extend(self.context.probe(others).await);
         for (address, response) in &responses {
             if response.as_ref().is_ok_and(|there| there.cluster_id == 0) {
                 state.forget_member(address);
@@ -198,28 +203,6 @@ impl Discovery {
         let processes: BTreeSet<u64> = verified.iter().map(|seed| seed.process).collect();
         state.update(|state| state.seed_processes = processes.into_iter().collect());
         round.decide()
-    }
-
-    /// Probes all seeds, and detects which of them is this coordinator.
-    async fn probe_seeds(&self) -> Responses {
-        let responses = self.probe(self.context.seeds()).await;
-        let process = self.context.state.get().process;
-        let is_me = |response: &Result<v1::ProbeResponse, _>| {
-            response.as_ref().is_ok_and(|there| there.process == process)
-        };
-        if let Some((seed, _)) = responses.iter().find(|(_, response)| is_me(response)) {
-            self.context.locate(Some(seed));
-        }
-        responses
-    }
-
-    async fn probe(&self, addresses: impl IntoIterator<Item = String>) -> Responses {
-        let request = &self.context.state.request();
-        let probes = addresses.into_iter().map(|address| async move {
-            let response = self.context.client.probe(&address, request).await;
-            (address, response)
-        });
-        futures::future::join_all(probes).await.into_iter().collect()
     }
 
     async fn enroll(
@@ -237,7 +220,7 @@ impl Discovery {
         let response = self.context.client.enroll(leader, request).await?;
         let former: Vec<_> = response.former_cluster_ids.iter().copied().map(ClusterId).collect();
         if former != *self.context.state.former_clusters.lock() {
-            let written = former_clusters::write(self.disk.as_ref(), &former);
+            let written = former_clusters::write(self.context.disk.as_ref(), &former);
             written.map_err(|error| format!("cannot write to the data directory: {error}"))?;
             *self.context.state.former_clusters.lock() = former;
         }
@@ -271,19 +254,12 @@ impl Discovery {
         self.storage.record_identity(&identity)?;
         self.context.state.update(|state| {
             (state.cluster_id, state.member_id) = (cluster_id.get(), member_id.get());
+            state.is_restored = restore_epoch.get() > 0;
         });
         Ok(SeededMember { identity, founders: None, context: self.context.clone() })
     }
 
     fn store(&self, token: u64, plan: Option<FoundingPlan>) -> std::io::Result<()> {
-        self.update_record(|record| (record.token, record.plan) = (token, plan))
-    }
-
-    fn update_record(&self, change: impl FnOnce(&mut FoundingRecord)) -> std::io::Result<()> {
-        let mut record = self.context.state.get().founding.unwrap_or_default();
-        change(&mut record);
-        self.disk.write_file(FOUNDING_FILE, &record.encode_to_vec())?;
-        self.context.state.update(|state| state.founding = Some(record));
-        Ok(())
+        self.context.update_record(|record| (record.token, record.plan) = (token, plan))
     }
 }

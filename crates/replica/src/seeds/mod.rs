@@ -19,26 +19,33 @@
 //! - A member id belongs to one data directory: a founder's through its token, a learner's through
 //!   the leader's enrollment. A wiped coordinator is always a new member.
 //!
+//! A member whose seeds belong to another cluster may have to yield to it: see `separation`.
+//!
 //! The leader's side is in `consensus::membership`. This module must not know about sockets.
 
 mod announcer;
 mod decision;
 mod discovery;
 mod plan;
+mod separation;
 mod service;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc};
 
 use parking_lot::Mutex;
-use quorate_storage::NodeIdentity;
+use prost::Message as _;
+use quorate_proto::v1::{FoundingRecord, ProbeResponse};
+use quorate_storage::{Disk, NodeIdentity};
 use tokio::sync::watch;
 
-use self::service::SeedState;
 pub(crate) use self::{
     announcer::announce,
     discovery::{Discovery, FOUNDING_FILE},
+    separation::admit,
 };
+use self::{decision::Responses, service::SeedState};
 use crate::{
+    clock::Clock,
     config::{Advertise, Member, OwnAddress, Seeds},
     transport::seed::SeedClient,
 };
@@ -57,6 +64,8 @@ pub(crate) struct Context {
     pub(crate) state: Arc<SeedState>,
     pub(crate) client: Arc<SeedClient>,
     pub(crate) own: watch::Sender<OwnAddress>,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
     endpoints: Endpoints,
     /// The seed at which this coordinator has reached itself.
     own_seed: Mutex<Option<String>>,
@@ -87,6 +96,36 @@ impl Context {
             state.client_address = own.client.clone().unwrap_or_default();
         });
         self.own.send_replace(own);
+    }
+
+    /// Probes all seeds, and detects which of them is this coordinator.
+    async fn probe_seeds(&self) -> Responses {
+        let responses = self.probe(self.seeds()).await;
+        let process = self.state.get().process;
+        let is_me = |response: &Result<ProbeResponse, _>| {
+            response.as_ref().is_ok_and(|there| there.process == process)
+        };
+        if let Some((seed, _)) = responses.iter().find(|(_, response)| is_me(response)) {
+            self.locate(Some(seed));
+        }
+        responses
+    }
+
+    async fn probe(&self, addresses: impl IntoIterator<Item = String>) -> Responses {
+        let request = &self.state.request();
+        let probes = addresses.into_iter().map(|address| async move {
+            let response = self.client.probe(&address, request).await;
+            (address, response)
+        });
+        futures::future::join_all(probes).await.into_iter().collect()
+    }
+
+    fn update_record(&self, change: impl FnOnce(&mut FoundingRecord)) -> io::Result<()> {
+        let mut record = self.state.get().founding.unwrap_or_default();
+        change(&mut record);
+        self.disk.write_file(FOUNDING_FILE, &record.encode_to_vec())?;
+        self.state.update(|state| state.founding = Some(record));
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1::{self, ProbeResponse};
@@ -16,6 +17,7 @@ use crate::{
     config::is_address,
     consensus::membership::Members,
     members::{self, Standing},
+    store::SeparateClusters,
     transport::{
         PeerError, PeerErrorKind,
         seed::{ENROLL_TIMEOUT, Seed, SeedClient},
@@ -33,6 +35,7 @@ pub(crate) struct SeedState {
     /// The clusters that this one has replaced. Passed to every new member, so that the list
     /// outlives the recovered disk.
     pub(super) former_clusters: Mutex<Vec<ClusterId>>,
+    pub(crate) separate: Arc<SeparateClusters>,
     members: OnceLock<Members>,
     client: Arc<SeedClient>,
 }
@@ -44,6 +47,7 @@ impl SeedState {
             state: Mutex::new(state),
             known_members,
             former_clusters: Mutex::default(),
+            separate: Arc::default(),
             members,
             client,
         }
@@ -53,6 +57,37 @@ impl SeedState {
     /// enrollments are served while it leads.
     pub(crate) fn attach(&self, members: Members) {
         self.members.get_or_init(|| members);
+    }
+
+    /// Reports the size of the stored membership, until the running member is attached.
+    pub(crate) fn set_member_count(&self, count: usize) {
+        self.update(|state| state.is_alone = Some(count == 1));
+    }
+
+    /// Like [`Self::get`], with what the running member knows.
+    pub(super) fn report(&self) -> ProbeResponse {
+        let mut state = self.get();
+        if let Some(members) = self.members.get() {
+            let logged = members.raft.metrics().borrow_watched().membership_config.clone();
+            // It is empty until consensus has published its first metrics.
+            if logged.nodes().next().is_some() {
+                state.is_alone = Some(logged.nodes().count() == 1);
+            }
+            state.is_suspended = members.contact.is_suspended();
+            state.leader_address = members.leader_address().unwrap_or_default();
+        }
+        state
+    }
+
+    /// Records the cluster of the coordinator at an address, for the alert about separate clusters.
+    pub(super) fn note_cluster(&self, address: &str, cluster_id: u64, is_restored: bool) {
+        let me = self.state.lock();
+        // Where one of the two was restored, they are rivals, which have their own alert.
+        let is_separate = ![0, me.cluster_id].contains(&cluster_id)
+            && me.cluster_id != 0
+            && !me.is_restored
+            && !is_restored;
+        self.separate.record(address, is_separate.then_some(ClusterId(cluster_id)));
     }
 
     pub(super) fn get(&self) -> ProbeResponse {
@@ -69,6 +104,7 @@ impl SeedState {
         request.cluster_name.clone_from(&state.cluster_name);
         request.peer_address.clone_from(&state.peer_address);
         (request.cluster_id, request.member_id) = (state.cluster_id, state.member_id);
+        request.is_restored = state.is_restored;
         request
     }
 
@@ -84,14 +120,15 @@ impl SeedState {
 #[async_trait]
 impl Seed for SeedState {
     async fn probe(&self, request: v1::ProbeRequest) -> Result<ProbeResponse, PeerError> {
-        let mut response = self.get();
+        let mut response = self.report();
+        if request.cluster_name == response.cluster_name && is_address(&request.peer_address) {
+            self.note_cluster(&request.peer_address, request.cluster_id, request.is_restored);
+        }
         if let Some(members) = self.members.get() {
             let standing =
                 members::standing(&members.published.load(), MemberId(request.member_id));
             response.removed_sender =
                 request.cluster_id == response.cluster_id && standing == Some(Standing::Removed);
-            response.is_suspended = members.contact.is_suspended();
-            response.leader_address = members.leader_address().unwrap_or_default();
         } else if response.cluster_id == 0 {
             let mut known = self.known_members.lock();
             let is_member =

@@ -9,5 +9,6 @@ mod membership;
 mod mistakes;
 mod offline;
 mod rivals;
+mod separate;
 mod transport;
 mod world;

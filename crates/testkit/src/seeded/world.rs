@@ -68,7 +68,7 @@ pub(super) struct World {
     pub(super) acknowledged: Vec<String>,
     /// An operator has removed voters.
     pub(super) has_shrunk: bool,
-    /// An operator has restored or recovered a cluster.
+    /// An operator has restored, recovered or founded another cluster.
     pub(super) has_replaced: bool,
     /// Machines whose coordinator has given way to another cluster. A restart would fail again.
     pub(super) halted: BTreeSet<u64>,
@@ -151,6 +151,12 @@ impl World {
         for machine in self.machines.values_mut() {
             machine.server.seeds.as_mut().unwrap().replace_voters_after_ms = Some(delay_ms);
         }
+    }
+
+    /// Sets the seeds of a machine's next start.
+    pub(super) fn set_seeds(&mut self, machine: u64, seeds: &[u64]) {
+        let addresses = seeds.iter().copied().map(address).collect();
+        self.config(machine).seeds.as_mut().unwrap().addresses = addresses;
     }
 
     /// Starts those that do not run.
@@ -420,7 +426,9 @@ impl World {
 }
 
 fn gives_way(error: &str) -> bool {
-    ["its cluster was replaced", "another cluster serves"].iter().any(|it| error.contains(it))
+    let causes =
+        ["its cluster was replaced", "another cluster serves", "only one of them may serve"];
+    causes.iter().any(|cause| error.contains(cause))
 }
 
 impl Machine {

@@ -1,4 +1,4 @@
-//! Health checks for membership: unreachable members, fault tolerance and rival clusters.
+//! Health checks for membership: unreachable members, fault tolerance, and rival or separate clusters.
 
 use async_trait::async_trait;
 use quorate_core::{
@@ -41,6 +41,21 @@ pub(super) fn fault_tolerance(context: &HealthContext, _: &mut Ages) -> Findings
     let warning = Redundancy::of(members).warning();
     let finding = |message| ("cluster".to_owned(), Finding::new(Severity::Warning, message));
     warning.map(finding).into_iter().collect()
+}
+
+/// Finds unrelated clusters of the same name that were met through seeds.
+pub(super) fn separate_clusters(context: &HealthContext, _: &mut Ages) -> Findings {
+    let mut findings = Findings::new();
+    for (cluster, address) in &context.separate {
+        let message = format!(
+            "the coordinator at {address} belongs to cluster {cluster}, which has the same name as \
+             this one, but other data. Clusters never merge, and nothing was discarded. To let it \
+             join this cluster, stop it, back up and empty its data directory, and start it with \
+             this cluster's seeds. If it is not meant to join, correct the seeds"
+        );
+        findings.insert(cluster.to_string(), Finding::new(Severity::Critical, message));
+    }
+    findings
 }
 
 /// Finds other clusters in this one's place, until a member of this one responds at their address.

@@ -86,6 +86,7 @@ fn seen(state: &State, now_ms: u64) -> HealthContext {
         marks: Default::default(),
         read_error: None,
         rivals: Vec::new(),
+        separate: Default::default(),
     }
 }
 
