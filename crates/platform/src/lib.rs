@@ -1,9 +1,9 @@
 //! The system calls that the standard library lacks, the backoff between retries, the tasks and randomness
 //! that a simulation controls, and the logging macros. Not a public API.
 //!
-//! Each Linux-only call has a fallback that needs only the standard library. Other systems use the fallback, and
-//! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested. File locks and disk
-//! space use calls that Unix systems share.
+//! Each Linux-only call has a fallback that needs only calls that Unix systems share. Other systems use the fallback, and
+//! so does a process on Linux with `QUORATE_PLATFORM=portable`, which is how it is tested.
+//! `docs/operations/platforms.md` says what is weaker there.
 //!
 //! Durability needs nothing here: `File::sync_data` is `fdatasync` on Linux, and `F_FULLFSYNC` on macOS.
 
@@ -25,11 +25,14 @@ mod linux;
 pub mod log;
 pub mod memory;
 pub mod net;
+pub mod other_processes;
 mod portable;
 pub mod private;
 pub mod process;
 pub mod random;
+pub mod supervision;
 pub mod task;
+pub mod wake;
 
 use std::{fs::File, io, os::fd::AsFd, path::Path, time::Duration};
 
@@ -130,6 +133,15 @@ pub fn disk_space(path: &Path) -> io::Result<DiskSpace> {
     let is_root = rustix::process::geteuid().is_root();
     let writable_bytes = if is_root { of_root.max(free_bytes) } else { free_bytes };
     Ok(DiskSpace { free_bytes, writable_bytes, total_bytes })
+}
+
+/// Returns where the control groups (cgroups) are mounted.
+///
+/// # Errors
+/// The fallback fails.
+pub fn control_groups_mount() -> io::Result<&'static Path> {
+    on_linux!(Ok(Path::new("/sys/fs/cgroup")));
+    Err(io::Error::new(io::ErrorKind::Unsupported, "control groups need Linux"))
 }
 
 /// Allocates the first `bytes` of a file without writing them.

@@ -1,13 +1,15 @@
-//! Listening sockets on which `[::]` means all addresses of the host, whichever IP versions it has.
+//! Listening sockets on which `[::]` means all addresses of the host, whichever IP versions it has, and the socket
+//! options and addresses that only Linux has.
 
 use std::{
+    ffi::OsStr,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
-    os::fd::AsFd,
+    os::{fd::AsFd, unix},
 };
 
 use rustix::{io::Errno, net::sockopt::set_ipv6_v6only};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, TcpStream};
 
 /// Length of the accept backlog. The default of 128 overflows in a burst, and each client whose SYN
 /// is dropped waits a second or more.
@@ -41,6 +43,29 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 pub fn canonical(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
     address
+}
+
+/// Limits the unsent bytes that the kernel buffers for a connection. The fallback does nothing.
+///
+/// # Errors
+/// Fails if the system refuses.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn limit_unsent(stream: &TcpStream, bytes: u32) -> io::Result<()> {
+    on_linux!(socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes));
+    Ok(())
+}
+
+/// Returns the address of a Unix socket. On Linux, a name that starts with `@` is in the abstract namespace.
+///
+/// # Errors
+/// Fails if the name is too long.
+pub fn unix_address(name: &OsStr) -> io::Result<unix::net::SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt as _;
+        return unix::net::SocketAddr::from_abstract_name(name);
+    }
+    unix::net::SocketAddr::from_pathname(name)
 }
 
 fn listen_only(address: SocketAddr) -> io::Result<TcpListener> {

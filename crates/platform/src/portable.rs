@@ -12,6 +12,9 @@ use std::{
 /// between two readings.
 const JITTER: Duration = Duration::from_millis(10);
 
+/// The environment variable with the earliest reading of the lease clock, in nanoseconds.
+pub(crate) const CLOCK_FLOOR_VARIABLE: &str = "_QUORATE_LEASE_NS";
+
 /// Monotonic time since the first call.
 pub(crate) fn elapsed() -> Duration {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -21,7 +24,10 @@ pub(crate) fn elapsed() -> Duration {
 /// Returns the lease clock. It starts at the wall clock, so that processes on one machine agree
 /// unless that clock is set back.
 pub(crate) fn lease_time() -> Duration {
-    static CLOCK: Mutex<LeaseClock> = Mutex::new(LeaseClock::NEW);
+    static CLOCK: LazyLock<Mutex<LeaseClock>> = LazyLock::new(|| {
+        let floor = std::env::var(CLOCK_FLOOR_VARIABLE).ok().and_then(|nanos| nanos.parse().ok());
+        Mutex::new(LeaseClock::starting_at(Duration::from_nanos(floor.unwrap_or(0))))
+    });
     let mut clock = CLOCK.lock().unwrap_or_else(PoisonError::into_inner);
     // In this order, a delay between the readings never looks like a suspend.
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -36,7 +42,10 @@ struct LeaseClock {
 }
 
 impl LeaseClock {
-    const NEW: Self = Self { anchor: (Duration::ZERO, Duration::ZERO), gained: Duration::ZERO };
+    /// Its first reading is `floor` or the wall clock, whichever is later.
+    fn starting_at(floor: Duration) -> Self {
+        Self { anchor: (floor, Duration::ZERO), gained: floor }
+    }
 
     fn read(&mut self, wall: Duration, monotonic: Duration) -> Duration {
         let expected = self.anchor.0 + monotonic.saturating_sub(self.anchor.1);
@@ -54,7 +63,7 @@ mod tests {
 
     /// The milliseconds that pass between readings of the wall clock and the monotonic clock.
     fn steps(readings: &[(u64, u64)]) -> Vec<u128> {
-        let (mut clock, ms) = (LeaseClock::NEW, Duration::from_millis);
+        let (mut clock, ms) = (LeaseClock::starting_at(Duration::ZERO), Duration::from_millis);
         let read = |(wall, monotonic): &(u64, u64)| clock.read(ms(*wall), ms(*monotonic));
         let times: Vec<_> = readings.iter().map(read).collect();
         times.windows(2).map(|two| (two[1] - two[0]).as_millis()).collect()
@@ -68,6 +77,13 @@ mod tests {
     #[test]
     fn a_clock_that_is_set_back_neither_stops_it_nor_hides_a_later_suspend() {
         assert_eq!(steps(&[(90_000, 0), (0, 100), (100, 200), (5_100, 200)]), [100, 100, 5_000]);
+    }
+
+    #[test]
+    fn a_child_starts_at_its_parents_clock_if_the_wall_clock_is_behind() {
+        let seconds = Duration::from_secs;
+        let first = |wall| LeaseClock::starting_at(seconds(60)).read(seconds(wall), Duration::ZERO);
+        assert_eq!([first(10), first(70)], [seconds(60), seconds(70)]);
     }
 
     #[test]

@@ -1,10 +1,13 @@
-//! This process's memory and file descriptor usage.
+//! This process's memory, file descriptors and signals, and the name of its machine.
 //!
-//! Source: the Linux kernel's `filesystems/proc.rst`. The fallback knows only the limit of descriptors.
+//! Source: the Linux kernel's `filesystems/proc.rst`. The fallback does not know what the process uses.
 
-use std::time::Duration;
+use std::{ffi::CStr, io, mem::MaybeUninit, ptr, time::Duration};
 
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+
+/// The highest limit on descriptors that every macOS accepts: `OPEN_MAX` in `setrlimit(2)`.
+const OPEN_MAX: u64 = 10_240;
 
 /// Returns the resident memory in bytes, or `None` if it is unknown.
 #[must_use]
@@ -36,6 +39,54 @@ pub fn descriptors_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
+/// Raises the soft limit on open file descriptors as far as possible.
+///
+/// # Errors
+/// Fails if the system refuses.
+pub fn raise_descriptors_max() -> io::Result<()> {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    // On macOS the soft limit starts at 256, and the hard one is "unlimited", which is no valid soft limit.
+    if raised.is_err() && current.is_some_and(|current| current < OPEN_MAX) {
+        return Ok(setrlimit(Resource::Nofile, Rlimit { current: Some(OPEN_MAX), maximum })?);
+    }
+    Ok(raised?)
+}
+
+/// Disables transparent huge pages for this process. The fallback does nothing.
+///
+/// # Errors
+/// Fails if the system refuses.
+pub fn disable_huge_pages() -> io::Result<()> {
+    on_linux!(Ok(rustix::thread::disable_transparent_huge_pages(true)?));
+    Ok(())
+}
+
+/// Returns whether this process ignores a signal, as under `nohup`.
+#[must_use]
+pub fn is_ignored(signal: Signal) -> bool {
+    let mut action = MaybeUninit::<libc::sigaction>::zeroed();
+    #[expect(unsafe_code, reason = "no safe binding exists")]
+    // SAFETY: without a new action, the call only writes the present one. All zeros are a valid value too.
+    let action = unsafe {
+        libc::sigaction(signal.as_raw(), ptr::null(), action.as_mut_ptr());
+        action.assume_init()
+    };
+    action.sa_sigaction == libc::SIG_IGN
+}
+
+/// Returns the name of this machine, or an empty text if it is unknown.
+#[must_use]
+pub fn host_name() -> String {
+    let mut name = [0_u8; 256];
+    #[expect(unsafe_code, reason = "no safe binding exists")]
+    // SAFETY: the call writes at most the given length, which leaves the last zero.
+    unsafe {
+        libc::gethostname(name.as_mut_ptr().cast(), name.len() - 1);
+    }
+    CStr::from_bytes_until_nul(&name).unwrap_or_default().to_string_lossy().into_owned()
+}
+
 /// What the kernel has counted for this process.
 #[derive(Debug, Clone, Copy)]
 pub struct Statistics {
@@ -52,7 +103,8 @@ pub struct Statistics {
 /// Returns the statistics, or `None` if the system has no `/proc`.
 #[must_use]
 pub fn statistics() -> Option<Statistics> {
-    let [own, system] = ["/proc/self/stat", "/proc/stat"].map(std::fs::read_to_string);
+    let root = crate::other_processes::root()?;
+    let [own, system] = ["self/stat", "stat"].map(|name| std::fs::read_to_string(root.join(name)));
     let (own, system) = (own.ok()?, system.ok()?);
     // The second field is the program's name in parentheses, and may contain spaces.
     let field = |number: usize| own.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.parse().ok();

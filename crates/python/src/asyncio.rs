@@ -1,25 +1,20 @@
 //! Delivers the results of Rust futures to an asyncio event loop.
 //!
 //! ```text
-//!   tokio task --result--> Mailbox --eventfd--> the loop --> Drain: sets the results of futures
+//!   tokio task --result--> Mailbox --waker--> the loop --> Drain: sets the results of futures
 //! ```
 //!
 //! Each loop has one mailbox and is woken once for all pending results, because a wake-up costs
 //! more than most results. Waking needs neither the GIL nor a dedicated thread. Dropping an
 //! awaitable aborts its task.
 
-use std::{
-    future::Future,
-    io,
-    os::fd::{AsRawFd as _, OwnedFd},
-    sync::Arc,
-};
+use std::{future::Future, os::fd::AsRawFd as _, sync::Arc};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pyo3::{IntoPyObjectExt as _, intern, prelude::*, sync::PyOnceLock, types::PyWeakrefReference};
 use quorate::internal::Probe;
-use rustix::event::{EventfdFlags, eventfd};
+use quorate_platform::wake::Waker;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -33,7 +28,7 @@ type IntoPython = Box<dyn for<'py> FnOnce(Python<'py>) -> PyResult<Py<PyAny>> + 
 
 /// Completed results that have not yet been delivered to their event loop.
 struct Mailbox {
-    wakes: OwnedFd,
+    wakes: Waker,
     /// Notified whenever the loop has woken up.
     has_run: Arc<Notify>,
     /// Results with their asyncio futures. The references are weak, so that an abandoned future can
@@ -51,8 +46,7 @@ impl Mailbox {
         if let Some(known) = Self::known(event_loop) {
             return Ok(known);
         }
-        let wakes =
-            eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).map_err(io::Error::from)?;
+        let wakes = Waker::new()?;
         let mailbox =
             Arc::new(Self { wakes, has_run: Arc::default(), completed: Mutex::default() });
         let drain = Drain(mailbox.clone());
@@ -80,25 +74,20 @@ impl Mailbox {
         completed.push((future, into_python));
         drop(completed);
         if is_first {
-            self.wake();
+            self.wakes.wake();
         }
-    }
-
-    fn wake(&self) {
-        // The write fails only if the eventfd counter is full, in which case the loop wakes anyway.
-        let _ = rustix::io::write(&self.wakes, &1_u64.to_ne_bytes());
     }
 }
 
-/// The callback that the loop runs when the mailbox's eventfd is readable.
+/// The callback that the loop runs when the mailbox's waker is readable.
 #[pyclass(frozen)]
 struct Drain(Arc<Mailbox>);
 
 #[pymethods]
 impl Drain {
     fn __call__(&self, py: Python<'_>) -> PyResult<()> {
-        // Reset the eventfd first, so that any result added from now on wakes the loop again.
-        let _ = rustix::io::read(&self.0.wakes, &mut [0; 8]);
+        // Reset the waker first, so that any result added from now on wakes the loop again.
+        self.0.wakes.reset();
         self.0.has_run.notify_waiters();
         let completed = std::mem::take(&mut *self.0.completed.lock());
         // Undelivered results need the runtime when they are dropped.
@@ -164,7 +153,7 @@ pub(crate) fn probe(py: Python<'_>) -> PyResult<Probe> {
     let mailbox = Mailbox::of(&running_loop(py)?)?;
     Ok(Arc::new(move || {
         let has_run = mailbox.has_run.clone().notified_owned();
-        mailbox.wake();
+        mailbox.wakes.wake();
         has_run.boxed()
     }))
 }

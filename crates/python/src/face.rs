@@ -1,17 +1,11 @@
 //! Runs calls for Python, either blocking or as awaitables.
 
-use std::{
-    future::Future,
-    io,
-    os::fd::{AsRawFd as _, OwnedFd},
-    sync::Arc,
-    time::Duration,
-};
+use std::{future::Future, os::fd::AsRawFd as _, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use pyo3::{exceptions::PyRuntimeError, prelude::*, sync::PyOnceLock};
 use quorate::internal::Probe;
-use rustix::event::{EventfdFlags, eventfd};
+use quorate_platform::wake::Waker;
 use tokio::{sync::oneshot, time::timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -34,8 +28,8 @@ pub(crate) struct CallAdapter {
     pub(crate) owner: Owner,
 }
 
-/// Makes an eventfd readable when it is dropped.
-struct Wake(Arc<OwnedFd>);
+/// Makes a descriptor readable when it is dropped.
+struct Wake(Arc<Waker>);
 
 impl CallAdapter {
     pub(crate) fn new(is_blocking: bool) -> Self {
@@ -110,7 +104,7 @@ fn wait_in_greenlet<T: Send + 'static>(
     wait_read: &Bound<'_, PyAny>,
     work: impl Future<Output = T> + Send + 'static,
 ) -> PyResult<T> {
-    let event = Arc::new(eventfd(0, EventfdFlags::CLOEXEC).map_err(io::Error::from)?);
+    let event = Arc::new(Waker::new()?);
     let (wake, (sender, mut result)) = (Wake(event.clone()), oneshot::channel());
     let task = InRuntime::new(AbortOnDropHandle::new(runtime()?.spawn(async move {
         let _wake = wake;
@@ -124,7 +118,6 @@ fn wait_in_greenlet<T: Send + 'static>(
 
 impl Drop for Wake {
     fn drop(&mut self) {
-        // The one write to an eventfd cannot fail.
-        let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
+        self.0.wake();
     }
 }

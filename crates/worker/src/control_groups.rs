@@ -22,7 +22,6 @@ use quorate_core::{Name, Resources};
 
 use crate::flow::ProcessName;
 
-const MOUNT: &str = "/sys/fs/cgroup";
 /// The CPU accounting period and the minimum quota per period, in microseconds.
 const PERIOD_US: u64 = 100_000;
 const QUOTA_US_MIN: u64 = 1_000;
@@ -78,7 +77,9 @@ impl Limits {
 impl ControlGroups {
     /// Opens a worker's control groups below `group`, which is created if missing.
     pub(crate) fn open(group: &Path, worker: &Name) -> Result<Self, ControlGroupError> {
-        Self::open_at(Path::new(MOUNT), group, worker)
+        let mount = quorate_platform::control_groups_mount();
+        let mount = mount.map_err(|source| ControlGroupError { path: group.to_owned(), source })?;
+        Self::open_at(mount, group, worker)
     }
 
     fn open_at(mount: &Path, group: &Path, worker: &Name) -> Result<Self, ControlGroupError> {

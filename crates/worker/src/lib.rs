@@ -46,7 +46,7 @@ pub mod internal {
         files::read_lines,
         guard::{
             handle::{supervisor_of, survivors_of},
-            tree::{Descendant, descendants, is_ignored, stop_signals},
+            tree::{Descendant, descendants, stop_signals},
         },
         problems::{ReportedProblem, reported_lag, reported_problems},
         process::{Hosting, start_failure},

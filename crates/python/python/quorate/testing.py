@@ -86,7 +86,11 @@ class Cluster:
 
         Members in no group form one more, so `partition([cluster.leader()])` isolates the leader. Clients reach every
         member: to cut a client off, give it only the endpoint of an isolated one.
+
+        Raises NotImplementedError except on Linux, where `/proc` tells which member has opened a connection.
         """
+        if groups and not os.path.exists("/proc/net/tcp"):
+            raise NotImplementedError("network partitions of a test cluster need Linux")
         named = [(member, number) for number, group in enumerate(groups, 1) for member in group]
         group_of = dict(named)
         if len(group_of) < len(named) or not group_of.keys() <= set(self.members):

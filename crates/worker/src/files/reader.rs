@@ -10,13 +10,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorate_platform::other_processes::has_writer;
 use serde::{Deserialize, Serialize};
 
 use super::{
     content::{CHUNK_BYTES, Content, is_gzip},
     fingerprint::{Fingerprint, SAMPLE_BYTES, Sample},
     split::{Line, LineOptions, Splitter},
-    stat::{SETTLE_TIME, Stat, has_writer},
+    stat::{SETTLE_TIME, Stat},
 };
 
 /// After a file has been unchanged for this long, the expensive search for its writer is skipped.

@@ -121,10 +121,11 @@ fn lock(file: &File) -> bool {
 }
 
 fn sync(file: &File) -> io::Result<()> {
-    match rustix::fs::fdatasync(file) {
+    let Err(error) = file.sync_data() else { return Ok(()) };
+    match Errno::from_io_error(&error) {
         // The file system does not support it.
-        Err(Errno::INVAL | Errno::NOTSUP) => Ok(()),
-        result => Ok(result?),
+        Some(Errno::INVAL | Errno::NOTSUP) => Ok(()),
+        _ => Err(error),
     }
 }
 

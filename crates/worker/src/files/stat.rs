@@ -1,9 +1,9 @@
-//! File metadata: which inode a name refers to, when it changed, and whether it is still being written.
+//! File metadata: which inode a name refers to, and when it changed.
 
 use std::{
     fs::{self, File, Metadata},
     io::{self, ErrorKind},
-    os::{fd::AsRawFd as _, unix::fs::MetadataExt as _},
+    os::unix::fs::MetadataExt as _,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -84,17 +84,4 @@ impl Stat {
 fn nanos(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
-}
-
-/// Whether a process has the file open for writing. Sees only local processes that this user may inspect.
-pub(super) fn has_writer(file: &File) -> bool {
-    let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
-        return false;
-    };
-    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
-    list(Path::new("/proc"))
-        .flat_map(|process| list(&process.path().join("fd")))
-        .filter(|link| fs::read_link(link.path()).is_ok_and(|target| target == path))
-        // The permissions of the link are the access mode of the descriptor: proc_pid_fd(5).
-        .any(|link| link.metadata().is_ok_and(|it| it.mode() & 0o200 != 0))
 }

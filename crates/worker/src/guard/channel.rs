@@ -1,7 +1,7 @@
 //! The socket pair between a guard and its owner.
 //!
 //! The guard's end is its standard input, and the first thing sent over it is the command's own
-//! standard input. The sockets are SEQPACKET: they keep message boundaries like datagrams, but a
+//! standard input. The sockets keep message boundaries, or else each message ends with a zero byte. A
 //! reader sees when the peer has closed. Invariant: sending never blocks, so neither side can stall
 //! the other.
 
@@ -9,23 +9,35 @@ use std::{
     io::{self, IoSlice, IoSliceMut},
     mem::MaybeUninit,
     os::{
-        fd::{BorrowedFd, OwnedFd},
+        fd::{AsFd as _, BorrowedFd, OwnedFd},
         unix::net::UnixDatagram as StdUnixDatagram,
     },
 };
 
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, send, sendmsg, socketpair,
+use parking_lot::Mutex;
+use quorate_platform::supervision::{SEND_FLAGS, is_stream, socket_pair};
+use rustix::{
+    io::{FdFlags, fcntl_setfd},
+    net::{
+        RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+        SendAncillaryMessage, Shutdown, recvmsg, send, sendmsg, shutdown,
+    },
 };
 use tokio::{io::Interest, net::UnixDatagram};
 
 /// Maximum message size. Longer messages are truncated.
 const MESSAGE_BYTES_MAX: usize = 1024;
+/// The message that carries a file descriptor.
+const FILE: &[u8] = b"file";
 
 /// One end of the socket pair.
 #[derive(Debug)]
-pub(super) struct Channel(UnixDatagram);
+pub(super) struct Channel {
+    socket: UnixDatagram,
+    is_stream: bool,
+    /// What was received and not yet returned. Each complete message ends with a zero byte.
+    received: Mutex<Vec<u8>>,
+}
 
 impl Channel {
     /// Creates a pair: one end to keep, and one to pass to a child process. Call within a runtime.
@@ -33,8 +45,7 @@ impl Channel {
     /// # Errors
     /// Fails if the sockets cannot be created or registered.
     pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
-        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
+        let (ours, theirs) = socket_pair()?;
         Ok((Self::new(ours)?, theirs))
     }
 
@@ -43,7 +54,9 @@ impl Channel {
     /// # Errors
     /// Fails if `end` cannot be registered with the runtime.
     pub(super) fn new(end: OwnedFd) -> io::Result<Self> {
-        UnixDatagram::from_std(StdUnixDatagram::from(end)).map(Self)
+        let is_stream = is_stream(end.as_fd())?;
+        let socket = UnixDatagram::from_std(StdUnixDatagram::from(end))?;
+        Ok(Self { socket, is_stream, received: Mutex::default() })
     }
 
     /// Sends a message without blocking.
@@ -51,29 +64,51 @@ impl Channel {
     /// # Errors
     /// Fails if the peer has closed, or has not read for so long that the buffer is full.
     pub(super) fn send(&self, text: &str) -> io::Result<()> {
-        let bytes = text.as_bytes();
-        let bytes = &bytes[..bytes.len().min(MESSAGE_BYTES_MAX)];
+        let mut bytes = text.as_bytes()[..text.len().min(MESSAGE_BYTES_MAX)].to_vec();
+        if self.is_stream {
+            bytes.push(0);
+        }
         // Bypasses the runtime, which would first wait for a writability event.
-        send(&self.0, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT)?;
+        if send(&self.socket, &bytes, SEND_FLAGS)? < bytes.len() {
+            // The next message would continue this one. The peer sees a close instead.
+            shutdown(&self.socket, Shutdown::Write)?;
+            return Err(io::ErrorKind::WriteZero.into());
+        }
         Ok(())
     }
 
     /// Returns the next message, or `None` once the peer has closed. Cancel safe.
     pub(super) async fn receive(&self) -> Option<String> {
         let mut bytes = [0; MESSAGE_BYTES_MAX];
-        let received = match self.0.recv(&mut bytes).await {
-            // The peer closed with unread data. The reset is reported once, before the messages
-            // that the peer had sent.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                self.0.recv(&mut bytes).await
+        loop {
+            if let Some(message) = self.take_message() {
+                return Some(message);
             }
-            received => received,
-        };
-        match received {
+            let length = match self.socket.recv(&mut bytes).await {
+                // The peer closed with unread data. The reset is reported once, before the messages
+                // that the peer had sent.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+                    self.socket.recv(&mut bytes).await
+                }
+                length => length,
+            };
             // Treat an error like a closed connection.
-            Ok(0) | Err(_) => None,
-            Ok(length) => Some(String::from_utf8_lossy(&bytes[..length]).into_owned()),
+            let length = length.ok().filter(|length| *length > 0)?;
+
+            let mut received = self.received.lock();
+            received.extend_from_slice(&bytes[..length]);
+            if !self.is_stream {
+                received.push(0);
+            }
         }
+    }
+
+    fn take_message(&self) -> Option<String> {
+        let mut received = self.received.lock();
+        let end = received.iter().position(|byte| *byte == 0)?;
+        let message = String::from_utf8_lossy(&received[..end]).into_owned();
+        received.drain(..=end);
+        Some(message)
     }
 
     /// Sends a file descriptor.
@@ -86,7 +121,7 @@ impl Channel {
         let files = [file];
         // Cannot fail: the buffer is sized for one descriptor.
         control.push(SendAncillaryMessage::ScmRights(&files));
-        sendmsg(&self.0, &[IoSlice::new(b"file")], &mut control, SendFlags::NOSIGNAL)?;
+        sendmsg(&self.socket, &[IoSlice::new(FILE)], &mut control, SEND_FLAGS)?;
         Ok(())
     }
 
@@ -98,25 +133,26 @@ impl Channel {
         let receive = || {
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
             let mut control = RecvAncillaryBuffer::new(&mut space);
-            let mut bytes = [0; MESSAGE_BYTES_MAX];
+            let mut bytes = [0; FILE.len()];
             let mut slices = [IoSliceMut::new(&mut bytes)];
-            recvmsg(&self.0, &mut slices, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+            recvmsg(&self.socket, &mut slices, &mut control, RecvFlags::empty())?;
             let file = control.drain().find_map(|message| match message {
                 RecvAncillaryMessage::ScmRights(mut files) => files.next(),
                 _ => None,
             });
+            if let Some(file) = &file {
+                // A guard has one thread, so it has started no program since the receipt.
+                fcntl_setfd(file, FdFlags::CLOEXEC)?;
+            }
             Ok(file)
         };
-        self.0.async_io(Interest::READABLE, receive).await
+        self.socket.async_io(Interest::READABLE, receive).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        io::{Read as _, Seek as _, Write as _},
-        os::fd::AsFd as _,
-    };
+    use std::io::{Read as _, Seek as _, Write as _};
 
     use super::*;
     use crate::testing::cancelling;

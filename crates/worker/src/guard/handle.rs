@@ -10,6 +10,7 @@ use std::{
 };
 
 use quorate_client::session::{BootClock, Clock as _};
+use quorate_platform::supervision::{clock_variable, own_program};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, ChildStdout, Command};
 
@@ -19,9 +20,6 @@ use super::{
     process::Arguments,
     tree::{descendants, marked},
 };
-
-/// The running binary, even if the file at its path has been replaced.
-const THIS: &str = "/proc/self/exe";
 
 /// The specification of a supervised command and its deadline.
 #[derive(Debug)]
@@ -90,13 +88,15 @@ impl Guard {
         let Guarded { binary, command, environment, groups, until, grace, stdin: _, stdout } =
             guarded;
         let mark = format!("_QUORATE_JOB_{}_{}", std::process::id(), BootClock.now().as_nanos());
-        let process = Command::new(binary.unwrap_or(Path::new(THIS)))
+        let program = binary.map_or_else(own_program, |binary| Ok(binary.to_owned()))?;
+        let process = Command::new(program)
             .arg0("quorate")
             .args(
                 Arguments { until, grace, groups: groups.to_vec(), command: command.to_vec() }
                     .to_args(),
             )
             .envs(environment.iter().map(|(name, value)| (name, OsStr::new(value))))
+            .envs(clock_variable())
             .env(&mark, "1")
             .stdin(Stdio::from(theirs))
             .stdout(stdout)

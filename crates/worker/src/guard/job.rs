@@ -8,7 +8,8 @@
 //!
 //! Only SIGKILL goes past a nested guard. Its owner forwards the other signals, and a second SIGTERM may abort a save.
 //!
-//! This process is a subreaper, so it has a child for as long as any descendant lives.
+//! This process is a subreaper, so it has a child for as long as any descendant lives. The fallback of `platform` neither
+//! adopts nor finds descendants: signals reach only the process group, which is killed as soon as the command has exited.
 //!
 //! Invariant: the process group is not signalled long after its leader is reaped, since its id may then be reused.
 
@@ -21,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_platform::lifeline::Lifeline;
+use quorate_platform::{lifeline::Lifeline, supervision::adopt_orphans};
 use rustix::{
     io::Errno,
     process::{
@@ -50,6 +51,7 @@ pub(super) struct Job {
     exit: Option<How>,
     /// When the descendants of a command that died unasked are killed.
     kill_at: Option<Duration>,
+    is_subreaper: bool,
     _lifeline: Lifeline,
 }
 
@@ -66,13 +68,22 @@ impl Job {
         let missing = || io::Error::new(io::ErrorKind::InvalidInput, "a command is missing");
         let (program, arguments) = command.split_first().ok_or_else(missing)?;
         let stdin = stdin.map_or_else(Stdio::null, Stdio::from);
+        let is_subreaper = adopt_orphans()?;
         let lifeline = Lifeline::new()?;
         let child = Command::new(program).args(arguments).stdin(stdin).process_group(0).spawn()?;
         // Dropping `child` neither kills nor reaps it: `Job` does both.
         let leader = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         let leader = leader.expect("process ids are positive and fit");
         lifeline.attach(leader);
-        Ok(Self { leader, grace, stop: None, exit: None, kill_at: None, _lifeline: lifeline })
+        Ok(Self {
+            leader,
+            grace,
+            stop: None,
+            exit: None,
+            kill_at: None,
+            is_subreaper,
+            _lifeline: lifeline,
+        })
     }
 
     /// Returns the process group id.
@@ -116,7 +127,7 @@ impl Job {
         let was_running = self.exit.is_none();
         let has_children = self.reap();
         let how = self.exit?;
-        if !has_children {
+        if !has_children && self.is_subreaper {
             return Some(how);
         }
 

@@ -15,7 +15,8 @@
 //! Invariants: as long as the guard runs, no descendant of the command runs after the owner's last
 //! deadline. None is left when the guard reports that the command has ended, except for the daemons
 //! of a command that ended normally. A guard that is killed takes the command's process group with
-//! it, and its owner kills the other descendants.
+//! it, and its owner kills the other descendants. All this needs Linux: elsewhere it holds only for the
+//! command's process group, and only while the guard or its owner runs.
 //!
 //! This module must not know what the lease is for, such as a lock or a partition.
 

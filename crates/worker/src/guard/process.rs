@@ -15,16 +15,8 @@ use std::{
 };
 
 use quorate_client::session::{BootClock, Clock as _};
-use rustix::{
-    process::{getpid, set_child_subreaper},
-    time::{
-        Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-        timerfd_settime,
-    },
-};
+use quorate_platform::supervision::LeaseTimer;
 use tokio::{
-    io::AsyncReadExt as _,
-    net::unix::pipe,
     runtime::Builder,
     signal::unix::{Signal, SignalKind, signal},
 };
@@ -107,8 +99,7 @@ async fn run(arguments: Arguments) -> io::Result<()> {
     let mut children = signal(SignalKind::child())?;
     let owner = Channel::new(io::stdin().as_fd().try_clone_to_owned()?)?;
     let stdin = owner.receive_file().await?;
-    set_child_subreaper(Some(getpid()))?;
-    let mut timer = Timer::new()?;
+    let mut timer = LeaseTimer::new()?;
 
     let mut deadline = Deadline::new(arguments.until, arguments.grace);
     if !deadline.may_start(BootClock.now()) {
@@ -138,7 +129,7 @@ async fn guard(
     deadline: &mut Deadline,
     owner: &Channel,
     children: &mut Signal,
-    timer: &mut Timer,
+    timer: &mut LeaseTimer,
 ) -> How {
     let mut owned = true;
     loop {
@@ -148,10 +139,10 @@ async fn guard(
         if let Some(signal) = deadline.due(BootClock.now()) {
             job.signal(signal);
         }
-        timer.set(deadline.next().into_iter().chain(job.next()).min());
+        let next = deadline.next().into_iter().chain(job.next()).min();
         tokio::select! {
             biased;
-            () = timer.fired() => {}
+            () = timer.wait(next) => {}
             _ = children.recv() => {
                 if let Some(signal) = job.stopped() {
                     notify(owner, &News::Stopped(signal));
@@ -174,35 +165,6 @@ async fn guard(
 /// Sends an event, best effort: the owner may be gone, or not reading.
 fn notify(owner: &Channel, news: &News) {
     let _ = owner.send(&news.to_string());
-}
-
-/// A `timerfd` on the boot clock, which also counts the time that the machine is suspended.
-///
-/// It is wrapped as a pipe, which is the runtime's type for pollable file descriptors.
-struct Timer(pipe::Receiver);
-
-impl Timer {
-    fn new() -> io::Result<Self> {
-        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        let timer = timerfd_create(TimerfdClockId::Boottime, flags)?;
-        pipe::Receiver::from_owned_fd_unchecked(timer).map(Self)
-    }
-
-    /// Arms the timer for an absolute time, or disarms it.
-    fn set(&self, at: Option<Duration>) {
-        // Zero would disarm the timer.
-        let at = at.map_or(Duration::ZERO, |at| at.max(Duration::from_nanos(1)));
-        let it_value = Timespec::try_from(at).unwrap_or(Timespec { tv_sec: i64::MAX, tv_nsec: 0 });
-        let it_interval = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let value = Itimerspec { it_interval, it_value };
-        let set = timerfd_settime(&self.0, TimerfdTimerFlags::ABSTIME, &value);
-        set.expect("a timer of ours takes every time");
-    }
-
-    async fn fired(&mut self) {
-        // The deadline is rechecked whatever the result.
-        let _ = self.0.read(&mut [0; 8]).await;
-    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! Finds processes in `/proc`: the descendants of a process, the stopped ones, and those that carry a mark in their environment.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use rustix::process::{Pid, Signal, getpid};
+use quorate_platform::other_processes::{self, pids};
+use rustix::process::{Pid, Signal};
 
 use super::process::GUARD;
 
@@ -35,12 +33,12 @@ impl Descendant {
 
     /// Returns whether it is a guard too, as under a nested `quorate lock`.
     pub(super) fn is_guard(&self) -> bool {
-        let line = fs::read(format!("/proc/{}/cmdline", self.pid.as_raw_nonzero()));
-        line.is_ok_and(|it| it.split(|it| *it == 0).nth(1) == Some(GUARD.as_bytes()))
+        let line = other_processes::arguments(self.pid);
+        line.is_some_and(|it| it.split(|it| *it == 0).nth(1) == Some(GUARD.as_bytes()))
     }
 
     fn read(pid: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
+        let stat = other_processes::stat(pid)?;
         Self::parse(pid, &String::from_utf8_lossy(&stat))
     }
 
@@ -94,12 +92,6 @@ pub(super) fn extract_subtrees(
     all.extract_if(.., is_inside).collect()
 }
 
-/// Returns whether this process ignores a signal, as under `nohup`.
-#[must_use]
-pub fn is_ignored(signal: Signal) -> bool {
-    Descendant::read(getpid()).is_some_and(|it| it.ignores(signal))
-}
-
 /// Returns the signals that have stopped the selected processes, unless their parents have waited for those stops.
 pub fn stop_signals(is_selected: impl Fn(Pid) -> bool) -> Vec<Signal> {
     let selected = pids().into_iter().flatten().filter(|pid| is_selected(*pid));
@@ -109,20 +101,10 @@ pub fn stop_signals(is_selected: impl Fn(Pid) -> bool) -> Vec<Signal> {
 /// Returns the live processes that were started with this `NAME=VALUE` in their environment.
 pub(super) fn marked(variable: &str) -> Vec<Pid> {
     let has_mark = |pid: &Pid| {
-        let environment = fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero()));
-        environment.is_ok_and(|all| all.split(|it| *it == 0).any(|it| it == variable.as_bytes()))
+        let environment = other_processes::environment(*pid);
+        environment.is_some_and(|all| all.split(|it| *it == 0).any(|it| it == variable.as_bytes()))
     };
     pids().into_iter().flatten().filter(has_mark).collect()
-}
-
-fn pids() -> Option<impl Iterator<Item = Pid>> {
-    let parse = |text: &str| Pid::from_raw(text.parse().ok()?);
-    // The ids of another namespace would name the wrong processes here.
-    if parse(fs::read_link("/proc/self").ok()?.to_str()?)? != getpid() {
-        return None;
-    }
-    let entries = fs::read_dir("/proc").ok()?;
-    Some(entries.filter_map(move |it| parse(it.ok()?.file_name().to_str()?)))
 }
 
 #[cfg(test)]

@@ -36,7 +36,10 @@ const PORTABLE: &[&str] = &[
 ];
 /// Crates and modules that lead to Linux-only calls.
 const SYSTEM_MODULES: &[&str] = &["libc", "linux", "nix", "rustix"];
-const SYSTEM_PATHS: &[&str] = &["/proc/", "/sys/"];
+/// Crates that may make the calls that Unix systems share. `tests/check-targets` finds those that macOS lacks.
+const UNIX: &[&str] = &["commands", "python", "worker"];
+const LINUX_MODULES: &[&str] = &["libc", "linux"];
+const SYSTEM_PATHS: &[&str] = &["/proc", "/sys"];
 
 /// One parsed source file.
 pub(crate) struct Source {
@@ -103,19 +106,30 @@ fn allow_attributes(source: &Source) -> Vec<String> {
 fn system_calls(source: &Source) -> Vec<String> {
     let is_in = |name: &&str| source.path.starts_with(format!("crates/{name}/src"));
     let mut found = Vec::new();
-    if source.test_only || !PORTABLE.iter().any(is_in) {
+    let is_portable = PORTABLE.iter().any(is_in);
+    if source.test_only || !(is_portable || UNIX.iter().any(is_in)) {
         return found;
     }
-    each_tokens(&source.text, SYSTEM_MODULES, &mut |window| {
+    let modules = if is_portable { SYSTEM_MODULES } else { LINUX_MODULES };
+    each_tokens(&source.text, modules, &mut |window| {
         if let [TokenTree::Ident(name), TokenTree::Punct(mark), ..] = window
             && mark.as_char() == ':'
-            && SYSTEM_MODULES.iter().any(|module| name == module)
+            && modules.iter().any(|module| name == module)
         {
             found.push(format!(":{}: `{name}` belongs in `platform`", name.span().start().line));
         }
     });
-    let paths = SYSTEM_PATHS.iter().filter(|path| source.text.contains(&format!("\"{path}")));
-    found.extend(paths.map(|path| format!(": {path} belongs in `platform`")));
+
+    let product = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    for path in SYSTEM_PATHS {
+        if product.contains(&format!("\"{path}/")) || product.contains(&format!("\"{path}\"")) {
+            found.push(format!(": {path} belongs in `platform`"));
+        }
+    }
+    // The exception is a method of hyper's connector, which `platform` does not know.
+    if product.matches("target_os").count() > product.matches("set_tcp_user_timeout").count() {
+        found.push(": code for one operating system belongs in `platform`".to_owned());
+    }
     found
 }
 
@@ -243,6 +257,7 @@ mod tests {
         let text = "use std::os::linux::fs; fn f() { rustix::g(); read(\"/proc/self/stat\"); }";
         let found = |path: &str| system_calls(&Source { path: path.into(), ..source(text) }).len();
         assert_eq!((found("crates/node/src/a.rs"), found("crates/platform/src/a.rs")), (3, 0));
+        assert_eq!(found("crates/worker/src/a.rs"), 2);
     }
 
     #[test]

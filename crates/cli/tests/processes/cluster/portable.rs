@@ -1,6 +1,10 @@
-//! Coordinators and a client on the portable fallback of `quorate-platform`.
+//! Coordinators, a client and a supervised command on the portable fallback of `quorate-platform`.
 
-use std::process::Command;
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Write as _},
+    process::{Command, Stdio},
+};
 
 use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
@@ -37,4 +41,33 @@ fn a_cluster_stores_data_and_keeps_a_session_until_its_holder_pauses() {
     until_blocking("the session to expire", || cluster.json(&["session", "list"]).is_empty());
     signal(holder.child.id(), Signal::CONT);
     assert_eq!(holder.ended().code(), Some(4));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_command_under_a_lock_gets_its_input_and_dies_with_its_group_when_the_holder_pauses() {
+    let cluster = Cluster::start_from(portable(), &["--base-port", "0"]);
+    let lock = |script: &str| {
+        let mut lock = portable();
+        lock.env("QUORATE_ENDPOINTS", &cluster.endpoints);
+        lock.args(["lock", "job", "--ttl", "4s", "--", "sh", "-c", script]);
+        lock.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+    };
+
+    // The output closes only when the process in the background is dead too.
+    let mut holder = lock("sleep 600 & read word; echo $word; exit 7");
+    holder.stdin.take().unwrap().write_all(b"hello\n").unwrap();
+    let output = holder.wait_with_output().unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(7), &b"hello\n"[..]));
+
+    let mut holder = lock("trap '' TERM; sleep 600 & echo $!; wait");
+    let mut line = String::new();
+    BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    signal(holder.id(), Signal::STOP);
+    until_blocking("the session to expire", || cluster.json(&["session", "list"]).is_empty());
+    // An orphan stays a zombie in a container without an init process.
+    let stat = fs::read_to_string(format!("/proc/{}/stat", line.trim())).unwrap_or_default();
+    signal(holder.id(), Signal::CONT);
+    assert!(!holder.wait().unwrap().success());
+    assert!(stat.is_empty() || stat.contains(") Z "), "{stat}");
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use futures::{FutureExt as _, future::select_all};
-use quorate_worker::internal::is_ignored;
+use quorate_platform::process::is_ignored;
 use rustix::process::Signal;
 use tokio::signal::unix::{Signal as Listener, SignalKind, signal};
 

@@ -1,6 +1,6 @@
 //! `pool run`: runs a command while it holds a grant.
 
-use std::{env, fs, path::Path, process::ExitCode};
+use std::{env, path::Path, process::ExitCode};
 
 use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
@@ -87,7 +87,7 @@ fn job(args: &PoolRun) -> Job {
 
     let mut job = Job::default();
     job.user = field(&user.unwrap_or_else(|| rustix::process::getuid().as_raw().to_string()));
-    job.host = field(&fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default());
+    job.host = field(&quorate_platform::process::host_name());
     job.program = field(&program.unwrap_or_default().to_string_lossy());
     job
 }

@@ -123,8 +123,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
 /// Disables transparent huge pages. The allocator touches only small parts of them, so they would
 /// add about 33% to a coordinator's memory.
 fn use_small_pages() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+    if let Err(error) = quorate_platform::process::disable_huge_pages() {
         log::debug!(%error, "cannot disable transparent huge pages");
     }
 }

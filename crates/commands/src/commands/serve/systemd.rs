@@ -1,15 +1,9 @@
 //! Notifications for a unit of `Type=notify`. Source: `sd_notify(3)`.
 
-use std::{
-    convert::Infallible,
-    env,
-    ffi::OsStr,
-    io,
-    os::unix::net::{SocketAddr, UnixDatagram},
-};
+use std::{convert::Infallible, env, os::unix::net::UnixDatagram};
 
 use quorate_node::{Node, internal};
-use quorate_platform::log;
+use quorate_platform::{log, net::unix_address};
 
 /// Reports what the node waits for, until it is ready. So `systemctl restart` returns when the next member may stop.
 pub(super) async fn report_readiness(node: &Node) -> Infallible {
@@ -29,18 +23,9 @@ pub(super) fn notify(state: &str) {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
     let sent = UnixDatagram::unbound().and_then(|socket| {
         socket.set_nonblocking(true)?;
-        socket.send_to_addr(state.as_bytes(), &address(&name)?)
+        socket.send_to_addr(state.as_bytes(), &unix_address(&name)?)
     });
     if let Err(error) = sent {
         log::warn!(%error, state, "cannot notify the service manager");
     }
-}
-
-fn address(name: &OsStr) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::linux::net::SocketAddrExt as _;
-        return SocketAddr::from_abstract_name(name);
-    }
-    SocketAddr::from_pathname(name)
 }

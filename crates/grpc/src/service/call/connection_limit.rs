@@ -32,7 +32,6 @@ use crate::{
 /// Where authentication is required, at most one in this many connections may be unauthenticated.
 const UNAUTHENTICATED_SHARE: usize = 4;
 /// Maximum number of unsent response bytes that the kernel may buffer per socket.
-#[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
 
 /// The resource budgets shared by a coordinator's client and HTTP listeners.
@@ -88,10 +87,8 @@ pub fn limit(
 
 /// Keeps an unread response out of the kernel, where megabytes per socket would count against a container's memory, but
 /// against no budget here. It also shows the progress of a slow reader in small steps.
-#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub(crate) fn limit_unsent(stream: &TcpStream) {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX) {
+    if let Err(error) = quorate_platform::net::limit_unsent(stream, UNSENT_BYTES_MAX) {
         log::debug!(%error, "cannot limit the unsent bytes of a socket");
     }
 }
