@@ -135,11 +135,11 @@ impl Replica {
             }
         }
         let context = &seeded.context;
-        let count = members
+        let stored = members
             .raft
-            .with_raft_state(|state| state.membership_state.effective().nodes().count());
-        let count = count.await.map_err(|error| StartError::Consensus(error.to_string()))?;
-        context.state.set_member_count(count);
+            .with_raft_state(|state| state.membership_state.effective().membership().clone());
+        let stored = stored.await.map_err(|error| StartError::Consensus(error.to_string()))?;
+        context.state.set_membership(&stored);
         // Before enrollment starts: with a second member, this cluster could no longer yield.
         seeds::admit(context).await?;
 

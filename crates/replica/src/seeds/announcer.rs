@@ -12,7 +12,7 @@ use super::{Context, separation};
 use crate::{bootstrap::BootstrapError, consensus::contact::Contact};
 use quorate_platform::log;
 
-/// Probe interval of a member that is not a seed, has no leader, or lacks its other seeds.
+/// Probe interval of a member that is not a seed, has no leader, or is alone in spite of other seeds.
 pub(super) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(400);
 /// Probe interval of a seed with a leader. The other seeds probe it anyway.
 const SEED_INTERVAL: Duration = Duration::from_secs(10);

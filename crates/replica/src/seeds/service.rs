@@ -12,6 +12,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
 use quorate_core::{ClusterId, MemberId};
 use quorate_proto::v1::{self, ProbeResponse};
+use quorate_storage::Membership;
 
 use crate::{
     config::is_address,
@@ -59,9 +60,9 @@ impl SeedState {
         self.members.get_or_init(|| members);
     }
 
-    /// Reports the size of the stored membership, until the running member is attached.
-    pub(crate) fn set_member_count(&self, count: usize) {
-        self.update(|state| state.is_alone = Some(count == 1));
+    /// Reports the stored membership, until the running member is attached.
+    pub(crate) fn set_membership(&self, membership: &Membership) {
+        self.update(|state| state.is_alone = Some(is_alone(state.member_id, membership)));
     }
 
     /// Like [`Self::get`], with what the running member knows.
@@ -71,7 +72,7 @@ impl SeedState {
             let logged = members.raft.metrics().borrow_watched().membership_config.clone();
             // It is empty until consensus has published its first metrics.
             if logged.nodes().next().is_some() {
-                state.is_alone = Some(logged.nodes().count() == 1);
+                state.is_alone = Some(is_alone(state.member_id, logged.membership()));
             }
             state.is_suspended = members.contact.is_suspended();
             state.leader_address = members.leader_address().unwrap_or_default();
@@ -115,6 +116,11 @@ impl SeedState {
     pub(super) fn forget_member(&self, address: &str) {
         self.known_members.lock().remove(address);
     }
+}
+
+/// A learner that catches up may pass through a membership of one, which is not itself.
+fn is_alone(member_id: u64, membership: &Membership) -> bool {
+    membership.nodes().map(|(id, _)| *id).eq([member_id])
 }
 
 #[async_trait]
