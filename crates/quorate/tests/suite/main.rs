@@ -6,6 +6,7 @@ mod cancellation;
 #[path = "../common/mod.rs"]
 mod common;
 mod handlers;
+mod host;
 mod keys;
 mod registry;
 mod sessions;

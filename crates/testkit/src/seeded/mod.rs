@@ -10,5 +10,6 @@ mod membership;
 mod mistakes;
 mod offline;
 mod rivals;
+mod separate;
 mod transport;
 mod world;
