@@ -195,9 +195,10 @@ pub mod policy {
 /// The entries through which a running network is changed.
 pub mod deployment {
     pub use crate::dataflow::deployment::{
-        DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below, confirmations_prefix,
-        counted_up_to, deploy_prefix, find, has_deployments, has_fired, journal_key, lock_key,
-        orders_prefix, paths_key, pause_key, pending_key, source_id, two_numbers,
+        AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, PendingDefinition, STOP, below,
+        callers_prefix, confirmations_prefix, counted_up_to, deploy_prefix, find, has_deployments,
+        has_fired, journal_key, lock_key, orders_prefix, paths_key, pause_key, pending_key,
+        source_id, two_numbers,
     };
 }
 

@@ -4,6 +4,8 @@
 //! | --- | --- | --- |
 //! | `deploy/pending` | an apply that must drain first | a [`Deployment`] |
 //! | `deploy/paths` | saved state, with a caller's messages | nothing. A drained change deletes it, so older deduplication records hold the ids of former paths |
+//! | `deploy/callers/PROCESS/RUN/SHARD` | the process, before it begins a caller's messages | the caller's address. It outlives the worker, so that a drain waits for their redelivery |
+//! | `deploy/receipts/PROCESS/RUN/SHARD` | the process, in place of that | the finished messages whose acknowledgement the caller may have missed |
 //! | `suspend/lock` | the leader, or a command under its session | [`DRAIN`] or [`STOP`] |
 //! | `suspend/journal` | a command | its unfinished change of saved state |
 //! | `suspend/pause` | an operator, then the leader | anything, then [`DRAINED`]; workers drain while it exists |
@@ -29,6 +31,8 @@ pub const DRAIN: &str = "drain";
 pub const STOP: &str = "stop";
 /// The value of the pause key once no message is in flight. Until then, callers may have messages to redeliver.
 pub const DRAINED: &str = "drained";
+/// The kind of `status/` entry in which a worker names a recorded caller that has yet to reconnect.
+pub const AWAITED_CALLER: &str = "awaited_caller";
 
 /// An accepted network definition that is not yet in effect.
 ///
@@ -147,6 +151,12 @@ pub fn pending_key(network: &Name) -> String {
 #[must_use]
 pub fn paths_key(network: &Name) -> String {
     deploy_prefix(network) + "paths"
+}
+
+/// Returns the prefix of the records of a logical process's callers.
+#[must_use]
+pub fn callers_prefix(network: &Name, process: &str) -> String {
+    format!("{}callers/{process}/", deploy_prefix(network))
 }
 
 /// Returns the prefix of the keys that instruct workers to drain or stop.

@@ -1,7 +1,8 @@
 //! Announces to the cluster that a caller has messages in flight to a process that has lost its
-//! worker.
+//! worker. Only release 0.5 and earlier need this: their workers do not record callers (`host::callers`), and their leaders
+//! do not read such records.
 //!
-//! They may have changed saved state, and only the caller can redeliver them. While the key
+//! The messages may have changed saved state, and only the caller can redeliver them. While the key
 //! `networks/NETWORK/status/caller/PROCESS/RUN` exists, the leader does not end a drain, and a new owner accepts callers.
 //! The caller keeps the key until it has reached the new owner.
 

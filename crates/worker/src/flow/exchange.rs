@@ -4,6 +4,7 @@ use std::task::Waker;
 
 use super::{
     Flow, LinkId, PeerId, ProcessName, Sender, Step,
+    callers::CallerEdge,
     frame::{Accept, Batch, Frame, Handle, Open, Progress},
     inlet::{Inlet, ReturnRoute},
     link::Link,
@@ -56,7 +57,7 @@ impl Flow {
     }
 
     /// Returns the slab index of a link, if it is still up.
-    fn index_of(&self, link: LinkId) -> Option<usize> {
+    pub(super) fn index_of(&self, link: LinkId) -> Option<usize> {
         let found = self.links.get(link.index).filter(|it| it.number == link.number);
         found.map(|_| link.index)
     }
@@ -73,6 +74,7 @@ impl Flow {
             self.peers.remove(&peer);
         }
         for inlet in link.inlets.into_values() {
+            self.notify_of_caller(inlet);
             let inlet = &mut self.inlets[inlet];
             (inlet.route, inlet.is_queued) = (ReturnRoute::Closed, false);
         }
@@ -156,6 +158,7 @@ impl Flow {
         closes.into_iter().for_each(|handle| self.take_close(link, handle));
         for handle in closed {
             if let Some(inlet) = self.links[link].inlets.remove(&handle) {
+                self.notify_of_caller(inlet);
                 let inlet = &mut self.inlets[inlet];
                 (inlet.route, inlet.is_closed) = (ReturnRoute::Closed, true);
                 self.wakers.append(&mut self.move_wakers);
@@ -181,6 +184,13 @@ impl Flow {
         let outlet = &mut self.outlets[index];
         outlet.route = Route::Open(link, handle);
         outlet.accepted(received, unfinished_max);
+        if let Sender::Caller(_) = self.processes[outlet.from].sender {
+            let first = outlet.first();
+            let after = outlet.last_unfinished();
+            let empty = Batch { handle, kept_from: first, after, first, messages: Vec::new() };
+            self.links[link].next.batches.push(empty);
+            self.wake_link(link);
+        }
         self.steps.push_back(Step::Send(index));
     }
 
@@ -208,6 +218,12 @@ impl Flow {
         let Some(index) = self.links[link].inlets.get(&handle).copied() else { return Ok(()) };
         let inlet = &mut self.inlets[index];
         inlet.forget_below(kept_from);
+        if messages.is_empty() {
+            if let Some(caller) = &mut inlet.caller {
+                caller.retained_to = Some(after);
+            }
+            return Ok(());
+        }
         let end = first.checked_add(messages.len() as u64).ok_or(FrameError::NumberTooLarge)?;
         let last = end.saturating_sub(1);
         let (unfinished, max) = (inlet.unfinished_with(first, last), inlet.unfinished_max);
@@ -217,6 +233,9 @@ impl Flow {
         for (number, message) in (first..).zip(messages) {
             self.receive(index, Numbered { after, number, message });
             after = number;
+        }
+        if self.inlets[index].lacks_record() {
+            self.notify_of_caller(index);
         }
         Ok(())
     }
@@ -264,6 +283,9 @@ impl Flow {
         self.set_return_route(inlet, ReturnRoute::Link(link, handle));
         let (received, unfinished_max) =
             (self.inlets[inlet].received(), self.inlets[inlet].unfinished_max);
+        if let Some(caller) = &mut self.inlets[inlet].caller {
+            caller.address = self.links[link].address.clone();
+        }
         self.links[link].inlets.insert(handle, inlet);
         self.links[link].next.accepts.push(Accept { handle, received, unfinished_max });
         // Resend the acknowledgements: they may have been lost.
@@ -285,6 +307,7 @@ impl Flow {
         inlet.unfinished_max = self.limits.caller.messages_max;
         // A caller's messages are independent, so they are acknowledged individually.
         inlet.is_cyclic = true;
+        inlet.caller = self.processes[to].recording.is_on.then(CallerEdge::default);
         let index = self.inlets.insert(inlet);
         self.processes[to].inlets.insert(from.clone(), index);
         Some(index)

@@ -12,6 +12,9 @@
 //!
 //! An open that cannot be accepted yet stays pending at the receiver, which may learn of its own
 //! partition later than the sender. A repeated accept tells the sender where to resume.
+//!
+//! A caller responds to each accept with an empty batch, whose `after` is the highest number that it
+//! retains. So the receiver knows when a redelivery is complete.
 
 use bytes::Bytes;
 use quorate_core::{Epoch, Name};
@@ -131,7 +134,7 @@ pub enum Note {
 
 impl Note {
     /// Returns the approximate size in bytes.
-    pub(super) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         let bytes = match self {
             Self::Failed(why) => why.len(),
             Self::Answered(data) => data.len(),

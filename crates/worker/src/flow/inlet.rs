@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_core::Epoch;
 
 use super::{
+    callers::{CallerEdge, Receipts},
     frame::{Handle, Note, Progress, RunId, Sender},
     numbers::DoneNumbers,
     outlet::Numbered,
@@ -43,6 +44,8 @@ pub(super) struct Inlet {
     pub(super) is_closed: bool,
     /// For a caller: whether it had no link at the last `forget_callers` pass.
     pub(super) was_disconnected: bool,
+    /// `Some` if the sender is a caller, and the process records its callers.
+    pub(super) caller: Option<CallerEdge>,
     pub(super) route: ReturnRoute,
     /// Whether the inlet is in its link's ready queue.
     pub(super) is_queued: bool,
@@ -55,7 +58,8 @@ pub(super) struct Inlet {
     finished: DoneNumbers,
     begun: u32,
     pub(super) orphans: Orphans,
-    /// Received messages that must wait, for orphans or because the partition is about to move.
+    /// Received messages that must wait: for orphans, for their caller's record, or because the
+    /// partition is about to move.
     held: VecDeque<(u64, Message)>,
     /// Failures and responses that the sender has not confirmed yet through `kept_from`.
     notes: VecDeque<(u64, Note)>,
@@ -97,6 +101,7 @@ impl Inlet {
             hides_gaps: false,
             is_closed: false,
             was_disconnected: false,
+            caller: None,
             route: ReturnRoute::Closed,
             is_queued: false,
             epoch,
@@ -156,6 +161,42 @@ impl Inlet {
         self.received
     }
 
+    /// Returns the number up to which all messages are finished.
+    pub(super) fn finished_to(&self) -> u64 {
+        self.finished.low()
+    }
+
+    /// Returns whether the sender is a caller whose messages must wait for its record.
+    pub(super) fn lacks_record(&self) -> bool {
+        self.caller.as_ref().is_some_and(|caller| !caller.is_recorded)
+    }
+
+    /// Returns the finished messages that the caller has not confirmed.
+    pub(super) fn receipts(&self) -> Receipts {
+        let mut notes: BTreeMap<u64, Vec<Note>> = BTreeMap::new();
+        for (number, note) in &self.notes {
+            notes.entry(*number).or_default().push(note.clone());
+        }
+        let mut receipts = Receipts::new();
+        for (number, submission) in self.caller.iter().flat_map(|caller| &caller.unconfirmed) {
+            if self.finished.contains(*number) {
+                receipts.insert(*submission, notes.remove(number).unwrap_or_default());
+            }
+        }
+        receipts
+    }
+
+    /// Finishes a message that an earlier run has a receipt for. Returns whether there was one.
+    pub(super) fn finish_by_receipt(&mut self, number: u64, message: &Message) -> bool {
+        let Some(notes) = self.caller.as_mut().and_then(|caller| caller.take_receipt(message))
+        else {
+            return false;
+        };
+        self.notes.extend(notes.into_iter().map(|note| (number, note)));
+        self.finished.insert(number);
+        true
+    }
+
     /// Drops the notes below `first`: the sender retains nothing below it, so it has received them.
     pub(super) fn forget_below(&mut self, first: u64) {
         let (mut at, mut sent_count) = (0, 0);
@@ -166,6 +207,9 @@ impl Inlet {
             stays
         });
         self.notes_sent = sent_count;
+        if let Some(caller) = &mut self.caller {
+            caller.forget_below(first);
+        }
     }
 
     /// Receives a message. `is_begun` returns whether an orphan has the same message id.
@@ -187,7 +231,12 @@ impl Inlet {
             self.finished = DoneNumbers::up_to(number - 1);
         }
         self.received = *number;
-        if self.orphans.is_empty() || (self.is_cyclic && !is_begun(&self.orphans, message.id)) {
+        if let Some(caller) = &mut self.caller {
+            caller.receive(*number, message, self.unfinished_max);
+        }
+        let is_free =
+            self.orphans.is_empty() || (self.is_cyclic && !is_begun(&self.orphans, message.id));
+        if is_free && !self.lacks_record() {
             return Received::Ready;
         }
         self.held.push_back((*number, message.clone()));
@@ -235,7 +284,10 @@ impl Inlet {
         &mut self,
         is_begun: impl Fn(&Orphans, MessageId) -> bool,
     ) -> VecDeque<(u64, Message)> {
-        if !self.is_accepting || (!self.is_cyclic && !self.orphans.is_empty()) {
+        if !self.is_accepting
+            || self.lacks_record()
+            || (!self.is_cyclic && !self.orphans.is_empty())
+        {
             return VecDeque::new();
         }
         let held = std::mem::take(&mut self.held);

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    sync::Arc,
     task::Waker,
 };
 
@@ -25,6 +26,8 @@ pub(super) struct Link {
     pub(super) number: u64,
     /// The worker that we dialed. `None` for an inbound link.
     pub(super) peer: Option<PeerId>,
+    /// Where an inbound link comes from.
+    pub(super) address: Arc<str>,
     last_handle: Handle,
     /// The local outlets that use the link.
     pub(super) outlets: BTreeMap<Handle, usize>,

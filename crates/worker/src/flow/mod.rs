@@ -58,6 +58,7 @@
 //! so deterministic processes reproduce it. Saved state (`process::state`) commits these ids with
 //! its values, and resends the stored outputs for a duplicate, so each message counts exactly once.
 
+mod callers;
 mod exchange;
 mod frame;
 mod inlet;
@@ -82,7 +83,10 @@ use std::{
 use bytes::Bytes;
 use slab::Slab;
 
-pub(crate) use self::routing::{RoutingRules, Undeliverable};
+pub(crate) use self::{
+    callers::{CallerState, Receipts, Redelivery},
+    routing::{RoutingRules, Undeliverable},
+};
 pub use self::{
     frame::{Accept, Batch, Frame, Handle, Note, Open, Progress, RunId, Sender},
     link::PeerId,

@@ -46,6 +46,11 @@ impl DoneNumbers {
         self.low > before
     }
 
+    pub(super) fn contains(&self, number: u64) -> bool {
+        let Some(at) = number.checked_sub(self.low + 1) else { return true };
+        usize::try_from(at).is_ok_and(|at| self.above.get(at) == Some(&true))
+    }
+
     /// Returns the completed numbers above the low watermark.
     pub fn above(&self) -> impl Iterator<Item = u64> {
         (self.low + 1..).zip(&self.above).filter(|(_, done)| **done).map(|(number, _)| number)

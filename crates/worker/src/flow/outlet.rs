@@ -192,6 +192,12 @@ impl Outlet {
         self.unfinished_max = unfinished_max.max(1);
     }
 
+    /// Returns the highest unfinished sequence number, or 0 if there is none.
+    pub(super) fn last_unfinished(&self) -> u64 {
+        let last = self.retained.iter().rposition(|retained| !retained.is_finished);
+        last.map_or(0, |at| self.first + at as u64)
+    }
+
     /// Returns the highest sequence number sent.
     pub(super) fn last_sent(&self) -> u64 {
         self.sent - 1

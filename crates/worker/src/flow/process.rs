@@ -18,6 +18,7 @@ use slab::Slab;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
+    callers::Recording,
     frame::{RunId, Sender},
     inlet::Orphans,
     routing::Routing,
@@ -59,6 +60,7 @@ pub(super) struct Process {
     pub(super) is_moving: bool,
     /// Whether messages from callers are refused, because the network is being suspended.
     pub(super) holds_callers: bool,
+    pub(super) recording: Recording,
     /// A reference count: each instance that waits for a quota holds a clone.
     pub(super) starved: Arc<()>,
     pub(super) run: RunId,
@@ -175,6 +177,7 @@ impl Process {
             sender,
             is_moving: false,
             holds_callers: false,
+            recording: Recording::default(),
             starved: Arc::default(),
             run,
             epoch: Epoch::default(),

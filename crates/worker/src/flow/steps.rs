@@ -94,6 +94,11 @@ impl Flow {
         if !self.processes[process].shard.owns(&waiting.message.key) {
             return self.refuse_foreign_key(process, waiting);
         }
+        if let Some(inlet) = self.inlets.get_mut(waiting.inlet)
+            && inlet.finish_by_receipt(waiting.number, &waiting.message)
+        {
+            return self.steps.push_back(Step::SendProgress(waiting.inlet));
+        }
         let from = self.inlets.get(waiting.inlet).map(|inlet| &inlet.from);
         let process = &mut self.processes[process];
         process.arrived += u64::from(matches!(from, Some(Sender::Caller(_))));

@@ -225,3 +225,69 @@ fn keyed_targets_and_shards_use_all_their_instances() {
         }
     }
 }
+
+/// A caller whose messages are with a process that records its callers.
+fn caller_with_messages(count: u64) -> Edge {
+    let (port, share) = ("out".into(), Share::Copy);
+    let owner = Some((receiver(), Epoch::default()));
+    let outlet = OutletWiring { to: name("sink"), port, share, window: None, owner };
+    let (mut to, sink) = run("sink", &Wiring { instances: 1, ..Wiring::default() });
+    to.record_callers(sink);
+    let mut from = Flow::new(to.limits);
+    let process = ProcessName { network: name("net"), process: name("sink") };
+    let caller = from.start_caller(process, CALLER);
+    from.wire(caller, &Wiring { instances: 1, outlets: vec![outlet], ..Wiring::default() });
+    for number in 1..=count {
+        let origin = Origin::of_caller(CALLER.0, number, 0);
+        let message = Message { origin, ..message(number.into()) };
+        from.hand_in(caller, vec![Outgoing { port: "out".into(), message }]);
+    }
+
+    let links = (from.link_up(Some(receiver())), to.link_up(None));
+    let mut edge = Edge { sender: (from, caller, links.0), receiver: (to, sink, links.1) };
+    while edge.exchange() {}
+    edge
+}
+
+const CALLER: RunId = RunId(7);
+
+#[test]
+fn a_callers_messages_wait_for_its_record_and_complete_a_redelivery() {
+    // The window admits ten.
+    let mut edge = caller_with_messages(11);
+    let sink = edge.receiver.1;
+    let redelivery = |edge: &mut Edge| edge.receiver.0.callers(sink)[0].redelivery;
+    assert!(edge.receiver.0.callers(sink)[0].needs_record);
+    assert!(edge.receiver.0.begin(sink, 0, 1).is_empty());
+
+    edge.receiver.0.set_recorded(sink, CALLER, Receipts::new());
+    assert_eq!(redelivery(&mut edge), Redelivery::Arriving);
+    for _ in 0..10 {
+        edge.handle();
+    }
+    while edge.exchange() {}
+    assert_eq!(redelivery(&mut edge), Redelivery::Received);
+    edge.handle();
+    assert_eq!(redelivery(&mut edge), Redelivery::Finished);
+}
+
+#[test]
+fn a_receipt_acknowledges_what_an_earlier_run_has_finished() {
+    let mut edge = caller_with_messages(1);
+    let (flow, sink, link) = &mut edge.receiver;
+    flow.set_recorded(*sink, CALLER, Receipts::new());
+    let work = flow.begin(*sink, 0, 1).remove(0);
+    flow.link_down(*link);
+    assert_eq!(flow.release_caller(*sink, CALLER), None, "its message is in progress");
+    flow.answer(*sink, work.ticket, "yes".into());
+    flow.handled(*sink, work.ticket, Ok(Vec::new()));
+    let receipts = flow.release_caller(*sink, CALLER).unwrap();
+
+    let mut edge = caller_with_messages(2);
+    let (flow, sink, _) = &mut edge.receiver;
+    flow.set_recorded(*sink, CALLER, receipts);
+    assert_eq!(flow.begin(*sink, 0, 9).len(), 1, "only the new message is handled");
+    while edge.exchange() {}
+    let events = edge.sender.0.root_events(edge.sender.1);
+    assert_eq!(events, [(1, RootEvent::Answered("yes".into())), (1, RootEvent::Finished(None))]);
+}

@@ -434,6 +434,7 @@ impl Flow {
                 continue;
             }
             self.begin_held(index);
+            self.notify_of_caller(index);
             self.resume_sender(index);
         }
         processes.iter().for_each(|id| self.open_pending(id.index));

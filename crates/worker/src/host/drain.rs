@@ -7,13 +7,14 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use futures::future::join_all;
 use quorate_client::OwnedPartition;
 use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use super::running::Running;
+use super::{callers::Callers, running::Running};
 use crate::{
     flow::{Flow, ProcessId, ProcessName},
     process::Pause,
@@ -58,6 +59,7 @@ pub(super) fn drain(
         }
     }
     let partitions: Vec<_> = running.iter().map(|it| it.follow_partition()).collect();
+    let callers: Vec<_> = running.iter().filter_map(|running| running.callers.clone()).collect();
     let drained = async move {
         let deadline = Instant::now() + max;
         let (mut finished, mut time) = (pin!(finish(&flow, &ids, sources, max)), max);
@@ -82,6 +84,8 @@ pub(super) fn drain(
             let others = confirm(&flow, &ids, Flow::is_confirmed_except_by_lost_callers);
             let _ = timeout_at(deadline, others).await;
         }
+        // The next owner need not await the callers whose messages are finished.
+        let _ = timeout(REPORT_MAX, join_all(callers.iter().map(Callers::flush))).await;
     };
     // A worker that is stopping reads no ownership events, and its calls must not outlive its lease.
     let lost = async move {

@@ -9,6 +9,7 @@
 //! An [`Incarnation`] is the worker under one session. When the session is lost, all its processes
 //! stop, and the next incarnation starts empty.
 
+mod callers;
 mod cpu_time;
 mod drain;
 mod grants;
@@ -17,6 +18,7 @@ mod leases;
 mod limits;
 mod loads;
 mod peers;
+mod receipts;
 mod reports;
 mod running;
 mod throughput;

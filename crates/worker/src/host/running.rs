@@ -24,7 +24,12 @@ use tokio::{
 };
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::{WorkerLimits, throughput::Sample, undelivered::Undelivered};
+use super::{
+    WorkerLimits,
+    callers::{Callers, Recorder},
+    throughput::Sample,
+    undelivered::Undelivered,
+};
 use crate::{
     caller::stranded,
     command::STOP_GRACE,
@@ -99,7 +104,7 @@ impl WorkerContext {
     /// Runs the instances of a process, or its source.
     fn spawn(
         &self,
-        running: &Running,
+        running: &mut Running,
         kind: Component,
         context: ProcessContext,
         alive: watch::Sender<()>,
@@ -111,6 +116,12 @@ impl WorkerContext {
         let undelivered =
             Undelivered { flow: flow.clone(), process, failed: failed.clone(), problems };
         let undelivered = undelivered.run(running.is_source);
+        let mut recorder = None;
+        if !running.is_source {
+            let (callers, requests) = Callers::new();
+            running.callers = Some(callers);
+            recorder = Some(Recorder::new(&store, flow.clone(), process).run(requests));
+        }
         let work = match kind {
             Component::Process(maker) => supervise(InstanceOptions {
                 store,
@@ -154,6 +165,7 @@ impl WorkerContext {
         };
         AbortOnDropHandle::new(tokio::spawn(async move {
             let _undelivered = AbortOnDropHandle::new(tokio::spawn(undelivered));
+            let _recorder = recorder.map(|recorder| AbortOnDropHandle::new(tokio::spawn(recorder)));
             work.await;
             drop(alive);
         }))
@@ -188,6 +200,8 @@ pub(super) struct Running {
     pub(super) pause: Arc<Pause>,
     pub(super) state: Arc<StateHandle>,
     pub(super) startup: Arc<Startup>,
+    /// `None` for a source, which takes no messages.
+    pub(super) callers: Option<Callers>,
     pub(super) setup: Setup,
     pub(super) problems: ProcessProblems,
     /// Since when the process has had messages for a receiver without an open edge.
@@ -244,6 +258,7 @@ impl Running {
             state: Arc::default(),
             setup,
             startup: context.startup.clone(),
+            callers: None,
             problems: context.problems.clone(),
             unreachable_since: None,
             started_at: Instant::now(),
@@ -262,7 +277,7 @@ impl Running {
             held_us: Arc::default(),
             reported_us: 0,
         };
-        running.task = Some(surroundings.spawn(&running, kind.clone(), context, alive));
+        running.task = Some(surroundings.spawn(&mut running, kind.clone(), context, alive));
         running
     }
 
@@ -323,21 +338,23 @@ impl Running {
         is_drained: bool,
     ) -> BoxFuture<'static, ()> {
         self.state.hold.cancel();
-        if self.is_source {
+        let Some(callers) = self.callers.clone() else {
             let mut ended = self.ended.clone();
             return async move { while ended.changed().await.is_ok() {} }.boxed();
-        }
+        };
 
         let (client, flow) = (worker.client.clone(), worker.flow.clone());
         let (name, state) = (self.name.clone(), self.state.clone());
         let Self { id, started_at, .. } = *self;
         let quiet = async move {
             if !is_drained {
+                callers.redelivered().await;
                 stranded::redelivered(&client, &name, started_at).await;
             }
             while !flow.with(|flow| flow.hold_callers(id)) {
                 sleep(Duration::from_millis(10)).await;
             }
+            callers.flush().await;
             state.quiet.cancelled().await;
         };
         quiet.boxed()

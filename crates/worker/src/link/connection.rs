@@ -35,6 +35,8 @@ pub(super) struct Connection {
 pub(super) struct Remote {
     /// The peer's verified certificate, in DER. Empty if it has none.
     pub(super) certificate: Bytes,
+    /// The peer's IP address and port.
+    pub(super) address: Arc<str>,
     is_authenticated: Arc<AtomicBool>,
 }
 
@@ -45,11 +47,11 @@ impl Remote {
 }
 
 impl Connection {
-    pub(super) fn new(stream: Stream) -> Self {
+    pub(super) fn new(stream: Stream, address: Arc<str>) -> Self {
         let certificate = Bytes::copy_from_slice(stream.peer_certificate().unwrap_or_default());
         let is_anonymous = stream.is_tls() && certificate.is_empty();
         let deadline = is_anonymous.then(|| Box::pin(sleep(ANONYMOUS_MAX)));
-        Self { stream, remote: Remote { certificate, ..Remote::default() }, deadline }
+        Self { stream, remote: Remote { certificate, address, ..Remote::default() }, deadline }
     }
 }
 

@@ -51,12 +51,14 @@ impl LinkServer {
         let incoming = TcpListenerStream::new(listener).map_ok(|socket| {
             // Best effort: without `TCP_NODELAY`, small frames are only delayed.
             let _ = socket.set_nodelay(true);
-            (socket, ())
+            let address = socket.peer_addr().map(|address| address.to_string());
+            (socket, address.unwrap_or_default())
         });
         let accepted = acceptor.accept_all(incoming, HANDSHAKES_MAX);
         // Drop plaintext connections to a TLS port: the address tells senders that TLS is required.
-        let accepted = accepted.try_filter(|(it, ())| std::future::ready(!it.is_refused));
-        let incoming = accepted.map_ok(|(accepted, ())| Connection::new(accepted.stream));
+        let accepted = accepted.try_filter(|(it, _)| std::future::ready(!it.is_refused));
+        let incoming =
+            accepted.map_ok(|(accepted, address)| Connection::new(accepted.stream, address.into()));
         let served = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -112,6 +114,7 @@ impl LinkService for LinkServer {
         request: Request<Streaming<v1::LinkFrame>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
         let (metadata, extensions, mut incoming) = request.into_parts();
+        let remote = extensions.get::<Remote>().cloned().unwrap_or_default();
         let permit = self.admit(Request::from_parts(metadata, extensions, ())).await?;
         let first = timeout(GREETING_TIMEOUT, incoming.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no greeting"))??;
@@ -123,6 +126,7 @@ impl LinkService for LinkServer {
         let greeting = Some(self.identity.greeting(None));
         let hello = v1::LinkFrame { greeting, ..v1::LinkFrame::default() };
         let link = OpenLink::new(self.flow.clone(), None);
+        self.flow.with(|flow| flow.set_address(link.id, remote.address));
         let frames = stream::unfold(Some((link, permit, incoming, counted)), |state| async {
             let (link, permit, mut incoming, counted) = state?;
             match next(&link, permit.as_ref(), &mut incoming).await {

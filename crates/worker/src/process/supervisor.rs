@@ -75,7 +75,11 @@ pub(crate) async fn supervise(mut options: InstanceOptions) {
 
 async fn load(options: &mut InstanceOptions) {
     if options.maker.keeps_state {
-        options.state = Some(Arc::new(SavedState::load(&options.store, options.state_ttl).await));
+        let state = SavedState::load(&options.store, options.state_ttl).await;
+        if options.placement.borrow().counts_batches {
+            state.match_no_former_message();
+        }
+        options.state = Some(Arc::new(state));
     } else if options.state_ttl.is_some() {
         let ProcessName { network, process } = &options.context.name;
         tracing::warn!(%network, %process, "state_ttl_ms has no effect: the component keeps no state");

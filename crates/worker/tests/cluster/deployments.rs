@@ -1,11 +1,15 @@
 //! A changed definition waits for the messages in flight, also for those that a lost worker has left.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use quorate_client::internal::{Waited, await_pause, deployment_status, submit_once};
-use quorate_testkit::internal::until;
-use quorate_worker::{Caller, CallerOptions};
-use tokio::task::block_in_place;
+use futures::future::join_all;
+use quorate_client::{
+    entries,
+    internal::{Waited, await_pause, deployment_status, submit_once},
+};
+use quorate_testkit::internal::{soon, until};
+use quorate_worker::{Caller, CallerOptions, Sending};
+use tokio::{runtime::Runtime, task::block_in_place};
 
 use crate::{LOOPBACK, name, rig::Rig};
 
@@ -151,28 +155,96 @@ async fn a_caller_that_cannot_reach_the_new_worker_does_not_block_a_deployment()
     rig.cluster.end().await;
 }
 
+/// A caller whose tasks run only inside `block_on`.
+struct Frozen {
+    runtime: Runtime,
+    caller: Caller,
+    sent: Vec<Sending>,
+}
+
+impl Frozen {
+    /// The caller's 50 messages are counted, and wait for the sink.
+    async fn with_backlog(stages: &[&str]) -> (Rig, Self) {
+        let rig = Rig::start().await;
+        rig.set_down(true);
+        rig.apply("", stages).await;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let send = async {
+            let client = rig.cluster.client_with(rig.cluster.pki.certificate("admin"));
+            let (network, process) = (name("net"), name("pass1"));
+            let caller =
+                Caller::new(&client, &network, &process, CallerOptions::default()).await.unwrap();
+            let mut sent = Vec::new();
+            for number in 0..50 {
+                sent.push(caller.send("k", number.to_string()).await.unwrap());
+            }
+            let counters = stages.iter().filter(|stage| stage.starts_with("count")).count();
+            rig.reaches("state/", 50 * counters as u64).await;
+            (caller, sent)
+        };
+        let (caller, sent) = block_in_place(|| runtime.block_on(send));
+        (rig, Self { runtime, caller, sent })
+    }
+
+    /// Lets the caller run, and send one more message. Returns how many of its messages failed.
+    fn thaw(self) -> usize {
+        let Self { runtime, caller, mut sent } = self;
+        let finish = async move {
+            sent.push(caller.send("k", "new").await.unwrap());
+            let results = join_all(sent.into_iter().map(Sending::finished)).await;
+            results.iter().filter(|result| result.is_err()).count()
+        };
+        block_in_place(move || runtime.block_on(soon("the results", finish)))
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_caller_that_misses_a_kill_and_a_change_is_not_counted_twice() {
-    let mut rig = Rig::start().await;
-    rig.set_down(true);
-    rig.apply("", &["pass1", "count", "sink"]).await;
-    // The caller's tasks run only inside `block_on`.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let send = async {
-        let client = rig.cluster.client_with(rig.cluster.pki.certificate("admin"));
-        let (network, process) = (name("net"), name("pass1"));
-        let caller =
-            Caller::new(&client, &network, &process, CallerOptions::default()).await.unwrap();
-        let mut sent = Vec::new();
-        for number in 0..50 {
-            sent.push(caller.send("k", number.to_string()).await.unwrap());
-        }
-        rig.reaches("state/", 50).await;
-        (caller, sent)
-    };
-    let (caller, sent) = block_in_place(|| runtime.block_on(send));
+async fn a_change_waits_for_the_frozen_caller_of_a_killed_worker() {
+    let (mut rig, frozen) = Frozen::with_backlog(&["pass1", "count", "sink"]).await;
     rig.cluster.kill("w1").await;
+    rig.submit(&["pass1", "pass2", "count", "sink"]).await;
+    waits_for(&rig, "current definition (caller ").await;
+    rig.set_down(false);
+    rig.worker("w2");
+    waits_for(&rig, "to reconnect to worker w2").await;
+    waits_for(&rig, " at 127.0.0.1:").await;
+
+    assert_eq!(frozen.thaw(), 0);
+    rig.deployed().await;
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (51, 51));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_frozen_caller_gets_the_results_that_it_missed_before_a_change() {
+    for refuses in [false, true] {
+        let (mut rig, frozen) = Frozen::with_backlog(&["pass1", "count", "sink"]).await;
+        // The worker closes the silent link after 4 s.
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        rig.controls.refuses.store(refuses, Ordering::SeqCst);
+        rig.set_down(false);
+        rig.apply("", &["pass1", "pass2", "count", "sink"]).await;
+        rig.controls.refuses.store(false, Ordering::SeqCst);
+        rig.cluster.stop("w1").await;
+        rig.worker("w2");
+
+        let failed = if refuses { 50 } else { 0 };
+        assert_eq!(frozen.thaw(), failed);
+        let delivered = rig.controls.delivered.lock().len();
+        assert_eq!((rig.sum("state/").await, delivered), (51, 51 - failed));
+        rig.cluster.end().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_caller_that_returns_after_a_drain_gave_up_is_counted_once_and_reaches_the_sink() {
+    let (mut rig, frozen) = Frozen::with_backlog(&["pass1", "count", "sink"]).await;
+    rig.cluster.kill("w1").await;
+    // What the next owner does after 30 s.
+    rig.cluster.client.delete(entries("networks/net/deploy/callers/")).await.unwrap();
     rig.set_down(false);
     rig.worker("w2");
     rig.apply("", &["pass1", "pass2", "count", "sink"]).await;
@@ -180,15 +252,47 @@ async fn a_caller_that_misses_a_kill_and_a_change_is_not_counted_twice() {
     rig.caller("pass1").await.send("k", "other").await.unwrap().finished().await.unwrap();
     rig.cluster.stop("w2").await;
     rig.worker("w3");
-    let resume = async {
-        for one in sent {
-            let error = one.finished().await.unwrap_err().to_string();
-            assert!(error.contains("has already counted it"), "{error}");
-        }
-        caller.send("k", "new").await.unwrap().finished().await.unwrap();
+
+    assert_eq!(frozen.thaw(), 0);
+    assert_eq!((rig.sum("state/").await, rig.distinct_ids()), (52, 52));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_late_caller_fails_rather_than_counts_twice_after_a_batch() {
+    let (mut rig, frozen) =
+        Frozen::with_backlog(&["pass1", "count1", "batch", "count2", "sink"]).await;
+    rig.cluster.kill("w1").await;
+    rig.cluster.client.delete(entries("networks/net/deploy/callers/")).await.unwrap();
+    rig.set_down(false);
+    rig.worker("w2");
+    rig.apply("", &["pass1", "pass2", "count1", "batch", "count2", "sink"]).await;
+
+    assert_eq!(frozen.thaw(), 50);
+    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (102, 0));
+    rig.cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_caller_that_has_left_or_whose_worker_has_stopped_leaves_no_record() {
+    let mut rig = Rig::start().await;
+    rig.apply("", &["pass1", "sink"]).await;
+    let records = async |rig: &Rig| {
+        rig.cluster.client.count(entries("networks/net/deploy/callers/")).await.unwrap().value
     };
-    block_in_place(move || runtime.block_on(resume));
-    assert_eq!((rig.sum("state/").await, rig.letters().await.len()), (52, 0));
+    let callers = [rig.caller("pass1").await, rig.caller("pass1").await];
+    for caller in &callers {
+        caller.send("k", "0").await.unwrap().finished().await.unwrap();
+    }
+    assert_eq!(records(&rig).await, 2);
+
+    let [leaving, _staying] = callers;
+    drop(leaving);
+    until("one record is left", async || records(&rig).await == 1).await;
+    rig.cluster.stop("w1").await;
+    assert_eq!(records(&rig).await, 0);
     rig.cluster.end().await;
 }
 

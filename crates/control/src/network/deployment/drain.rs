@@ -8,9 +8,9 @@ use quorate_core::{
     internal::network_key,
     internal::{
         deployment::{
-            DRAIN, DRAINED, Deployment, Found, below, confirmations_prefix, counted_up_to, find,
-            has_deployments, has_fired, journal_key, lock_key, orders_prefix, pause_key,
-            pending_key, source_id, two_numbers,
+            AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, below, callers_prefix,
+            confirmations_prefix, counted_up_to, find, has_deployments, has_fired, journal_key,
+            lock_key, orders_prefix, pause_key, pending_key, source_id, two_numbers,
         },
         logical_id,
     },
@@ -87,6 +87,9 @@ pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
             Some((count @ 2.., _)) => format!("finish {count} messages in flight"),
             _ => "finish the messages in flight".to_owned(),
         };
+        if drains && let Some(caller) = awaited_caller(state, name, worker) {
+            return Some(format!("{caller} to reconnect to worker {worker}"));
+        }
         return Some(format!(
             "worker {worker} to {task}{}",
             obstacle(state, name).unwrap_or_default()
@@ -98,7 +101,42 @@ pub(super) fn waits_for(state: &State, name: &Name) -> Option<String> {
     } else {
         ": start a worker that has the components of the current definition"
     };
-    Some(format!("the messages that an earlier run of process {process} left unfinished{remedy}"))
+    let sender = stranded_caller(state, name, process).map(|caller| format!(" ({caller})"));
+    let sender = sender.unwrap_or_default();
+    Some(format!(
+        "the messages that an earlier run of process {process} left unfinished{remedy}{sender}"
+    ))
+}
+
+/// Describes a recorded caller that a worker is waiting for.
+fn awaited_caller(state: &State, name: &Name, worker: &Name) -> Option<String> {
+    let ending = format!("/{worker}");
+    let mut reports = below(state, network_key(&name, format_args!("status/{AWAITED_CALLER}/")));
+    let (_, report) = reports.find(|(suffix, _)| suffix.ends_with(ending.as_bytes()))?;
+    Some(printable(&report.entry.value))
+}
+
+/// Describes a caller that may have to redeliver messages to a process, and that no worker is waiting for.
+fn stranded_caller(state: &State, name: &Name, process: &str) -> Option<String> {
+    if has_confirmed_pause(state, name) {
+        return None;
+    }
+    // A running process awaits its recorded callers before its worker confirms.
+    if let Some((suffix, record)) = below(state, callers_prefix(name, process)).next()
+        && !runs(state, name, process)
+    {
+        let run = printable(suffix.split(|byte| *byte == b'/').next()?);
+        return Some(format!("caller {run} at {}", printable(&record.entry.value)));
+    }
+    // Callers also announce themselves, since workers of release 0.5 do not record them.
+    let announced = network_key(&name, format_args!("status/caller/{process}/"));
+    let (run, _) = below(state, announced).next()?;
+    Some(format!("caller {}", printable(run)))
+}
+
+/// Returns the beginning of what a worker has written, as one line.
+fn printable(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(400)]).replace(char::is_control, " ")
 }
 
 /// Returns whether every shard of a process has an owner.
@@ -118,9 +156,7 @@ fn obstacle(state: &State, name: &Name) -> Option<String> {
         return Some(format!(" (no worker runs partition {id})"));
     };
     let process = suffix.split(|byte| *byte == b'/').next()?;
-    let cause = &found.entry.value[..found.entry.value.len().min(400)];
-    let [process, cause] = [process, cause].map(String::from_utf8_lossy);
-    Some(format!(" (process {process}: {cause})").replace(char::is_control, " "))
+    Some(format!(" (process {}: {})", printable(process), printable(&found.entry.value)))
 }
 
 /// Returns a process that may have in-flight messages according to the store, whether or not it is
@@ -143,9 +179,8 @@ pub(super) fn unfinished<'a>(state: &'a State, name: &Name) -> Option<&'a str> {
             });
             bound > Some(number)
         });
-        let has_callers = below(state, key("status/caller", process) + "/").next().is_some();
         is_ahead
-            || has_callers && !has_confirmed_pause(state, name)
+            || stranded_caller(state, name, process).is_some()
             || below(state, key("spilled", process) + "/").next().is_some()
             || below(state, key("timers", process) + "/").any(|(_, it)| has_fired(&it.entry.value))
     })

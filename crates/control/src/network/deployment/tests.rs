@@ -176,6 +176,24 @@ fn an_announced_caller_is_awaited_although_its_process_has_a_new_owner() {
 }
 
 #[test]
+fn a_recorded_caller_is_awaited_and_named_while_its_process_has_no_owner() {
+    let mut state = with_network("a>b");
+    set(&mut state, "deploy/callers/a/1f/a", "10.0.0.7:4000");
+    submit(&mut state, &definition("a>x x>b"));
+    assert_eq!(run(&mut state), ["drains for a deployment"]);
+    assert!(status(&state, &name("n")).waits_for.ends_with("(caller 1f at 10.0.0.7:4000)"));
+
+    // An owner of release 0.5 never deletes the record.
+    let owner = register_worker(&mut state, "w");
+    let grants = state
+        .all::<Partition>()
+        .map(|(partition, _)| Grant { partition, owner: owner.clone() })
+        .collect();
+    accept(&mut state, &Command::AssignPartitions { grants });
+    assert!(run(&mut state).contains(&"is deployed"));
+}
+
+#[test]
 fn a_definition_that_is_rejected_when_it_is_due_resumes_the_network() {
     let (mut state, mut wanted) = (with_leftovers(), definition("a>x x>b"));
     (wanted.force, wanted.spec.policy.partitions) = (true, 9);

@@ -32,7 +32,7 @@ use super::{
     running::{Running, WorkerContext},
 };
 use crate::{
-    components::Components,
+    components::{Component, Components},
     control_groups::ControlGroups,
     denial::{Denials, is_denial},
     directory::{Directory, Feed, Placements, WatchedNews, follow, replaced_by},
@@ -396,6 +396,9 @@ impl Incarnation {
         };
         let id = flow.with(|flow| {
             let id = flow.start(name.clone(), RunId(rand::random()));
+            if matches!(known, Component::Process(_)) {
+                flow.record_callers(id);
+            }
             wire(flow, id);
             if self.suspensions.is_drained(&network) {
                 flow.hold_callers(id);

@@ -7,18 +7,19 @@
 //! Messages that change nothing are recorded too: if handled again, they would see the state of
 //! later ones.
 //!
-//! A drain cannot wait for a caller that is cut off, whose messages then come back with the ids of a
-//! new path. Records therefore also identify a caller's submissions: see [`Counted::OnFormerPath`].
+//! A drain cannot wait for ever for a caller that is cut off, whose messages then come back with the ids
+//! of a new path. Records therefore also identify a caller's submissions: see [`former_paths`].
 //!
 //! `tests/cluster/state_model.rs` shows why each of these rules is needed.
 
 mod backlog;
 mod committer;
+mod former_paths;
 mod handle;
 mod record;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -36,10 +37,13 @@ use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::handle::{StateHandle, StateStats};
-use self::record::{Fingerprint, Record};
 pub(super) use self::{
     backlog::Done,
     committer::{Committer, Flushed, report},
+};
+use self::{
+    former_paths::{Former, FormerPaths},
+    record::{Fingerprint, Record},
 };
 use super::{
     Failure,
@@ -74,8 +78,8 @@ pub(crate) struct SavedState(Mutex<Saved>);
 struct Saved {
     values: HashMap<Bytes, Bytes>,
     counted: HashMap<Fingerprint, Counted>,
-    /// The callers' submissions that were counted before the last drained change, by source and number.
-    on_former_paths: HashSet<(u64, u64)>,
+    /// The callers' submissions that were counted before the last drained change.
+    former_paths: FormerPaths,
     /// Whether the key of the current paths is known to exist.
     has_paths_key: bool,
     /// The records in the store, by name.
@@ -112,7 +116,7 @@ pub(super) enum Counted {
     /// The handler must not see the message: see [`Timers::is_hidden`].
     Hidden,
     /// The id is new, but the caller's submission was counted here before the network changed. Nothing
-    /// shows whether all its descendants were, so the caller is told.
+    /// shows whether this message was, so the caller is told.
     OnFormerPath,
 }
 
@@ -163,6 +167,12 @@ impl SavedState {
         }
     }
 
+    /// Makes every message fail whose submission was counted on a former path. Batches form differently
+    /// when they are redelivered, so resent outputs could count twice after one.
+    pub(super) fn match_no_former_message(&self) {
+        self.0.lock().former_paths.match_nothing();
+    }
+
     /// Returns the recorded result if the message is a duplicate, and the value of its key.
     pub(super) fn read(&self, message: &Message) -> (Option<Counted>, Option<Bytes>) {
         let mut saved = self.0.lock();
@@ -170,10 +180,16 @@ impl SavedState {
         if saved.timers.is_hidden(message) {
             return (Some(Counted::Hidden), None);
         }
-        let counted = saved.counted.get(&message.id.into());
+        let former = saved.former_paths.claim(message);
+        let id = message.id.into();
+        if let Former::Message(former_id) = former
+            && let Some(counted) = saved.counted.remove(&former_id)
+        {
+            saved.counted.insert(id, counted);
+        }
+        let counted = saved.counted.get(&id);
         let counted = counted.filter(|_| !planted(Mutation::CountedTwice)).cloned();
-        let Origin { source, number, .. } = message.origin;
-        if counted.is_none() && saved.on_former_paths.contains(&(source, number)) {
+        if counted.is_none() && former != Former::Nothing {
             return (Some(Counted::OnFormerPath), None);
         }
         if let Some(Counted::Saw(value)) = &counted {
@@ -395,8 +411,7 @@ impl Saved {
                 )
             })?;
             if paths_since.is_none_or(|since| entry.modified < since) {
-                let submissions = record.submissions.iter();
-                self.on_former_paths.extend(submissions.map(|it| (record.origin.source, *it)));
+                self.former_paths.add(&record);
             }
             self.load(name, Area::Commits, record);
         }

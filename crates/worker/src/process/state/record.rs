@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
     message::{Message, MessageId, Origin},
@@ -33,6 +33,17 @@ impl From<MessageId> for Fingerprint {
     }
 }
 
+/// A 32-bit hash of a message's key. It only tells apart the messages of one submission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeyHash([u8; 4]);
+
+impl KeyHash {
+    pub(super) fn of(key: &[u8]) -> Self {
+        let hash = xxh3_64(key).to_le_bytes();
+        Self(std::array::from_fn(|at| hash[at]))
+    }
+}
+
 /// A decoded record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
@@ -45,6 +56,9 @@ pub(super) struct Record {
     /// For a caller, the numbers of the submissions that the members descend from. Unlike ids, they
     /// survive a change of the network. Encoded after `seen`.
     pub(super) submissions: BTreeSet<u64>,
+    /// For a caller, the submission and the key of each of `members`. Encoded after `submissions`,
+    /// where release 0.5 ignores them.
+    pub(super) descents: Vec<(u64, KeyHash)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,6 +103,7 @@ impl Record {
             members: Vec::new(),
             seen: Vec::new(),
             submissions: BTreeSet::new(),
+            descents: Vec::new(),
         }
     }
 
@@ -100,6 +115,9 @@ impl Record {
     pub(super) fn add(&mut self, message: &Message, outcome: Arc<Outcome>) {
         self.add_origin(message.origin);
         self.members.push((message.id.into(), outcome));
+        if Origin::is_of_caller(message.origin.source) {
+            self.descents.push((message.origin.number, KeyHash::of(&message.key)));
+        }
     }
 
     pub(super) fn add_seen(&mut self, message: &Message, value: Option<Bytes>) {
@@ -119,14 +137,19 @@ impl Record {
                 .map(|(at, it)| (at, it.into()))
                 .collect(),
         };
-        encode(&(packed, &self.seen, &self.submissions))
+        encode(&(packed, &self.seen, &self.submissions, &self.descents))
     }
 
     /// Decodes a packed record. Returns `None` if it is corrupt, or of a later format.
     pub(super) fn from_packed(bytes: &[u8]) -> Option<Self> {
-        let decoded = decode(bytes).or_else(|| Some((decode(bytes)?, Default::default())));
-        let (packed, (seen, submissions)) =
-            decoded.filter(|(it, _): &(Packed, _)| it.format == FORMAT)?;
+        // Each shorter form is that of an earlier release.
+        let without_descents =
+            || decode(bytes).or_else(|| Some((decode(bytes)?, Default::default())));
+        let ((packed, (seen, submissions)), descents): ((Packed, _), _) =
+            decode(bytes).or_else(|| Some((without_descents()?, Vec::new())))?;
+        if packed.format != FORMAT {
+            return None;
+        }
         let (fingerprints, []) = packed.fingerprints.as_chunks() else { return None };
         let nothing = Arc::<Outcome>::default();
         let mut members: Vec<_> =
@@ -135,7 +158,7 @@ impl Record {
             members.get_mut(at)?.1 = outcome.into();
         }
         let origin = Origin { source: packed.source, number: packed.number, settled: 0 };
-        Some(Self { origin, members, seen, submissions })
+        Some(Self { origin, members, seen, submissions, descents })
     }
 
     /// Encodes a record with one member as a mark.
