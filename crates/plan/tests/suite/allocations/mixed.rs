@@ -45,6 +45,8 @@ struct Job {
     team: usize,
     gpus: u64,
     submitted_ms: u64,
+    /// When it became the first of its tenant's waiting jobs.
+    first_ms: Option<u64>,
     started_ms: Option<u64>,
     ends_ms: u64,
     /// When a grant was first revoked for it.
@@ -171,8 +173,15 @@ impl Run {
         let amount = resources([("gpu", gpus), ("memory", memory), ("seat", (gpus == 0).into())]);
         let id = self.request(team, amount);
         let submitted_ms = self.leader.now_ms;
-        let job =
-            Job { team, gpus, submitted_ms, started_ms: None, ends_ms: 0, preempted_ms: None };
+        let job = Job {
+            team,
+            gpus,
+            submitted_ms,
+            first_ms: None,
+            started_ms: None,
+            ends_ms: 0,
+            preempted_ms: None,
+        };
         self.jobs.insert(id, job);
         self.gpu_jobs += usize::from(gpus > 0);
     }
@@ -243,6 +252,13 @@ impl Run {
             self.events.insert((job.ends_ms, Event::End(id.clone())));
         }
 
+        for team in 0..self.teams.len() {
+            let waits = |job: &&mut Job| job.team == team && job.started_ms.is_none();
+            if let Some(first) = self.jobs.values_mut().find(waits) {
+                first.first_ms.get_or_insert(now_ms);
+            }
+        }
+
         let claim = self.claim().cloned();
         let is_revoking = self.is_revoking();
         match claim.and_then(|id| self.jobs.get_mut(&id)) {
@@ -281,10 +297,12 @@ impl Run {
         }
     }
 
-    /// No job that was submitted in the first half may still wait at the end.
+    /// No job may be the first of its tenant's queue for the whole second half. Weights decide how fast a queue moves.
     fn check_starvation(&mut self) {
         let half_ms = self.leader.now_ms / 2;
-        let starves = |it: &&Job| it.started_ms.is_none() && it.submitted_ms < half_ms;
+        let starves = |job: &&Job| {
+            job.started_ms.is_none() && job.first_ms.is_some_and(|first_ms| first_ms < half_ms)
+        };
         if let Some(job) = self.jobs.values().find(starves) {
             self.find("starvation", format!("{job:?} still waits"));
         }
