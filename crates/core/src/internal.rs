@@ -97,8 +97,8 @@ pub mod status {
 pub mod lease {
     pub use crate::allocations::grant::{
         ALLOWANCE_MS, Acquire, DEFAULT_TENANT, JOB_FIELD_BYTES_MAX, PoolCommand, USES_MAX, Units,
-        Use, covers, is_lease, status_of, tenant_of, union, unit_variables, units_of,
-        waits_for_grant,
+        Use, covers, is_lease, removed_units, status_of, tenant_of, union, unit_variables,
+        units_of, waits_for_grant,
     };
     pub use crate::base::level::WITH_JOBS;
 }

@@ -15,7 +15,7 @@ use crate::{
         extensible::{Since, extensible},
         id::{Epoch, Revision, SessionId},
         key::{AllocationId, Key},
-        level::{WITH_JOBS, WITH_LEASES},
+        level::{WITH_JOBS, WITH_LEASES, WITH_REMOVED_UNITS},
         name::Name,
         resources::Resources,
     },
@@ -193,6 +193,32 @@ pub fn is_lease(state: &State, id: &AllocationId) -> bool {
 #[must_use]
 pub fn units_of<'a>(state: &'a State, pool: &Name) -> Option<&'a Units> {
     state.value::<PoolUnits>(&Key::of::<PoolUnits>(pool)).map(|it| &it.units)
+}
+
+/// Returns the grants that have units which their pool no longer lists, and how many. Those take none of its capacity.
+#[must_use]
+pub fn removed_units(state: &State, pool: &Name) -> BTreeMap<AllocationId, Resources> {
+    let mut removed = BTreeMap::<AllocationId, Resources>::new();
+    if state.level() < WITH_REMOVED_UNITS {
+        return removed;
+    }
+
+    for (resource, names) in units_of(state, pool).into_iter().flatten() {
+        let listed: BTreeSet<&String> = names.iter().collect();
+        let first = (pool.clone(), resource.clone(), String::new());
+        for ((of_pool, of_resource, name), status) in state.in_use.units.range(first..) {
+            if (of_pool, of_resource) != (pool, resource) {
+                break;
+            }
+            if !listed.contains(name)
+                && let Some(id) = status.id::<AllocationStatus>()
+            {
+                let amount = removed.entry(id).or_default();
+                amount.set(resource.clone(), amount.get(resource) + 1);
+            }
+        }
+    }
+    removed
 }
 
 /// Returns whether a network's partitions run only with their grants.

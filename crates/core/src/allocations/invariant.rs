@@ -1,7 +1,7 @@
 //! Invariants of pools and allocations:
 //!
 //! - a pool is valid; its grants total at most its capacity in every resource, and a tenant's at
-//!   most the tenant's limit, unless the pool was changed after them;
+//!   most the tenant's limit, unless the pool was changed after them. Removed units take no capacity;
 //! - an allocation belongs to an existing pool and tenant, has a non-empty amount, and is numbered
 //!   by the revision that created it;
 //! - an allocation held by a session is granted to that session, and one held by a partition to its
@@ -20,7 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     allocations::{
-        grant::{AllocationStatus, PoolUnits, covers, is_lease, status_of, tenant_of, units_of},
+        grant::{
+            AllocationStatus, PoolUnits, covers, is_lease, removed_units, status_of, tenant_of,
+            units_of,
+        },
         pool::{Allocation, AllocationState, Holder, Pool, validate_amount},
         sums::Usage,
     },
@@ -100,7 +103,11 @@ fn check_sums(state: &State, granted: &Granted, report: &mut Report) {
     for ((pool, tenant, resource), (sum, newest)) in granted {
         let Some(found) = state.pool(pool) else { continue };
         let most = match tenant {
-            None => Some(found.capacity.get(resource)),
+            None => {
+                let removed = removed_units(state, pool);
+                let removed = removed.values().map(|amount| amount.get(resource));
+                Some(found.capacity.get(resource) + removed.sum::<u64>())
+            }
             Some(tenant) => {
                 found.tenants.get(tenant).and_then(|it| it.limit.get(resource).copied())
             }

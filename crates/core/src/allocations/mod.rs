@@ -15,7 +15,8 @@
 //! # Invariants
 //!
 //! - No grant takes a pool above its capacity or a tenant above its limit, whoever proposes it.
-//!   Both can be lowered later, so what is already granted may exceed them.
+//!   Both can be lowered later, so what is already granted may exceed them. A granted unit that the
+//!   pool no longer lists counts against the limit, but not against the capacity.
 //! - Each grant has a new epoch, and a release or a revocation must name the current one.
 //! - A grant ends no later than its session, or the ownership of the partition that holds it.
 //! - A named unit is in at most one grant.

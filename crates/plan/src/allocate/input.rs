@@ -119,8 +119,8 @@ pub struct PoolView<'a> {
 pub(crate) struct Context {
     /// Whether the grants may exceed the capacity.
     pub(crate) may_exceed: bool,
-    /// Each tenant's weighted service so far.
-    pub(crate) service: BTreeMap<Name, u128>,
+    /// By resource, each tenant's weighted service so far.
+    pub(crate) service: BTreeMap<Name, BTreeMap<Name, u128>>,
     /// The grants that their holders never release.
     pub(crate) permanent: BTreeSet<GrantId>,
     /// The grants that are being revoked for a request that no longer waits.

@@ -4,9 +4,12 @@
 //! Invariants: used plus free equals the capacity plus the excess; held is at most free; resources and tenants are
 //! indexed in name order.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use quorate_core::{Name, Resources};
+use quorate_core::{Name, Resources, Revision};
 
 use super::{
     error::AllocationError,
@@ -49,12 +52,14 @@ pub(super) struct Account<'a> {
     pub(super) used: Vec<u64>,
     /// The part of them that is never released.
     permanent: Vec<u64>,
+    /// What is reserved for its requests.
+    reserved: Vec<u64>,
     /// Its part of [`Ledger::lasting`].
     lasting: Vec<u64>,
-    /// Its weighted service so far.
-    pub(super) service: u128,
-    /// A starving request, and the resources that it is short of. The tenant's others do not get those.
-    starving: Option<(RequestId, Vec<usize>)>,
+    /// By resource, how far its weighted service exceeds the least of any tenant that requests the resource.
+    lead: Vec<u128>,
+    /// Its starving requests, and the resources that each is short of. Later requests do not get those.
+    starving: Vec<(Place, Vec<usize>)>,
     /// The part of the guarantee that is committed to requests which await a revocation or hold a
     /// reservation. They are granted as soon as capacity is free.
     promised: Vec<u64>,
@@ -69,6 +74,9 @@ pub(super) struct QueuedRequest<'a> {
     pub(super) account: usize,
     pub(super) amount: Vec<u64>,
 }
+
+/// A request's sort key in its tenant's queue.
+type Place = (Reverse<u32>, Revision, RequestId);
 
 /// The requests of each tenant, in the order in which they are considered.
 pub(super) type Queues<'a> = Vec<Vec<QueuedRequest<'a>>>;
@@ -93,7 +101,7 @@ impl<'a> Ledger<'a> {
             holder: vec![None; capacity.len()],
             accounts: Vec::new(),
         };
-        ledger.open_accounts(view, context)?;
+        ledger.open_accounts(view)?;
         let number: BTreeMap<&Name, usize> =
             ledger.accounts.iter().enumerate().map(|(at, one)| (&one.tenant.name, at)).collect();
         ledger.enter_grants(view, context, &number)?;
@@ -104,14 +112,11 @@ impl<'a> Ledger<'a> {
                 ledger.waiters[at].insert(queued.account);
             }
         }
+        ledger.enter_service(context);
         Ok((ledger, queues))
     }
 
-    fn open_accounts(
-        &mut self,
-        view: &PoolView<'a>,
-        context: &Context,
-    ) -> Result<(), AllocationError> {
+    fn open_accounts(&mut self, view: &PoolView<'a>) -> Result<(), AllocationError> {
         let mut tenants: Vec<&Tenant> = view.pool.tenants.iter().collect();
         tenants.sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(pair) = tenants.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -135,9 +140,10 @@ impl<'a> Ledger<'a> {
                 limit: self.names.iter().map(|name| tenant.limit.get(*name).copied()).collect(),
                 used: vec![0; self.names.len()],
                 permanent: vec![0; self.names.len()],
+                reserved: vec![0; self.names.len()],
                 lasting: Vec::new(),
-                service: context.service.get(&tenant.name).copied().unwrap_or(0),
-                starving: None,
+                lead: vec![0; self.names.len()],
+                starving: Vec::new(),
                 promised: vec![0; self.names.len()],
                 promised_to: None,
             };
@@ -184,6 +190,19 @@ impl<'a> Ledger<'a> {
         Ok(())
     }
 
+    /// The totals of different resources have grown for different times. Only leads can be compared between them.
+    fn enter_service(&mut self, context: &Context) {
+        for (at, name) in self.names.iter().enumerate() {
+            let Some(totals) = context.service.get(*name) else { continue };
+            let total =
+                |account: &Account<'_>| totals.get(&account.tenant.name).copied().unwrap_or(0);
+            let least = self.waiters[at].iter().map(|waiter| total(&self.accounts[*waiter])).min();
+            for account in &mut self.accounts {
+                account.lead[at] = total(account).saturating_sub(least.unwrap_or(0));
+            }
+        }
+    }
+
     fn queues(
         &self,
         view: &PoolView<'a>,
@@ -225,6 +244,19 @@ impl<'a> Ledger<'a> {
         self.free[resource].saturating_sub(self.reserved[resource])
     }
 
+    /// Returns how much more of a resource a tenant can be granted now.
+    pub(super) fn available_to(&self, account: usize, resource: usize) -> u64 {
+        let account = &self.accounts[account];
+        let allowed =
+            account.limit[resource].map(|limit| limit.saturating_sub(account.used[resource]));
+        self.available(resource).min(allowed.unwrap_or(u64::MAX))
+    }
+
+    /// Returns a tenant's largest lead in service among these resources.
+    pub(super) fn lead(&self, account: usize, resources: impl Iterator<Item = usize>) -> u128 {
+        resources.map(|at| self.accounts[account].lead[at]).max().unwrap_or(0)
+    }
+
     /// Returns a tenant's dominant share divided by its weight, for the usage `used`.
     pub(super) fn weighted_share(&self, account: usize, used: &[u64]) -> Share {
         Share::dominant(used, &self.capacity, self.accounts[account].tenant.weight)
@@ -233,23 +265,23 @@ impl<'a> Ledger<'a> {
     /// Returns why a request cannot be granted now, or `None` if it can.
     pub(super) fn obstacle(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
         let full = self.over_limit(queued).or_else(|| self.shortage(queued));
-        full.or_else(|| self.behind_guaranteed(queued)).or_else(|| {
-            let (request, short) = self.accounts[queued.account].starving.as_ref()?;
-            let is_behind =
-                *request != queued.request.id && short.iter().any(|at| queued.amount[*at] > 0);
-            is_behind.then_some(WaitReason::BehindStarving { request: *request })
-        })
+        full.or_else(|| self.behind_guaranteed(queued)).or_else(|| self.behind_starving(queued))
     }
 
-    /// Keeps the tenant's other requests from the resources that a starving one is short of.
+    /// Blocks a request that needs a resource which an earlier, starving one of its tenant is short of.
+    pub(super) fn behind_starving(&self, queued: &QueuedRequest<'_>) -> Option<WaitReason> {
+        let starving = &self.accounts[queued.account].starving;
+        let ((.., request), _) = starving.iter().find(|(place, short)| {
+            *place < queued.place() && short.iter().any(|at| queued.amount[*at] > 0)
+        })?;
+        Some(WaitReason::BehindStarving { request: *request })
+    }
+
+    /// Keeps the tenant's later requests from the resources that a starving one is short of.
     pub(super) fn hold_back_others(&mut self, queued: &QueuedRequest<'_>) {
-        let account = &self.accounts[queued.account];
-        let is_short = |at: &usize| {
-            queued.amount[*at] > self.available(*at)
-                || account.exceeds_limit(queued, *at, account.used[*at])
-        };
-        self.accounts[queued.account].starving =
-            Some((queued.request.id, queued.resources().filter(is_short).collect()));
+        let is_short = |at: &usize| queued.amount[*at] > self.available_to(queued.account, *at);
+        let short = queued.resources().filter(is_short).collect();
+        self.accounts[queued.account].starving.push((queued.place(), short));
     }
 
     /// Returns whether a request would fit if all grants ended that it can wait for.
@@ -262,6 +294,12 @@ impl<'a> Ledger<'a> {
             queued.amount[at] <= self.capacity[at].saturating_sub(lasting)
                 && !account.exceeds_limit(queued, at, account.permanent[at])
         })
+    }
+
+    /// Returns whether the pool has room for a request together with what is reserved for its tenant's other requests.
+    pub(super) fn fits_with_own_reservations(&self, queued: &QueuedRequest<'_>) -> bool {
+        let reserved = &self.accounts[queued.account].reserved;
+        queued.resources().all(|at| queued.added_to(reserved, at) <= self.capacity[at].into())
     }
 
     /// Returns whether the guarantee of a tenant with usage `used` covers a request's amount of a resource.
@@ -369,6 +407,7 @@ impl<'a> Ledger<'a> {
                 self.holder[at] = Some(queued.request.id);
             }
         }
+        add(&mut self.accounts[queued.account].reserved, &holds);
         self.sparse(&holds)
     }
 }
@@ -393,9 +432,9 @@ impl QueuedRequest<'_> {
     }
 
     /// Returns the request's sort key in its tenant's queue.
-    pub(super) fn place(&self) -> impl Ord + use<> {
+    pub(super) fn place(&self) -> Place {
         let request = self.request;
-        (std::cmp::Reverse(request.priority), request.arrival, request.id)
+        (Reverse(request.priority), request.arrival, request.id)
     }
 }
 

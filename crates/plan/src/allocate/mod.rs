@@ -23,9 +23,10 @@
 //!    reserved for the request. A request within a guarantee is therefore granted at the latest
 //!    when its victims end.
 //! 3. The remainders of networks that have part of their grant.
-//! 4. For each tenant priority: the starving requests whose turn it is are granted, or reserve the
-//!    free capacity that they can use. Then all others are granted in turns, except those that would
-//!    use up a guarantee that another request of their tenant waits for.
+//! 4. For each tenant priority: the starving requests that are next in their queue (`heads`) and whose
+//!    turn it is are granted, or reserve the free capacity that they can use. Then all others are
+//!    granted in turns, except those that would use up a guarantee that another request of their
+//!    tenant waits for.
 //!
 //! A request's priority matters only within its tenant, so a tenant gains nothing over others by
 //! inflating it.
@@ -40,11 +41,13 @@
 
 mod error;
 mod fill;
+mod heads;
 mod input;
 mod ledger;
 mod outcome;
 mod preempt;
 mod reclaim;
+mod round;
 mod share;
 mod turns;
 
@@ -92,7 +95,7 @@ pub(crate) fn allocate_in(
         fill::serve_first(&mut ledger, &queued, true, &mut decisions);
     }
     unready.iter().for_each(|queued| fill::serve_first(&mut ledger, queued, false, &mut decisions));
-    fill::serve_fairly(&mut ledger, queues, view, &mut decisions);
+    round::serve_fairly(&mut ledger, queues, view, &mut decisions);
     let restored = std::mem::take(&mut decisions.restored);
     Ok((decisions.finish(&ledger, &before), restored))
 }

@@ -78,7 +78,7 @@ impl FairShare {
     }
 }
 
-/// A tenant's priority, weighted share and service, the age of its next request, and its account.
+/// A tenant's priority, weighted share and lead in service, the age of its next request, and its account.
 type Turn = (Reverse<u32>, Share, u128, (Revision, RequestId), usize);
 
 /// The tenants that have requests left, each with its own queue.
@@ -119,19 +119,16 @@ impl<'a, 'f> Turns<'a, 'f> {
 
     /// Queues a tenant with its current share, if it has requests left.
     pub(super) fn requeue(&mut self, ledger: &Ledger<'_>, account: usize) {
-        let Some(QueuedRequest { request, .. }) = self.queues[account].front() else { return };
+        let Some(next) = self.queues[account].front() else { return };
+        let request = next.request;
+        let lead = ledger.lead(account, next.resources());
         let of = &ledger.accounts[account];
         let share = ledger.weighted_share(account, &of.used);
-        let turn = (
-            Reverse(of.tenant.priority),
-            share,
-            of.service,
-            (request.arrival, request.id),
-            account,
-        );
+        let turn =
+            (Reverse(of.tenant.priority), share, lead, (request.arrival, request.id), account);
         self.by_share.insert(turn);
         if self.fair.is_some_and(|it| it.is_below(ledger, account)) {
-            self.by_service.insert((of.service, turn));
+            self.by_service.insert((lead, turn));
         }
     }
 }

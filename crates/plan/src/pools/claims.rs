@@ -3,6 +3,9 @@
 //! Half a pipeline finishes no message, so a network that waits for its grants is one claim: it is granted when all its
 //! partitions have owners, and preempted as a whole. If it has lost part of its grant, as in a failover, that remainder goes
 //! before the fair round. A network that exceeds the capacity or its tenant's limit as a whole claims partition by partition.
+//!
+//! A grant keeps a unit that is removed from the pool. Such a unit takes no capacity, and revoking the grant would not free it
+//! for anybody. So the allocator does not see it, and sees a guarantee and a limit of its tenant that are lower by as much.
 
 use std::{
     cmp::Reverse,
@@ -12,7 +15,9 @@ use std::{
 use quorate_core::{
     Allocation, AllocationId, AllocationState, Holder, Name, PartitionState, Pool, Preemption,
     Resources, Revision, Revocation, RevocationCause, State,
-    internal::lease::{DEFAULT_TENANT, covers, is_lease, status_of, tenant_of, waits_for_grant},
+    internal::lease::{
+        DEFAULT_TENANT, covers, is_lease, removed_units, status_of, tenant_of, waits_for_grant,
+    },
 };
 
 use super::PoolDecision;
@@ -33,6 +38,8 @@ pub(super) struct Claims<'a> {
     policy: AllocationPolicy,
     /// Whether requests that are no leases can starve.
     protects_raw: bool,
+    /// The units of each grant that the pool no longer lists.
+    removed: BTreeMap<AllocationId, Resources>,
     members: Vec<Vec<Member<'a>>>,
     grants: Vec<StandingGrant>,
     requests: Vec<WaitingRequest>,
@@ -48,6 +55,7 @@ pub(super) struct Claims<'a> {
 impl<'a> Claims<'a> {
     pub(super) fn of(
         state: &'a State,
+        name: &Name,
         pool: &Pool,
         ids: impl Iterator<Item = AllocationId>,
     ) -> Self {
@@ -69,6 +77,7 @@ impl<'a> Claims<'a> {
             pool: allocate::Pool { capacity: pool.capacity.clone(), tenants: tenants.collect() },
             policy: AllocationPolicy { grace_ms: pool.policy.grace_ms, starving_after_ms },
             protects_raw,
+            removed: removed_units(state, name),
             members: Vec::new(),
             grants: Vec::new(),
             requests: Vec::new(),
@@ -77,6 +86,8 @@ impl<'a> Claims<'a> {
             networks: Vec::new(),
             unready: Vec::new(),
         };
+        claims.charge_removed_units();
+
         let mut networks = BTreeMap::<_, Vec<Member<'a>>>::new();
         for (id, allocation) in ids.filter_map(|id| state.allocation(&id).map(|it| (id, &**it))) {
             match &allocation.holder {
@@ -100,6 +111,31 @@ impl<'a> Claims<'a> {
         }
         claims.inherit_waits();
         claims
+    }
+
+    /// Subtracts the removed units that each tenant still uses from its guarantee and its limit.
+    fn charge_removed_units(&mut self) {
+        for (id, removed) in &self.removed {
+            let Some(allocation) = self.state.allocation(id) else { continue };
+            let tenants = &mut self.pool.tenants;
+            let Some(tenant) = tenants.iter_mut().find(|tenant| tenant.name == allocation.tenant)
+            else {
+                continue;
+            };
+            subtract(&mut tenant.guarantee, removed);
+            for (resource, limit) in &mut tenant.limit {
+                *limit = limit.saturating_sub(removed.get(resource));
+            }
+        }
+    }
+
+    /// Returns how much of the pool's capacity these grants take.
+    fn occupied_by(&self, members: &[Member<'_>]) -> Resources {
+        let mut amount = sum(members);
+        for removed in members.iter().filter_map(|(id, _)| self.removed.get(id)) {
+            subtract(&mut amount, removed);
+        }
+        amount
     }
 
     /// Lets a request that overtakes older ones of its tenant starve when they do. Otherwise a tenant whose first request is
@@ -184,11 +220,13 @@ impl<'a> Claims<'a> {
             AllocationState::Revoking { until_ms, why, .. } => Some((*until_ms, why)),
             _ => None,
         };
+        let amount = self.occupied_by(&members);
+        let is_needed = |why: &Preemption| amount.get(&why.resource) > 0 && self.is_claimed(why);
         let is_unclaimed = |(id, it): &Member<'a>| {
             let is_preempted = status_of(self.state, id)
                 .and_then(|it| it.cause)
                 .is_none_or(|it| it == RevocationCause::Preempted);
-            is_preempted && revocation(it).is_some_and(|(_, why)| !self.is_claimed(why))
+            is_preempted && revocation(it).is_some_and(|(_, why)| !is_needed(why))
         };
         let grace_end_ms = members.iter().filter_map(|(_, it)| Some(revocation(it)?.0)).max();
         let is_unclaimed = members.iter().all(is_unclaimed);
@@ -197,7 +235,7 @@ impl<'a> Claims<'a> {
         self.grants.push(StandingGrant {
             id,
             tenant: first.tenant.clone(),
-            amount: sum(&members),
+            amount,
             priority: first.priority,
             revision: grant.epoch.revision,
             owner: GrantOwner::Session(grant.session),
@@ -235,7 +273,7 @@ impl<'a> Claims<'a> {
 
     pub(super) fn allocate(
         &mut self,
-        service: &BTreeMap<Name, u128>,
+        service: &BTreeMap<Name, BTreeMap<Name, u128>>,
         now_ms: u64,
     ) -> Result<(AllocationPlan, Vec<GrantId>), AllocationError> {
         self.context.service.clone_from(service);
@@ -308,7 +346,7 @@ impl<'a> Claims<'a> {
         let none = Resources::default();
         let stuck = self.partial.iter().filter(|(_, remainder)| lacks(*remainder, &none).is_some());
         let victims = stuck.filter_map(|(grant, remainder)| {
-            let freed = sum(self.members(grant.0));
+            let freed = self.occupied_by(self.members(grant.0));
             let mut others =
                 self.networks.iter().filter(|it| *it != remainder && lacks(**it, &freed).is_none());
             others.find_map(|it| Some((*grant, *it, lacks(*it, &none)?)))
@@ -316,6 +354,12 @@ impl<'a> Claims<'a> {
         victims.max_by_key(|(grant, ..)| {
             self.members(grant.0).first().map(|(id, _)| (id.number, id.part))
         })
+    }
+}
+
+fn subtract(from: &mut Resources, amount: &Resources) {
+    for (resource, amount) in amount.iter() {
+        from.set(resource.clone(), from.get(resource).saturating_sub(amount));
     }
 }
 

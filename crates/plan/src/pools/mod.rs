@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A pass costs time in proportion to the grants, the tenants and the different amounts that wait, but not to the length of
-//! the queue.
+//! the queue. The front of a queue has the first requests for each set of resources, so that many requests for a licence do not
+//! hide a starving one for GPUs.
 
 mod claims;
 mod service;
@@ -15,7 +16,7 @@ mod waits;
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
 };
 
 use quorate_core::{
@@ -27,11 +28,14 @@ pub use self::waits::{Wait, describe_waits};
 use self::{claims::Claims, service::Service};
 use crate::allocate::{AllocationError, AllocationPlan, GrantBasis, WaitReason};
 
-/// How many requests of each tenant a pass considers at first, and the factor by which it looks further.
+/// How many requests of each tenant for each set of resources a pass considers at first, and the factor by which it looks further.
 const DEPTH: usize = 8;
 
 /// An amount, in a form that can be a key.
 type Shape = Vec<(Name, u64)>;
+
+/// A request's priority and allocation number, which sort in the order of service.
+type Place = (Reverse<u32>, u64);
 
 /// What the leader keeps of one pool between passes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,8 +51,8 @@ pub struct PoolQueue {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct TenantQueue {
-    /// Priorities and allocation numbers, in the order of service.
-    order: BTreeSet<(Reverse<u32>, u64)>,
+    /// The requests, by the resources that they name.
+    by_resources: BTreeMap<Vec<Name>, BTreeSet<Place>>,
     /// How many requests ask for each amount.
     shapes: BTreeMap<Shape, usize>,
 }
@@ -96,19 +100,24 @@ impl PoolQueue {
         if let Some(it) = before.filter(|it| is_queued(it))
             && let Some(queue) = self.tenants.get_mut(&it.tenant)
         {
-            queue.order.remove(&(Reverse(it.priority), id.number));
+            if let Entry::Occupied(mut places) = queue.by_resources.entry(resources(it)) {
+                places.get_mut().remove(&place(id, it));
+                if places.get().is_empty() {
+                    places.remove();
+                }
+            }
             let shape = shape(it);
             if let Some(count) = queue.shapes.remove(&shape).filter(|count| *count > 1) {
                 queue.shapes.insert(shape, count - 1);
             }
-            if queue.order.is_empty() {
+            if queue.by_resources.is_empty() {
                 self.tenants.remove(&it.tenant);
             }
         }
         match after {
             Some(it) if is_queued(it) => {
                 let queue = self.tenants.entry(it.tenant.clone()).or_default();
-                queue.order.insert((Reverse(it.priority), id.number));
+                queue.by_resources.entry(resources(it)).or_default().insert(place(id, it));
                 *queue.shapes.entry(shape(it)).or_default() += 1;
             }
             Some(_) => _ = self.others.insert(id.clone()),
@@ -140,7 +149,10 @@ impl PoolQueue {
             let mut claims = self.claims(state, (name, pool), depth);
             let (plan, restored) = claims.allocate(self.service.totals(), now_ms)?;
             if !self.tenants.iter().any(|(tenant, queue)| {
-                queue.order.len() > depth && queue.has_more(tenant, pool, &claims, &plan)
+                queue.first_beyond(depth).is_some_and(|unseen| {
+                    is_overtaken(tenant, unseen, &claims, &plan)
+                        || queue.has_more(tenant, pool, &claims, &plan)
+                })
             }) {
                 self.service.record(&claims.pool, claims.requests(), &plan);
                 return Ok(PoolDecision {
@@ -152,23 +164,29 @@ impl PoolQueue {
         }
     }
 
-    /// Collects all grants, and the first `depth` requests of each tenant.
+    /// Collects all grants, and each tenant's first `depth` requests for each set of resources.
     fn claims<'a>(
         &self,
         state: &'a State,
         (name, pool): (&Name, &Pool),
         depth: usize,
     ) -> Claims<'a> {
-        let queued = self.tenants.values().flat_map(|it| it.order.iter().take(depth));
+        let queues = self.tenants.values().flat_map(|queue| queue.by_resources.values());
+        let queued = queues.flat_map(|places| places.iter().take(depth));
         let ids =
             queued.map(|(_, number)| AllocationId { pool: name.clone(), number: *number, part: 0 });
-        let mut claims = Claims::of(state, pool, self.others.iter().cloned().chain(ids));
+        let mut claims = Claims::of(state, name, pool, self.others.iter().cloned().chain(ids));
         claims.mark_claimants(&self.claimants);
         claims
     }
 }
 
 impl TenantQueue {
+    /// Returns the first request that a pass of this depth does not consider.
+    fn first_beyond(&self, depth: usize) -> Option<Place> {
+        self.by_resources.values().filter_map(|places| places.iter().nth(depth)).min().copied()
+    }
+
     /// Returns whether a request behind those that `plan` has considered might be granted, or preempt.
     fn has_more(
         &self,
@@ -200,6 +218,21 @@ impl TenantQueue {
             (shape.iter().all(fits) || shape.iter().any(is_guaranteed)) && !refused.contains(shape)
         })
     }
+}
+
+/// Returns whether `plan` grants a request that is behind `unseen` in its tenant's queue.
+fn is_overtaken(tenant: &Name, unseen: Place, claims: &Claims<'_>, plan: &AllocationPlan) -> bool {
+    let grants = plan.grants.iter().filter(|grant| grant.tenant == *tenant);
+    let mut granted = grants.flat_map(|grant| claims.members(grant.request.0));
+    granted.any(|(id, allocation)| place(id, allocation) > unseen)
+}
+
+fn place(id: &AllocationId, allocation: &Allocation) -> Place {
+    (Reverse(allocation.priority), id.number)
+}
+
+fn resources(allocation: &Allocation) -> Vec<Name> {
+    allocation.amount.iter().map(|(name, _)| name.clone()).collect()
 }
 
 fn shape(allocation: &Allocation) -> Shape {

@@ -4,7 +4,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use quorate_core::{AllocationId, Holder, Name, State};
+use quorate_core::{AllocationId, Holder, Name, Pool, State};
 
 use super::{PoolQueue, claims::Claims};
 use crate::allocate::{AllocationPlan, RequestId, WaitReason, WaitingRequest};
@@ -34,7 +34,7 @@ pub fn describe_waits(state: &State, name: &Name, now_ms: u64) -> BTreeMap<Alloc
         requests.chunk_by(|a, b| a.tenant == b.tenant).flat_map(|it| it.iter().zip(1..))
     {
         let (reason, message) = match reasons.get(&request.id) {
-            Some(reason) => describe(&claims, &plan, request, reason),
+            Some(reason) => describe(pool, &claims, &plan, request, reason),
             None if state.settings().distribute_enabled == 0 => {
                 ("disabled", "the setting distribute_enabled is 0".to_owned())
             }
@@ -64,6 +64,7 @@ pub fn describe_waits(state: &State, name: &Name, now_ms: u64) -> BTreeMap<Alloc
 }
 
 fn describe(
+    pool: &Pool,
     claims: &Claims<'_>,
     plan: &AllocationPlan,
     request: &WaitingRequest,
@@ -82,6 +83,9 @@ fn describe(
             format!("it needs {} {resource}, and the pool has only {capacity}", asked(resource)),
         ),
         WaitReason::OverLimit { resource, limit } => {
+            // The allocator's limit is lower while the tenant uses removed units.
+            let declared = pool.tenants.get(tenant).and_then(|tenant| tenant.limit.get(resource));
+            let limit = declared.unwrap_or(limit);
             ("over_limit", format!("tenant {tenant} is limited to {limit} {resource}"))
         }
         WaitReason::PoolFull { resource } => {

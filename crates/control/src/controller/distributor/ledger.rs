@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Allocation, AllocationId, AllocationState, EndReason, GrantEnd, Key, Kind, Load, LoadId, Name,
-    Pool, Record, RecordValue as _, Revision, State,
+    Pool, PoolUnits, Record, RecordValue as _, Revision, State,
     internal::{
         is_evicted,
         lease::{ALLOWANCE_MS, is_lease},
@@ -176,6 +176,8 @@ impl Ledger {
     ) {
         match key.kind {
             Kind::Pool => self.pool(key, before, after, time_ms),
+            // A unit that replaces a granted one is free, although the capacity is the same.
+            Kind::PoolUnits => self.dirty.extend(key.id::<PoolUnits>()),
             Kind::Allocation => self.allocation(state, key, before, after, time_ms),
             Kind::Load => self.load(state, key, after, time_ms),
             // A partition's allocations become grantable once it has an owner.

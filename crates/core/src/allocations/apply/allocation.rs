@@ -37,7 +37,7 @@ use crate::{
     base::{
         id::{Epoch, SessionId},
         key::{AllocationId, Key, LoadId, PartitionId},
-        level::{WITH_LEASES, WITH_PASSED_UNITS},
+        level::{WITH_LEASES, WITH_PASSED_UNITS, WITH_REMOVED_UNITS},
         name::Name,
         resources::Resources,
     },
@@ -145,7 +145,9 @@ pub(crate) fn grant(draft: &mut Draft<'_>, ids: &[AllocationId]) -> Reply {
         let in_use = pools
             .entry(id.pool.clone())
             .or_insert_with(|| state.pool_use(&id.pool).cloned().unwrap_or_default());
-        if allocation.state != AllocationState::Waiting || !fits(draft, id, &allocation, in_use) {
+        if allocation.state != AllocationState::Waiting
+            || !fits(draft, id, &allocation, in_use, &units)
+        {
             continue;
         }
 
@@ -215,7 +217,7 @@ pub(crate) fn resize(
         .or_insert_with(|| draft.state().pool_use(&id.pool).cloned().unwrap_or_default());
     in_use.take_back(&before);
     let shrinks = draft.state().level() >= WITH_LEASES && covers(&before.amount, amount);
-    if !shrinks && !fits(draft, id, &after, in_use) {
+    if !shrinks && !fits(draft, id, &after, in_use, &uses.units) {
         in_use.grant(&before);
         return false;
     }
@@ -246,10 +248,25 @@ fn grantee_session(draft: &Draft<'_>, allocation: &Allocation) -> Option<Session
 }
 
 /// Returns whether granting `asked` stays within the pool's capacity and the tenant's limit.
-fn fits(draft: &Draft<'_>, id: &AllocationId, asked: &Allocation, in_use: &PoolUse) -> bool {
+fn fits(
+    draft: &Draft<'_>,
+    id: &AllocationId,
+    asked: &Allocation,
+    in_use: &PoolUse,
+    units: &Picked,
+) -> bool {
     let Some(pool) = draft.state().pool(&id.pool) else { return false };
     let Some(tenant) = tenant_of(pool, &asked.tenant) else { return false };
-    let capacity = |resource: &Name| Some(pool.capacity.get(resource));
+
+    // The total of the grants may include removed units, so the free units decide on a resource that has names.
+    let named =
+        units_of(draft.state(), &id.pool).filter(|_| draft.state().level() >= WITH_REMOVED_UNITS);
+    if named.is_some() && !units.suffice(draft, id, &asked.amount) {
+        return false;
+    }
+
+    let is_named = |resource: &Name| named.is_some_and(|units| units.contains_key(resource));
+    let capacity = |resource: &Name| (!is_named(resource)).then(|| pool.capacity.get(resource));
     let limit = |resource: &Name| tenant.limit.get(resource).copied();
     let of_tenant = in_use.tenants.get(&asked.tenant);
     in_use.granted.exceeded(&asked.amount, capacity).is_none()

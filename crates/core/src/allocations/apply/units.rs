@@ -1,7 +1,7 @@
 //! Names the units of pools, and picks those of grants.
 //!
-//! Invariant: a grant has as many units of a resource as its amount, if the pool names them. So a grant that fits the
-//! capacity finds enough free ones.
+//! Invariant: a grant has as many units of a resource as its amount, if the pool names them. It keeps a unit that is
+//! removed from the pool's list, so only the free units tell whether another grant fits.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,6 +18,7 @@ use crate::{
         apply::draft::Draft,
         record::Record,
         rejection::{Reason, Rejection},
+        state::State,
     },
 };
 
@@ -56,13 +57,9 @@ impl Picked {
                     break;
                 }
 
-                // A unit is in at most one grant, whether of an earlier command or of this one.
                 let unit = (id.pool.clone(), resource.clone(), name.clone());
-                if state.in_use.units.contains_key(&unit) && !self.freed.contains(&unit) {
-                    continue;
-                }
-                let is_free = self.granted.insert(unit);
-                if is_free {
+                if self.is_free(state, &unit) {
+                    self.granted.insert(unit);
                     held.push(name.clone());
                 }
             }
@@ -70,6 +67,27 @@ impl Picked {
 
         units.retain(|_, names| !names.is_empty());
         grant::update(draft, id, |status| status.units = units);
+    }
+
+    /// Returns whether the units that a grant has and those that are free suffice for `amount`.
+    pub(crate) fn suffice(&self, draft: &Draft<'_>, id: &AllocationId, amount: &Resources) -> bool {
+        let state = draft.state();
+        let Some(listed) = units_of(state, &id.pool) else { return true };
+
+        let held = grant::status(draft, id).units;
+        listed.iter().all(|(resource, names)| {
+            let count = usize::try_from(amount.get(resource)).unwrap_or(usize::MAX);
+            let missing = count.saturating_sub(held.get(resource).map_or(0, Vec::len));
+            let units = names.iter().map(|name| (id.pool.clone(), resource.clone(), name.clone()));
+            let free = units.filter(|unit| self.is_free(state, unit));
+            free.take(missing).count() == missing
+        })
+    }
+
+    /// A unit is in at most one grant, whether of an earlier command or of this one.
+    fn is_free(&self, state: &State, unit: &(Name, Name, String)) -> bool {
+        let is_held = state.in_use.units.contains_key(unit) && !self.freed.contains(unit);
+        !is_held && !self.granted.contains(unit)
     }
 }
 

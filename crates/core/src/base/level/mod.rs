@@ -98,7 +98,8 @@ pub const LEVELS: &[(Level, &str)] = &[
     ),
     (
         Level(12),
-        "capacity and named units pass from a shrinking grant to a growing one in one command",
+        "capacity and named units pass from a shrinking grant to a growing one in one command; a granted unit that \
+         its pool no longer lists takes none of the capacity",
     ),
 ];
 
@@ -185,6 +186,8 @@ pub const WITH_JOBS: Level = Level(11);
 
 /// From this level, the capacity and the units that one grant gives up are available to others in the same command.
 pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
+/// From this level, a granted unit that its pool no longer lists does not count against the pool's capacity.
+pub(crate) const WITH_REMOVED_UNITS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

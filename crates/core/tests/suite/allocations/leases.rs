@@ -139,8 +139,8 @@ fn each_grant_has_its_own_units_and_a_removed_unit_is_not_granted_again() {
     let [(first, holder), (second, _)] = [2, 1].map(|gpus| lease(&mut state, gpus));
     assert_eq!([&first, &second].map(|it| units_of(&state, it)), ["a,b", "c"]);
     set(&mut state, units(&["b", "d"])).unwrap();
-    let (third, _) = lease(&mut state, 1);
-    assert_eq!(units_of(&state, &third), "");
+    let [(free, _), (third, _)] = [1, 1].map(|gpus| lease(&mut state, gpus));
+    assert_eq!([&free, &third].map(|id| units_of(&state, id)), ["d", ""]);
     run(&mut state, 0, Command::CloseSession { id: holder }).unwrap();
     run(&mut state, 0, Command::GrantAllocations { ids: vec![third.clone()] }).unwrap();
     assert_eq!(units_of(&state, &third), "b");
@@ -151,6 +151,17 @@ fn each_grant_has_its_own_units_and_a_removed_unit_is_not_granted_again() {
     for wrong in [&["a", "a"][..], &["a,b"], &[""]] {
         assert_eq!(set(&mut state, units(wrong)), Err(Reason::InvalidField), "{wrong:?}");
     }
+}
+
+#[test]
+fn below_level_12_a_removed_unit_takes_capacity_while_it_is_granted() {
+    let mut state = empty_state();
+    accept(&mut state, &Command::RaiseLevel { to: Level::new(11) });
+    accept(&mut state, &Command::Pool(PoolCommand::Create(name("p"), change(units(&["a", "b"])))));
+    lease(&mut state, 1);
+    set(&mut state, units(&["b"])).unwrap();
+    let (waiting, _) = lease(&mut state, 1);
+    assert_eq!(units_of(&state, &waiting), "");
 }
 
 #[test]

@@ -30,6 +30,10 @@ fn fits(amount: &Resources, within: &Sums) -> bool {
     amount.iter().all(|(name, amount)| i128::from(amount) <= of(within, name))
 }
 
+fn names(request: &WaitingRequest) -> Vec<&Name> {
+    request.amount.iter().map(|(name, _)| name).collect()
+}
+
 struct Replay<'a> {
     case: &'a Case,
     capacity: Sums,
@@ -106,7 +110,9 @@ impl<'a> Replay<'a> {
     fn before(&self, a: &WaitingRequest, b: &WaitingRequest) -> bool {
         if a.tenant == b.tenant {
             let key = |r: &WaitingRequest| (std::cmp::Reverse(r.priority), r.arrival, r.id);
-            return key(a) < key(b);
+            // A starving request need not wait for the turn of one that names other resources.
+            let is_independent = self.starves(b) && names(a) != names(b);
+            return key(a) < key(b) && !is_independent;
         }
         let priority = |r: &WaitingRequest| self.tenant(&r.tenant).priority;
         let (x, y) = (self.level_now(&a.tenant), self.level_now(&b.tenant));
@@ -270,7 +276,8 @@ fn check_waiting(replay: &Replay<'_>, plan: &AllocationPlan, held: &Resources) {
         let holds = !waiting.holds.is_empty();
         assert!(!holds || awaits || replay.starves(request), "{waiting:?} does not starve");
         if holds && !awaits && !replay.covered(request).contains(&true) {
-            assert!(reserving.insert(&waiting.tenant), "one request of a tenant reserves");
+            let is_first = reserving.insert((&waiting.tenant, names(request)));
+            assert!(is_first, "one request of a tenant reserves for each set of resources");
         }
     }
 }

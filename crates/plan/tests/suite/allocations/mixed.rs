@@ -1,7 +1,8 @@
 //! Streams of jobs in a pool with several scarce resources and named units, whose settings change while the jobs run.
 //!
 //! Tenant 0 has a guarantee of GPUs, and submits one job at a time. The others keep a backlog of GPU jobs, or run short jobs
-//! that need a licence instead. `QUORATE_SEEDS=FROM..TO` selects the seeds.
+//! that need a licence instead. Some tenants also hold a dongle for good, or wait for it, which must not affect their jobs.
+//! `QUORATE_SEEDS=FROM..TO` selects the seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use quorate_core::{
     Allocation, AllocationId, AllocationState, Command, Holder, Name, PoolChange, Reply,
     RequestAllocation, Resources, SessionId, TenantChange,
     fixtures::{name, resources},
-    internal::lease::PoolCommand,
+    internal::lease::{PoolCommand, status_of, units_of},
 };
 
 use super::{
@@ -38,6 +39,8 @@ enum Event {
     End(AllocationId),
     Submit(usize),
     Change,
+    /// Replaces a GPU with a new one, whether or not a job has it.
+    Swap,
 }
 
 #[derive(Debug)]
@@ -63,6 +66,8 @@ struct Run {
     jobs: BTreeMap<AllocationId, Job>,
     events: BTreeSet<(u64, Event)>,
     changed_ms: u64,
+    /// Until when the memory last did not suffice for all GPUs.
+    memory_short_ms: u64,
     gpu_jobs: usize,
     findings: BTreeMap<&'static str, String>,
 }
@@ -123,8 +128,28 @@ impl Run {
             jobs: BTreeMap::new(),
             events: changes.into_iter().collect(),
             changed_ms: 0,
+            memory_short_ms: 0,
             gpu_jobs: 0,
             findings: BTreeMap::new(),
+        }
+    }
+
+    /// Adds what no job should notice: requests for the dongle, and the replacement of GPUs.
+    fn add_bystanders(&mut self, seed: u64) {
+        let mut random = Random(!seed);
+        let teams: Vec<_> = (0..self.teams.len()).collect();
+        if random.of(&[false, true]) {
+            self.request(random.of(&teams), resources([("dongle", 1)]));
+            self.leader.pass();
+            for team in teams {
+                // Ten are more than a pass considers at first.
+                for _ in 0..random.of(&[0, 1, 10]) {
+                    self.request(team, resources([("dongle", 1)]));
+                }
+            }
+        }
+        if random.of(&[false, true]) {
+            self.events.insert((self.leader.now_ms + 1, Event::Swap));
         }
     }
 
@@ -145,6 +170,7 @@ impl Run {
                 Event::End(id) => self.end(&id),
                 Event::Submit(team) => self.submit(team),
                 Event::Change => self.change(),
+                Event::Swap => self.swap(),
             }
         }
         assert_eq!(self.leader.state.check(), Ok(()));
@@ -229,6 +255,48 @@ impl Run {
         self.events.insert((self.changed_ms + pause_ms, Event::Change));
     }
 
+    fn swap(&mut self) {
+        let mut gpus = self.listed_gpus().to_vec();
+        gpus.remove(0);
+        gpus.push(format!("new{}", self.leader.now_ms));
+        let mut change = PoolChange::default();
+        change.units = [(name("gpu"), gpus)].into();
+        self.leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
+
+        let pause_ms = self.random.of(&[20_000, 90_000, 300_000]);
+        self.events.insert((self.leader.now_ms + pause_ms, Event::Swap));
+    }
+
+    fn listed_gpus(&self) -> &[String] {
+        &units_of(&self.leader.state, &name("p")).unwrap()[&name("gpu")]
+    }
+
+    /// Returns how many of the GPUs that the pool lists an allocation has.
+    fn listed_gpus_of(&self, id: &AllocationId) -> usize {
+        let status = status_of(&self.leader.state, id);
+        let held = status.and_then(|status| status.units.get(&name("gpu"))).into_iter().flatten();
+        held.filter(|gpu| self.listed_gpus().contains(gpu)).count()
+    }
+
+    fn free_gpus(&self) -> u64 {
+        let running = self.events.iter().filter_map(|(_, event)| match event {
+            Event::End(id) => Some(self.listed_gpus_of(id)),
+            _ => None,
+        });
+        (self.listed_gpus().len() - running.sum::<usize>()) as u64
+    }
+
+    /// Checks that a victim has a GPU that the claim can get, and that too few are free.
+    fn check_victim(&mut self, victim: &AllocationId) {
+        let free = self.free_gpus();
+        if self.listed_gpus_of(victim) == 0 {
+            self.find("useless victim", format!("{victim} has only removed GPUs"));
+        }
+        if self.claim().is_some_and(|id| self.jobs[id].gpus <= free) {
+            self.find("idle GPUs", format!("{victim} is revoked although {free} are free"));
+        }
+    }
+
     fn decide(&mut self) {
         let now_ms = self.leader.now_ms;
         let (mut granted, mut revoked) = self.leader.pass();
@@ -246,6 +314,7 @@ impl Run {
             self.events.insert((job.ends_ms, Event::End(id)));
         }
         for id in &revoked {
+            self.check_victim(id);
             let job = self.jobs.get_mut(id).expect("only jobs with a GPU are revoked");
             self.events.remove(&(job.ends_ms, Event::End(id.clone())));
             job.ends_ms = job.ends_ms.min(now_ms + STOP_MS);
@@ -286,13 +355,18 @@ impl Run {
         let Some(job) = self.claim().map(|id| &self.jobs[id]) else { return };
         let is_late = |since_ms: u64| until_ms > since_ms.max(self.changed_ms) + STOP_MS;
         let pool = self.leader.state.pool(&name("p")).unwrap();
-        let [gpus, memory] = ["gpu", "memory"].map(|it| pool.capacity.get(&name(it)));
-        let has_memory = self.teams.iter().all(|it| it.memory_per_gpu * gpus < memory);
+        let memory = pool.capacity.get(&name("memory"));
+        // A job on a removed GPU still has its memory, which is not guaranteed.
+        let granted = self.leader.state.pool_use(&name("p")).unwrap().granted.get(&name("gpu"));
+        let gpus = self.free_gpus() + u64::try_from(granted).unwrap();
+        if self.teams.iter().any(|team| team.memory_per_gpu * gpus >= memory) {
+            self.memory_short_ms = until_ms;
+        }
 
         let what = format!("{job:?} waits until {until_ms}");
         if job.preempted_ms.is_some_and(|it| it > self.changed_ms && is_late(it)) {
             self.find("futile preemption", what);
-        } else if has_memory && is_late(job.submitted_ms) {
+        } else if is_late(job.submitted_ms.max(self.memory_short_ms)) {
             self.find("guarantee", what);
         }
     }
@@ -320,6 +394,7 @@ impl Run {
 
 fn findings(seed: u64) -> Vec<(&'static str, String)> {
     let mut run = Run::new(seed);
+    run.add_bystanders(seed);
     run.run();
     run.findings
         .into_iter()
@@ -327,14 +402,20 @@ fn findings(seed: u64) -> Vec<(&'static str, String)> {
         .collect()
 }
 
+fn assert_clean_without_bystanders(seed: u64) {
+    let mut run = Run::new(seed);
+    run.run();
+    assert_eq!(run.findings, BTreeMap::new());
+}
+
 #[test]
 fn a_tenant_with_more_service_does_not_overtake_a_starving_request() {
-    assert_eq!(findings(225), []);
+    assert_clean_without_bystanders(225);
 }
 
 #[test]
 fn service_counts_every_resource_that_the_queue_is_short_of() {
-    assert_eq!(findings(311), []);
+    assert_clean_without_bystanders(311);
 }
 
 #[test]

@@ -200,6 +200,148 @@ fn a_request_of_higher_priority_lets_no_other_through_a_reservation() {
     assert_eq!(leader.pass().0, [urgent]);
 }
 
+fn set(leader: &mut Leader, edit: impl FnOnce(&mut PoolChange)) {
+    let mut change = PoolChange::default();
+    edit(&mut change);
+    leader.apply(Command::Pool(PoolCommand::Set(name("p"), Box::new(change))));
+}
+
+/// Short jobs of `small` keep four GPUs busy, and `a` asks for all. Tenant `holder` has the only licence, and ten older
+/// requests of each of `waiters` wait for it. Everything needs some memory. Returns whether the large job runs in time.
+fn large_job_runs(small: &str, holder: &str, waiters: &[&str]) -> bool {
+    let (mut leader, session) = pool(4, 0);
+    set(&mut leader, |change| change.capacity = [(name("licence"), 1)].into());
+    let licence = resources([("licence", 1), ("memory", 1)]);
+    let job = |gpus| resources([("gpu", gpus), ("memory", 10)]);
+    ask(&mut leader, session, (holder, 0), licence.clone());
+    leader.pass();
+    for waiter in waiters.repeat(10) {
+        ask(&mut leader, session, (waiter, 0), licence.clone());
+    }
+    leader.pass();
+    leader.now_ms += 3_600_000;
+
+    for _ in 0..6 {
+        ask(&mut leader, session, (small, 0), job(1));
+    }
+    let mut running = leader.pass().0;
+    let large = ask(&mut leader, session, ("a", 0), job(4));
+    for _ in 0..40 {
+        leader.now_ms += 1_000;
+        leader.release(&running.remove(0));
+        ask(&mut leader, session, (small, 0), job(1));
+        running.extend(leader.pass().0);
+        if running.contains(&large) {
+            return true;
+        }
+    }
+    false
+}
+
+#[test]
+fn a_large_job_does_not_starve_whoever_holds_or_awaits_another_resource() {
+    for small in ["a", "b"] {
+        for holder in ["a", "b", "g"] {
+            for waiters in [&[][..], &["a"], &["b"], &["g"], &["a", "b"]] {
+                let case = format!("{small} runs small jobs, {holder} holds, {waiters:?} wait");
+                assert!(large_job_runs(small, holder, waiters), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_request_that_names_other_resources_keeps_its_place_in_a_long_queue() {
+    let (mut leader, session) = pool(20, 0);
+    let queue: Vec<_> = (0..20).map(|_| ask(&mut leader, session, ("a", 0), gpus(1))).collect();
+    ask(&mut leader, session, ("a", 0), resources([("gpu", 12), ("memory", 1)]));
+    leader.now_ms += 30_000;
+    assert_eq!(leader.pass().0, queue);
+}
+
+#[test]
+fn nothing_is_reserved_for_a_request_that_an_earlier_reservation_of_its_tenant_excludes() {
+    let (mut leader, session) = pool(4, 0);
+    ask(&mut leader, session, ("g", 0), resources([("memory", 1_000)]));
+    leader.pass();
+    ask(&mut leader, session, ("a", 0), resources([("gpu", 1), ("memory", 1)]));
+    ask(&mut leader, session, ("a", 0), gpus(4));
+    leader.now_ms += 30_000;
+    let small = ask(&mut leader, session, ("b", 0), gpus(1));
+    assert_eq!(leader.pass().0, [small]);
+}
+
+fn list_gpus(leader: &mut Leader, names: &[&str]) {
+    let names = names.iter().map(ToString::to_string).collect();
+    set(leader, |change| change.units = [(name("gpu"), names)].into());
+}
+
+#[test]
+fn a_grant_of_a_removed_unit_neither_occupies_the_pool_nor_is_preempted() {
+    let (mut leader, session) = pool(4, 2);
+    list_gpus(&mut leader, &["0", "1", "2", "3"]);
+    let held = [1, 2].map(|count| ask(&mut leader, session, ("a", 0), gpus(count)));
+    leader.pass();
+    list_gpus(&mut leader, &["2", "3"]);
+    let first = ask(&mut leader, session, ("g", 0), gpus(1));
+    assert_eq!(leader.pass(), (vec![first], vec![]));
+
+    let second = ask(&mut leader, session, ("g", 0), gpus(1));
+    assert_eq!(leader.pass(), (vec![], vec![held[1].clone()]));
+    leader.release(&held[1]);
+    assert_eq!((leader.pass().0, leader.state.check()), (vec![second], Ok(())));
+}
+
+#[test]
+fn a_removed_unit_still_counts_for_its_tenants_guarantee_and_limit() {
+    let (mut leader, session) = pool(4, 1);
+    list_gpus(&mut leader, &["0", "1", "2", "3"]);
+    let mut limited = TenantChange::default();
+    limited.limit = [(name("gpu"), Some(1))].into();
+    set(&mut leader, |change| change.tenants = [(name("b"), limited)].into());
+    for tenant in ["g", "b", "a"] {
+        ask(&mut leader, session, (tenant, 0), gpus(1));
+        leader.pass();
+    }
+    list_gpus(&mut leader, &["2", "3"]);
+    let over = ask(&mut leader, session, ("b", 0), gpus(1));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+    let wait = &describe_waits(&leader.state, &name("p"), leader.now_ms)[&over];
+    assert_eq!(wait.message, "tenant b is limited to 1 gpu");
+
+    list_gpus(&mut leader, &["2"]);
+    ask(&mut leader, session, ("g", 0), gpus(1));
+    assert_eq!(leader.pass(), (vec![], vec![]));
+}
+
+#[test]
+fn a_victim_whose_unit_is_removed_is_spared() {
+    let (mut leader, session) = pool(2, 1);
+    list_gpus(&mut leader, &["0", "1"]);
+    let held = [1, 1].map(|count| ask(&mut leader, session, ("a", 0), gpus(count)));
+    leader.pass();
+    ask(&mut leader, session, ("g", 0), gpus(1));
+    assert_eq!(leader.pass().1, held[1..]);
+    list_gpus(&mut leader, &["0"]);
+    assert_eq!(leader.pass().1, held[..1]);
+    let spared = leader.state.allocation(&held[1]).unwrap();
+    assert!(matches!(spared.state, AllocationState::Granted(_)));
+}
+
+#[test]
+fn a_network_on_removed_units_leaves_the_listed_ones_to_others() {
+    let (mut leader, session) = pool(4, 1);
+    list_gpus(&mut leader, &["0", "1", "2", "3"]);
+    let owner = register_worker(&mut leader.state, "w");
+    network(&mut leader, ("n", "b"), &owner, 2);
+    leader.pass();
+    list_gpus(&mut leader, &["2", "3"]);
+    let claim = ask(&mut leader, session, ("g", 0), gpus(1));
+    let other = ask(&mut leader, session, ("a", 0), gpus(1));
+    assert_eq!(leader.pass(), (vec![claim, other], vec![]));
+    assert_eq!(leader.state.check(), Ok(()));
+}
+
 /// Applies a network of two partitions that wait for one GPU each, and gives the first `owned` of them an owner.
 fn network(
     leader: &mut Leader,
