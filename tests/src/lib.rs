@@ -17,11 +17,12 @@ pub mod volume;
 pub mod wait;
 
 /// The services that clients do not call: those of the peer address, and the one that workers serve.
-pub const OTHER_SERVICES: [&str; 7] = [
+pub const OTHER_SERVICES: [&str; 8] = [
     "RaftService",
     "ForwardService",
     "SeedService",
     "DeadlineService",
+    "DiskService",
     "ReadmissionService",
     "LineageService",
     "LinkService",

@@ -8,9 +8,10 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 18] = [
+const EXTENSIBLE: [&str; 19] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
+    "quorate/v1/disk.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/expiry.proto",
     "quorate/v1/holder.proto",

@@ -11,8 +11,9 @@ const ADDED: [(&str, &str); 4] = [
 ];
 
 /// The services that clients do not call: those between coordinators, and the one that workers serve.
-const INTERNAL: [&str; 7] = [
+const INTERNAL: [&str; 8] = [
     "DeadlineService",
+    "DiskService",
     "ForwardService",
     "LineageService",
     "LinkService",

@@ -287,7 +287,7 @@ impl Replica {
             interested: self.learned.interested.clone(),
             deliveries: self.deliveries.clone(),
             heard: self.heard.clone(),
-            idle_max: 2 * self.config.raft.call_max(),
+            idle_max: self.config.raft.append_max(),
         });
         let timing = consensus::raft_config(&self.config).map_err(StartError::Config)?;
         let raft = Inner::new(me.get(), Arc::new(timing), network, started.log, started.machine);

@@ -30,6 +30,14 @@ pub fn fsync_wait(checkpoints: &Checkpoints) -> Duration {
     checkpoints.log().view().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
 }
 
+/// Makes the log of that disk run an fsync, and waits for it.
+///
+/// # Errors
+/// Fails if the log has failed or is closed.
+pub async fn fsync(checkpoints: &Checkpoints) -> io::Result<()> {
+    checkpoints.log().sync().await
+}
+
 /// Lets the log evict the entries before `index` from memory, with its next write. They stay readable from disk.
 pub fn release_entries(storage: &Storage, index: u64) {
     if let Some(log) = storage.log_reader() {

@@ -210,6 +210,13 @@ impl Peer for SimPeer {
             .await
     }
 
+    async fn test_disk(
+        &self,
+        request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError> {
+        self.unary(|server| async move { server.test_disk(request).await }).await
+    }
+
     async fn notify(
         &self,
         notice: v1::MembershipNotice,

@@ -1,6 +1,7 @@
 //! Schedules of messages and faults that once broke linearizability or liveness, with default settings.
 //! The simulation finds their kind by chance; these repeat them exactly.
 
+mod disks;
 mod elections;
 mod replication;
 

@@ -51,10 +51,21 @@ impl Raft {
         self.contact_max()
     }
 
-    /// Returns how long a follower's disk may stall before the follower stops acknowledging
-    /// heartbeats.
+    /// Returns how long a disk or a follower may make no progress before it counts as stalled. The other deadlines for
+    /// stalls are parts of this one.
     pub(crate) fn stall_max(&self) -> Duration {
         4 * self.election_max()
+    }
+
+    /// Returns how long storing an entry may take before it counts as late, on a follower or on the leader's own disk.
+    pub(crate) fn append_max(&self) -> Duration {
+        self.stall_max() / 2
+    }
+
+    /// Returns how long appends must keep failing before replication counts as stalled. It is less than
+    /// [`Self::append_max`], so two timeouts in a row suffice.
+    pub(crate) fn failing_max(&self) -> Duration {
+        self.append_max() * 3 / 4
     }
 
     /// Returns how long a call that needs a leader waits for one to be elected.

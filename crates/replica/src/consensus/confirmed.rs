@@ -62,6 +62,12 @@ impl Confirmed {
         self.known.lock().values().map(|last| last.index).max()
     }
 
+    /// Returns whether an entry is committed that this member has not acknowledged.
+    pub(super) fn is_behind(&self) -> bool {
+        let known = self.known.lock();
+        known.get(&self.me) < known.values().max()
+    }
+
     /// Returns all known positions, to be sent with a heartbeat.
     pub(crate) fn all(&self) -> Vec<v1::Confirmation> {
         let known = self.known.lock();

@@ -49,8 +49,9 @@
 //!
 //! - **Failover** (`succession`). A voter probes its leader when heartbeats stop or the replication
 //!   stream ends. If the probe fails, it campaigns without waiting for the election timeout.
-//! - **Stepping down** (`step_down`). A leader resigns if no quorum acknowledges its heartbeats or
-//!   receives its entries, or if its disk stalls or is much slower than a quorum's. It stops
+//! - **Stepping down** (`step_down`). A leader resigns if no quorum acknowledges its heartbeats. It
+//!   also does if no quorum receives its entries, or if its disk stalls or is much slower than a
+//!   quorum's, provided that the others' disks allow an election (`electorate`). It stops
 //!   confirming reads, then votes for nobody in the next term, which makes it a follower and only
 //!   uses up its own vote in that term.
 //! - **Takeover** (`takeover`). In a partial partition, a voter that can serve all those that the
@@ -88,7 +89,7 @@
 //! | `heartbeat`, `stall`, `retention`, `compaction` | heartbeats and the size of the log |
 //! | `lanes`, `queue`, `forward`, `proposer`, `forwarded`, `rounds`, `probes`, `reads`, `key_expiry` | writes and reads |
 //! | `transfer`, `membership`, `mesh`, `clock_keeper`, `removal`, `notices` | members, their connections, and the leader's clock |
-//! | `step_down`, `succession`, `reachability`, `black_hole`, `takeover` | replacing a leader |
+//! | `electorate`, `step_down`, `succession`, `reachability`, `black_hole`, `takeover` | replacing a leader |
 //! | `readiness` | reporting stalled replication |
 //! | `peer`, `readmission` | the peer service, and when it may start |
 
@@ -101,6 +102,7 @@ pub(crate) mod compaction;
 pub(crate) mod confirmed;
 pub(crate) mod contact;
 pub(crate) mod deliveries;
+pub(crate) mod electorate;
 mod failures;
 pub(crate) mod forward;
 mod forwarded;

@@ -80,7 +80,7 @@ pub(crate) struct Serving {
     pub(crate) heard: Arc<LeaderLiveness>,
     /// Records the voters that have lost the leader that this member still hears.
     pub(crate) leaderless: Arc<Leaderless>,
-    /// Ends the acknowledgement of heartbeats while the disk is stalled.
+    /// Ends the acknowledgement of heartbeats while the disk is stalled and the others commit without it.
     pub(crate) disk: Arc<StallDetector>,
     /// Proposes forwarded commands.
     pub(crate) proposer: Proposer,
@@ -424,6 +424,16 @@ impl Peer for PeerService {
         let mut response = v1::RemainingResponse::default();
         response.remaining_ms =
             remaining.map(|it| u64::try_from(it.as_millis()).unwrap_or(u64::MAX));
+        Ok(response)
+    }
+
+    async fn test_disk(
+        &self,
+        request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError> {
+        let disk = &self.checked(request.header)?.disk;
+        let mut response = v1::TestDiskResponse::default();
+        response.too_slow = !disk.can_store_vote().await;
         Ok(response)
     }
 

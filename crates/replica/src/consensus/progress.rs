@@ -2,7 +2,8 @@
 //!
 //! Time alone cannot tell, because a large entry on a slow link takes long. But that attempt succeeds in the end, while
 //! with a wrong MTU every attempt fails. So replication has stalled if attempts keep failing, and the member stores
-//! nothing in between.
+//! nothing in between. A very slow disk on the member looks the same, so a stall alone does not show that another leader
+//! would do better (`electorate`).
 
 use std::{collections::BTreeMap, time::Duration};
 

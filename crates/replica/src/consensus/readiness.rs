@@ -1,7 +1,8 @@
 //! Makes a member fail its readiness probe while replication has stalled, although heartbeats pass.
 //!
 //! Such a leader commits nothing, so it cannot even raise an alert. Such a follower serves no linearizable read, and
-//! its subscribers get no changes, so its streams end and resume on another member.
+//! its subscribers get no changes, so its streams end and resume on another member. A member whose disk has stalled
+//! is not ready either, even if it stays in contact because the others are no faster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +10,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{confirmed::Confirmed, deliveries::Deliveries, membership::Members};
+use super::{
+    confirmed::Confirmed, deliveries::Deliveries, membership::Members, stall::StallDetector,
+};
 use quorate_platform::log;
 
 /// The readiness condition, as text that completes "waiting for".
@@ -20,6 +23,7 @@ pub(crate) struct Readiness {
     pub(crate) members: Members,
     pub(crate) confirmed: Arc<Confirmed>,
     pub(crate) deliveries: Arc<Deliveries>,
+    pub(crate) disk: Arc<StallDetector>,
     /// What this member waits for. The conditions of a start and a stop take precedence.
     pub(crate) pending: watch::Sender<Option<&'static str>>,
     /// How long a member may receive nothing while later entries are committed.
@@ -46,13 +50,15 @@ impl Readiness {
 
                 let is_stuck = behind.is_some_and(|(_, since)| since.elapsed() >= self.stall_max);
                 self.deliveries.set_starved(is_stuck);
-                let is_stalled = is_stuck || self.deliveries.stall().is_some();
+                let is_stalled =
+                    is_stuck || self.deliveries.stall().is_some() || self.disk.stall().is_some();
                 self.report(is_stalled);
 
-                if is_stalled || behind.is_some() {
+                let interval = self.stall_max / 2;
+                if is_stalled || behind.is_some() || self.disk.fsync_wait() >= interval {
                     self.members.ticker.tick().await;
                 } else {
-                    self.members.ticker.every(self.stall_max / 2).await;
+                    self.members.ticker.every(interval).await;
                 }
             }
         };
@@ -66,7 +72,10 @@ impl Readiness {
                 && std::mem::replace(pending, condition) != condition
         });
         match (has_changed, is_stalled) {
-            (true, true) => log::warn!("not ready; waiting for {STALLED}"),
+            (true, true) => match self.disk.stall() {
+                Some(cause) => log::warn!("not ready: {cause}"),
+                None => log::warn!("not ready; waiting for {STALLED}"),
+            },
             (true, false) => log::info!("replication is no longer stalled"),
             (false, _) => {}
         }

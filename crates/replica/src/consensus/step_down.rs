@@ -1,18 +1,24 @@
 //! Makes a leader that cannot serve step down.
 //!
 //! An openraft leader leads until it sees a higher term. Meanwhile the followers that hear it refuse to vote, so it
-//! can keep a connected majority from electing a leader. It steps down when:
+//! can keep a connected majority from electing a leader. It steps down when no quorum has acknowledged it for a while
+//! (CheckQuorum, Raft thesis, section 6.2). It also does, but only if the others could elect a leader (`electorate`), when:
 //!
-//! - no quorum has acknowledged it for a while (CheckQuorum, Raft thesis, section 6.2);
-//! - its disk is much slower than those of a quorum. Disks that are all slow change nothing;
-//! - its disk makes no progress for as long as a follower's is allowed to stall;
-//! - replication to a quorum has stalled (`progress`), and the others could elect a leader without it. If they could
-//!   not, it stays and reports the stall: unlike a new leader, it can confirm reads and keep-alives without a commit.
+//! - its disk is much slower than those of a quorum;
+//! - its disk has stalled;
+//! - replication to a quorum has stalled (`progress`).
+//!
+//! If they could not, it stays and reports the stall: unlike a new leader, it can confirm reads and keep-alives without a
+//! commit. So disks that are all slow, or all hang, change no leader.
 //!
 //! Time is counted in heartbeat ticks, so a pause of the whole process counts as one tick.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
 
+use futures::{
+    FutureExt as _,
+    future::{Fuse, FusedFuture as _},
+};
 use openraft::{async_runtime::watch::WatchReceiver, raft::VoteRequest};
 use quorate_core::{MemberId, Term};
 use quorate_storage::{LogId, Vote};
@@ -23,7 +29,9 @@ use super::{
     acknowledgements::{Acknowledgements, Stamp, reached_by_quorum},
     contact::LeaderLiveness,
     deliveries::Deliveries,
-    durable_index, leading_term,
+    durable_index,
+    electorate::Electorate,
+    leading_term,
     progress::{MemberSample, Replication},
     responses::in_contact,
     ticker::Ticker,
@@ -47,6 +55,7 @@ pub(crate) struct StepDown {
     pub(crate) acknowledgements: Arc<Acknowledgements>,
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) heard: Arc<LeaderLiveness>,
+    pub(crate) electorate: Electorate,
     pub(crate) ticker: Ticker,
     pub(crate) limits: Limits,
 }
@@ -60,6 +69,8 @@ pub(crate) struct Limits {
     lag_max: Duration,
     /// Maximum time without any progress of the leader's disk.
     stall_max: Duration,
+    /// Maximum time for which appends to a member keep failing.
+    failing_max: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +103,7 @@ struct Sample {
     durable_elsewhere: Option<u64>,
 }
 
-/// Decides from the samples of one term whether the leader must step down. Does no IO.
+/// Decides from the samples of one term whether the leader has a reason to step down. Does no IO.
 #[derive(Debug, Default)]
 struct Fitness {
     now: Duration,
@@ -116,8 +127,9 @@ impl Limits {
         Self {
             tick: config.heartbeat(),
             silence_max: config.contact_max() * 3 / 2,
-            lag_max: config.contact_max() * 2,
+            lag_max: config.append_max(),
             stall_max: config.stall_max(),
+            failing_max: config.failing_max(),
         }
     }
 }
@@ -151,14 +163,37 @@ impl StepDown {
     async fn supervise(&self, term: Term, last_stall: Option<LastStall>) -> Option<Reason> {
         let mut fitness = Fitness::default();
         let mut replication = Replication::default();
+        // The latest tick's reason, and the test that decides whether it is worth an election.
+        let mut reason = None;
+        let mut test = pin!(Fuse::terminated());
+        let mut has_stayed = false;
         loop {
-            self.ticker.tick().await;
-            if let Some(reason) = fitness.judge(self.sample(term)?, self.limits) {
-                return Some(reason);
+            tokio::select! {
+                biased;
+                () = self.ticker.tick() => {}
+                could_elect = &mut test => {
+                    let Some(reason) = reason else { continue };
+                    if could_elect {
+                        return Some(reason);
+                    }
+                    if !std::mem::replace(&mut has_stayed, true) {
+                        log::warn!(%term, %reason, "the leader stays, since no quorum of other voters has disks that are fast enough for an election");
+                    }
+                    continue;
+                }
+            }
+
+            reason = fitness.judge(self.sample(term)?, self.limits);
+            if let Some(Reason::NoQuorum(_)) = reason {
+                return reason;
             }
             let should_yield = self.check_replication(&mut replication, fitness.now);
             if should_yield && fitness.now >= self.backoff(last_stall) {
-                return Some(Reason::StalledReplication);
+                reason = reason.or(Some(Reason::StalledReplication));
+            }
+
+            if reason.is_some() && test.is_terminated() {
+                test.set(self.electorate.could_elect().fuse());
             }
         }
     }
@@ -179,7 +214,7 @@ impl StepDown {
             };
             let progress = replication.members.entry(*id).or_default();
             let was_stalled = progress.stall().is_some();
-            progress.observe(&sample, now, limit);
+            progress.observe(&sample, now, self.limits.failing_max);
             match (was_stalled, progress.stall()) {
                 (false, Some(cause)) => log::warn!(
                     member = id, %cause,

@@ -16,6 +16,7 @@ use crate::{
         clock_keeper::ClockKeeper,
         compaction::Compaction,
         contact::{self, Contact},
+        electorate::Electorate,
         forward::{Forwarder, Links},
         heartbeat,
         key_expiry::KeyExpiry,
@@ -77,8 +78,10 @@ impl Replica {
         tasks.spawn_critical("connections", mesh::keep(members.clone(), stop.clone()));
         let leaderless = self.supervise_leaders(&members);
         let sessions = self.start_sessions(&members);
+        let confirmed = self.learned.confirmed.clone();
+        let disk = Arc::new(StallDetector::new(&self.config.raft, checkpoints.clone(), confirmed));
         let serving = Serving {
-            disk: Arc::new(StallDetector::new(self.config.raft.stall_max(), checkpoints.clone())),
+            disk: disk.clone(),
             cluster,
             raft: raft.clone(),
             checkpoints,
@@ -100,7 +103,8 @@ impl Replica {
             transport: self.environment.transport.clone(),
             acknowledgements: self.acknowledgements.clone(),
             rivals: self.start_rivals(&members),
-            pending: self.start_readiness(&members),
+            pending: self.start_readiness(&members, disk.clone()),
+            disk,
             deliveries: self.deliveries.clone(),
             read_errors: read_errors(&serving.checkpoints).clone(),
             members,
@@ -157,6 +161,7 @@ impl Replica {
             acknowledgements: self.acknowledgements.clone(),
             deliveries: self.deliveries.clone(),
             heard: self.heard.clone(),
+            electorate: Electorate(members.clone()),
             ticker: members.ticker,
             limits: step_down::Limits::of(&self.config.raft),
         };
@@ -182,12 +187,17 @@ impl Replica {
     }
 
     /// Returns what this member waits for before it is ready.
-    fn start_readiness(&self, members: &Members) -> watch::Sender<Option<&'static str>> {
+    fn start_readiness(
+        &self,
+        members: &Members,
+        disk: Arc<StallDetector>,
+    ) -> watch::Sender<Option<&'static str>> {
         let pending = watch::Sender::new(Some(CATCHING_UP));
         let readiness = Readiness {
             members: members.clone(),
             confirmed: self.learned.confirmed.clone(),
             deliveries: self.deliveries.clone(),
+            disk,
             pending: pending.clone(),
             stall_max: self.config.raft.stall_max(),
         };

@@ -24,7 +24,8 @@ pub struct PeerReport {
 }
 
 impl Store {
-    /// Returns the cause if this leader's log entries reach no quorum, or this follower gets none or cannot forward large ones.
+    /// Returns the cause if this leader's log entries reach no quorum, this follower gets none or cannot forward large ones,
+    /// or this member's disk has stalled.
     pub fn stall(&self) -> Option<String> {
         let starvation =
             "it hears the leader, but gets no log entries; the leader's log has the cause";
@@ -32,7 +33,7 @@ impl Store {
             return Some(starvation.to_owned());
         }
         let forwarding = self.parts.contact.black_hole().map(|_| black_hole::CAUSE.to_owned());
-        self.parts.deliveries.stall().or(forwarding)
+        self.parts.disk.stall().or_else(|| self.parts.deliveries.stall()).or(forwarding)
     }
 
     /// Returns whether this member is not ready because replication from or to it has stalled.

@@ -178,6 +178,13 @@ impl Peer for LocatedPeer {
         self.now().remaining(request).await
     }
 
+    async fn test_disk(
+        &self,
+        request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError> {
+        self.now().test_disk(request).await
+    }
+
     async fn notify(
         &self,
         notice: v1::MembershipNotice,

@@ -316,6 +316,14 @@ impl Peer for GrpcPeer {
         Ok(client.remaining(self.unary(request)).await?.into_inner())
     }
 
+    async fn test_disk(
+        &self,
+        request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError> {
+        let mut client = v1::disk_service_client::DiskServiceClient::new(self.channel().await?);
+        Ok(client.test_disk(self.unary(request)).await?.into_inner())
+    }
+
     async fn notify(
         &self,
         notice: v1::MembershipNotice,

@@ -138,6 +138,15 @@ pub trait Peer: Send + Sync + 'static {
         Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask for deadlines"))
     }
 
+    /// Asks whether the peer's disk is fast enough for an election.
+    #[doc(hidden)]
+    async fn test_disk(
+        &self,
+        _request: v1::TestDiskRequest,
+    ) -> Result<v1::TestDiskResponse, PeerError> {
+        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot test disks"))
+    }
+
     /// Sends the membership to a member that may have restarted.
     #[doc(hidden)]
     async fn notify(

@@ -7,6 +7,7 @@ use futures::{FutureExt as _, Stream, StreamExt, TryStreamExt as _, future, stre
 use quorate_proto::v1::{
     self,
     deadline_service_server::{DeadlineService, DeadlineServiceServer},
+    disk_service_server::{DiskService, DiskServiceServer},
     forward_service_server::{ForwardService, ForwardServiceServer},
     lineage_service_server::{LineageService, LineageServiceServer},
     raft_service_server::{RaftService, RaftServiceServer},
@@ -101,6 +102,7 @@ pub fn routes(peer: Arc<dyn Peer>, stop: CancellationToken) -> Routes {
     Routes::new(raft)
         .add_service(forward)
         .add_service(DeadlineServiceServer::new(server.clone()))
+        .add_service(DiskServiceServer::new(server.clone()))
         .add_service(LineageServiceServer::new(server.clone()))
         .add_service(ReadmissionServiceServer::new(server))
 }
@@ -118,6 +120,16 @@ impl DeadlineService for PeerServer {
         request: Request<v1::RemainingRequest>,
     ) -> Result<Response<v1::RemainingResponse>, Status> {
         Ok(Response::new(self.peer.remaining(request.into_inner()).await?))
+    }
+}
+
+#[tonic::async_trait]
+impl DiskService for PeerServer {
+    async fn test_disk(
+        &self,
+        request: Request<v1::TestDiskRequest>,
+    ) -> Result<Response<v1::TestDiskResponse>, Status> {
+        Ok(Response::new(self.peer.test_disk(request.into_inner()).await?))
     }
 }
 

@@ -191,6 +191,7 @@ impl Flusher {
                 Op::Committed(committed) => self.committed = committed.map(Position::from),
                 // An older build never replaces a newer install.
                 Op::Checkpoint(pointer, _) => self.checkpoint = self.checkpoint.max(Some(*pointer)),
+                Op::Sync(_) => {}
             }
         }
 

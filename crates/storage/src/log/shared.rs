@@ -49,6 +49,8 @@ pub(crate) enum Op {
     /// Make a checkpoint current, unless the current one is at least as new. All operations
     /// submitted earlier are durable first.
     Checkpoint(Pointer, Done),
+    /// Change nothing, but wait for an fsync like any other operation.
+    Sync(Done),
 }
 
 /// A block on disk.
@@ -280,6 +282,13 @@ impl Shared {
         wait(flipped).await
     }
 
+    /// Waits for an fsync that begins after this call.
+    pub(crate) async fn sync(&self) -> io::Result<()> {
+        let (done, synced) = oneshot::channel();
+        self.submit(|_| Ok(Op::Sync(done)))?;
+        wait(synced).await
+    }
+
     /// Drains the queue. If it is empty and `may_wait` is set, blocks until there is work. Returns
     /// `None` once the log is closed and drained.
     pub(crate) fn take_blocking(&self, may_wait: bool) -> Option<Vec<Op>> {
@@ -375,7 +384,9 @@ pub(crate) fn complete(ops: Vec<Op>, result: &Result<(), Fatal>) {
                 flushed.io_completed(result.clone().map_err(io::Error::from));
             }
             // The waiter may have been cancelled.
-            Op::Vote(_, done) | Op::Checkpoint(_, done) => drop(done.send(result.clone())),
+            Op::Vote(_, done) | Op::Checkpoint(_, done) | Op::Sync(done) => {
+                drop(done.send(result.clone()))
+            }
             Op::Truncate(_) | Op::Purge(_) | Op::Committed(_) => {}
         }
     }

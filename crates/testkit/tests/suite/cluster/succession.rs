@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::{config::Raft, core::MemberId};
+use quorate_node::{config::Raft, core::MemberId, service::is_serving};
 use quorate_testkit::{Conditions, SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep};
 
@@ -178,12 +178,14 @@ async fn a_leader_with_a_busy_disk_slows_large_writes_and_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn followers_with_hung_disks_are_no_quorum() {
+async fn a_leader_whose_followers_have_hung_disks_stays_and_reports_the_stall() {
     let (cluster, leader, others) = led(12).await;
     others.iter().for_each(|id| cluster.slow_disk(*id, 20 * SECOND).unwrap());
     let coordinator = cluster.coordinator(leader).unwrap();
     let written = coordinator.propose(put("key", "hung"), Instant::now() + 10 * SECOND).await;
-    assert!(written.is_err() && !*coordinator.in_contact().borrow(), "{written:?}");
+    assert!(written.is_err(), "{written:?}");
+    assert!(cluster.members().all(|id| !is_serving(cluster.coordinator(id).unwrap())));
+    assert_eq!(coordinator.keep_alive(Vec::new()).await, Ok(Vec::new()));
     cluster.mend_disks();
     cluster.converge(60 * SECOND).await.unwrap();
     cluster.shutdown().await;
