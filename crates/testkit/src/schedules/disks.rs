@@ -8,7 +8,7 @@ use quorate_node::core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{MS, SECOND, is_ready, serves_within, start, term, write};
-use crate::SimCluster;
+use crate::{Conditions, SimCluster};
 
 const BROWNOUT: Duration = Duration::from_secs(40);
 
@@ -27,6 +27,8 @@ async fn keep_writing(cluster: &SimCluster, end: Instant) {
 async fn assert_lock_survives(fsyncs_ms: &[u32]) {
     let (cluster, leader, others) = start(fsyncs_ms.len() as u64, 6).await;
     let before = term(&cluster, leader);
+    // The timeout of the real transport, which outlasts a disk test.
+    cluster.network().set_conditions(Conditions { call_max: 1_200 * MS, ..Conditions::default() });
     let session = cluster.client().open_session(SessionOptions::new(10 * SECOND)).await.unwrap();
     let lock = session.lock("job").await.unwrap();
 
