@@ -11,6 +11,7 @@ use prost::Message;
 const EXTENSIBLE: [&str; 19] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
+    "quorate/v1/disk.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/expiry.proto",
     "quorate/v1/holder.proto",
