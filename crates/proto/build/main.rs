@@ -8,7 +8,7 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 19] = [
+const EXTENSIBLE: [&str; 20] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/disk.proto",
