@@ -135,6 +135,7 @@ pub mod restore {
         switch::{LastSwitch, awaited_ttl_ms, founding_identity},
         writes::{LastWrite, last_write},
     };
+    pub use crate::keys::etcd::beyond_raised_revision;
 }
 
 /// What change streams ask of a state.

@@ -42,10 +42,14 @@ impl Watermark {
         }
     }
 
+    /// Returns the highest restore epoch seen from this client's cluster.
+    pub(crate) fn restore_epoch(&self) -> RestoreEpoch {
+        RestoreEpoch(self.restore_epoch.load(Ordering::Acquire))
+    }
+
     /// Returns the restored cluster that has responded in place of this client's, if any.
     pub(crate) fn successor(&self) -> Option<Identity> {
-        let own = RestoreEpoch(self.restore_epoch.load(Ordering::Acquire));
-        self.other.lock().filter(|other| other.restore_epoch > own)
+        self.other.lock().filter(|other| other.restore_epoch > self.restore_epoch())
     }
 
     /// Waits until a response suggests that all sessions of this client have ended: it is from another cluster, or has a higher
@@ -84,7 +88,7 @@ impl Watermark {
             self.restore_epoch.store(restore_epoch.get(), Ordering::Release);
             cluster_id
         });
-        let own_epoch = RestoreEpoch(self.restore_epoch.load(Ordering::Acquire));
+        let own_epoch = self.restore_epoch();
         if cluster_id == own_id {
             if restore_epoch > own_epoch {
                 self.restore_epoch.fetch_max(restore_epoch.get(), Ordering::AcqRel);

@@ -52,7 +52,7 @@ pub(crate) struct Choose {
     /// Id of the cluster that continues, as `quorate status` or the alert rival_cluster names it
     #[arg(value_name = "CLUSTER", value_parser = values::cluster_id)]
     pub(crate) cluster: ClusterId,
-    /// Confirm that the other cluster is stopped, if none of its members responds
+    /// Confirm that the other cluster and its holders are stopped, if none of its members responds
     #[arg(long)]
     pub(crate) rival_stopped: bool,
     /// Configuration file of any member, for the peer addresses and the certificate

@@ -22,6 +22,12 @@ pub(super) async fn run(context: &Context, args: Choose) -> Result<()> {
     let chosen = choose(&prober.with_addresses(args.peer), args.cluster, silent).await;
     let chosen = chosen.map_err(|it| Failure::rejected(it.reason).hint(it.remedy))?;
     chosen.warnings.iter().for_each(|it| output::note(&format!("warning: {it}")));
+    if args.rival_stopped {
+        output::note(
+            "warning: the chosen cluster waits only for the leases that it has seen of the stopped \
+             one, and at least 10 s. Stop any holder that has taken a longer TTL there since",
+        );
+    }
 
     let row = ChosenRow {
         cluster_id: args.cluster.to_string(),

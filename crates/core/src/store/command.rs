@@ -16,7 +16,7 @@ use crate::{
     },
     base::{
         codec,
-        id::{Epoch, MemberId, RestoreEpoch, Serial, SessionId, Term},
+        id::{Epoch, MemberId, RestoreEpoch, Revision, Serial, SessionId, Term},
         key::{AllocationId, ConnectionId, Key, KeyRange, LoadId, PartitionId},
         level::Level,
         name::Name,
@@ -245,6 +245,8 @@ pub enum Command {
         above: RestoreEpoch,
         /// The longest TTL of the rival's holders, in milliseconds.
         ttl_ms: u64,
+        /// If the cluster's revision is lower, it is raised to this one, and the history is dropped.
+        revision: Revision,
     },
 }
 

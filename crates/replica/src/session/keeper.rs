@@ -339,7 +339,9 @@ impl Keeper {
 
 /// The reason that the history shows for an expiry.
 fn why_expired(state: &State, id: SessionId) -> &'static str {
-    if is_evicted(state, id) {
+    if id.restore < state.identity().restore_epoch {
+        "the cluster took over from a rival"
+    } else if is_evicted(state, id) {
         "it was evicted"
     } else if authorize_renewal(state, id).is_err() {
         "its account lost access"

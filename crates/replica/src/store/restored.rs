@@ -49,8 +49,8 @@ impl Store {
             }
         }
         Err(self.no_leader(&format!(
-            "the cluster was restored or recovered, and grants no locks or leased keys until the \
-             former holders' leases have expired: retry in {} s",
+            "after a restore, a recovery or a switch between clusters, no locks or leased keys are \
+             granted until the former holders' leases have expired: that takes up to {} s",
             left.as_secs() + 1
         )))
     }

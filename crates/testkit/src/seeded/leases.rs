@@ -78,3 +78,25 @@ fn nothing_is_granted_until_known_and_unknown_leases_have_expired() {
         });
     }
 }
+
+#[test]
+fn former_members_that_return_tell_the_new_cluster_of_a_longer_ttl() {
+    scenario(3, 3, async |world| {
+        world.start(&[1, 2, 3]);
+        world.settle(&[1, 2, 3], &[]).await;
+        world.crash(&[3]);
+        let former = open(world, 1, 90_000).await;
+        commit(world, 1, bind("lock", former)).await.unwrap();
+        world.crash(&[1, 2]);
+        offline::replace(world, 3, Source::Survivor, false).await.unwrap();
+
+        let started = Instant::now();
+        world.has_replaced = true;
+        world.start(&[3]);
+        world.check_data(&[3]).await;
+        world.start(&[1, 2]);
+        let session = open(world, 3, 600_000).await;
+        while commit(world, 3, bind("lock", session)).await.is_none() {}
+        assert_waited(started, 90);
+    });
+}

@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::restore::internal::SilentRival;
+use quorate_node::restore::internal::{Numbering, SilentRival};
 use quorate_node::{
     Coordinator,
     coordinator::{Freshness, Role},
@@ -464,6 +464,9 @@ fn run(seed: u64) {
     scenario(seed, seeds, async |world| {
         let (fleet, seeds) = deployed(world, seeds).await;
         world.has_replaced = true;
+        if seed % 5 == 2 {
+            world.numbering = Numbering::Raised;
+        }
         let mut operator = Operator {
             original: world.coordinator(fleet[0]).unwrap().cluster_id(),
             world,

@@ -33,6 +33,7 @@ pub(super) async fn replace(
     let seeds = world.config(machine).seeds.clone().unwrap().addresses;
     let (prober, mut options) = (Prober::new(Arc::new(transport), seeds), Options::default());
     options.is_forced = is_forced;
+    options.numbering = world.numbering;
     let former_epoch;
     let (id, checked) = match source {
         Source::Backup(state) => {

@@ -8,7 +8,10 @@ use quorate_node::{
 };
 use tokio::time::Instant;
 
-use quorate_node::restore::internal::SilentRival::{IsStopped, MayServe};
+use quorate_node::restore::internal::{
+    Numbering,
+    SilentRival::{IsStopped, MayServe},
+};
 
 use super::{
     holders::{self, Holders, Thing},
@@ -179,8 +182,9 @@ async fn start_with_holders(world: &mut World, holders: &mut Holders) -> Source 
 }
 
 #[test]
-fn epochs_rise_and_holders_take_turns_through_every_switch() {
+fn epochs_and_raised_revisions_rise_and_holders_take_turns_through_every_switch() {
     scenario(5, 3, async |world| {
+        world.numbering = Numbering::Raised;
         let mut holders = Holders::default();
         let backup = start_with_holders(world, &mut holders).await;
         let original = cluster_of(world, 1);
@@ -188,7 +192,7 @@ fn epochs_rise_and_holders_take_turns_through_every_switch() {
         let restored = offline::replace(world, 3, backup, false).await.unwrap();
         holders.note_made(restored);
         world.start(&[3]);
-        hold_all(world, &mut holders, 3).await;
+        let mut tokens = vec![hold_all(world, &mut holders, 3).await[&Thing::Lock]];
 
         // The majority has more data, and returns. It loses power while it waits, and the restored member is gone by then.
         world.start(&[1, 2]);
@@ -196,15 +200,17 @@ fn epochs_rise_and_holders_take_turns_through_every_switch() {
         world.until("the majority", |world| serves(world, 1)).await;
         world.crash(&[1, 2, 3]);
         world.start(&[1, 2]);
-        hold_all(world, &mut holders, 1).await;
+        tokens.push(hold_all(world, &mut holders, 1).await[&Thing::Lock]);
 
         world.start(&[3]);
         world.until("the restored member", |world| says(world, 3, "only cluster")).await;
         for (machine, chosen, other) in [(3, restored, original), (1, original, restored)] {
             offline::choose(world, machine, MayServe).await.unwrap();
             holders.note_meeting(chosen, other);
-            hold_all(world, &mut holders, machine).await;
+            tokens.push(hold_all(world, &mut holders, machine).await[&Thing::Lock]);
         }
+        // A client of etcd's API sees only the revision.
+        assert!(tokens.is_sorted_by_key(|token| token.revision), "{tokens:?}");
         world.check_data(&[1, 2]).await;
     });
 }

@@ -22,6 +22,7 @@ use quorate_node::{
     members::{self, Standing},
     plan::Strategies,
     proto::v1,
+    restore::internal::Numbering,
     storage::{Disk as _, Executor, MemoryDisk, SimulatedBarrier},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -70,6 +71,8 @@ pub(super) struct World {
     pub(super) has_shrunk: bool,
     /// An operator has restored, recovered or founded another cluster.
     pub(super) has_replaced: bool,
+    /// Whether restores and recoveries raise the revision.
+    pub(super) numbering: Numbering,
     /// Machines whose coordinator has given way to another cluster. A restart would fail again.
     pub(super) halted: BTreeSet<u64>,
     pub(super) clock: SimClock,
@@ -136,6 +139,7 @@ impl World {
             acknowledged: Vec::new(),
             has_shrunk: false,
             has_replaced: false,
+            numbering: Numbering::Kept,
             halted: BTreeSet::new(),
             clock: SimClock::new(),
             agenda: Vec::new(),

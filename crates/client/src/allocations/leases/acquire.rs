@@ -108,6 +108,10 @@ impl Acquire {
                     pool = self.pool.name,
                     "the request lost its session, and queues again"
                 ),
+                Err(AcquireError::Withdrawn) if session.predates_switch() => log::warn!(
+                    pool = self.pool.name,
+                    "the cluster has switched from a rival; the request queues again"
+                ),
                 Err(error) => return Err(abandon(&session, error).await),
             }
         }

@@ -25,6 +25,15 @@ pub enum LockLoss {
     Removed,
 }
 
+fn cause(loss: LockLoss) -> &'static str {
+    match loss {
+        LockLoss::Session(SessionLoss::Unheard) => "no keep-alive was acknowledged in time",
+        LockLoss::Session(SessionLoss::Ended) => "the cluster has ended its session",
+        LockLoss::Session(SessionLoss::Closed) => "its session was closed",
+        LockLoss::Removed => "its entry was deleted",
+    }
+}
+
 /// Why a lock or a leadership was not acquired. The request leaves no entry in the queue.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
@@ -33,7 +42,7 @@ pub enum LockError {
     #[error("timed out: another client holds it")]
     Timeout,
     /// The session was lost, or the queue entry was deleted.
-    #[error("the place in the queue was lost: {0:?}")]
+    #[error("the place in the queue was lost: {}", cause(*.0))]
     Gone(LockLoss),
     /// A call failed.
     #[error(transparent)]

@@ -48,6 +48,10 @@ pub async fn lock_in_new_session(
                 log::warn!(name, "the waiter lost its session, and queues again");
                 retries.has_queued = true;
             }
+            _ if session.predates_switch() => {
+                log::warn!(name, "the cluster has switched from a rival; the waiter queues again");
+                retries.has_queued = true;
+            }
             LockError::Call(error) => retries.pause(error).await?,
             error => return Err(error),
         }

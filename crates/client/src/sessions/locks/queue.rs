@@ -143,13 +143,13 @@ impl QueueEntry {
 
     /// Returns the revision of the read and this entry's predecessor, if any.
     pub(super) async fn predecessor(&self) -> Result<(Revision, Option<Key>), LockError> {
-        let QueueListing { revision, restore, places } = tokio::select! {
+        let QueueListing { revision, places, .. } = tokio::select! {
             biased;
             lost = self.session.lost() => return Err(lost.into()),
             listed = list(self.client(), &self.name) => listed?,
         };
-        if restore > self.session.id().restore {
-            // A switch from a rival cluster has evicted the session, and the rival's holder may still run.
+        if self.session.predates_switch() {
+            // The keeper may not know yet, and the rival's holder may still run.
             self.session.lease().end(SessionLoss::Ended);
             return Err(SessionLoss::Ended.into());
         }

@@ -50,6 +50,12 @@ impl Retries {
 }
 
 impl Session {
+    /// Whether the cluster has switched from a rival since this session was opened. That has ended it through no fault of
+    /// its waiter, who may queue again.
+    pub(crate) fn predates_switch(&self) -> bool {
+        self.id().restore < self.client().watermark().restore_epoch()
+    }
+
     /// Awaits a turn in a queue, through outages. The session is valid when that succeeds. No user may have the session,
     /// since its validity can return.
     ///

@@ -31,10 +31,14 @@ impl State {
     /// Drops the history. Change streams can then start only after the state's revision.
     #[must_use]
     pub fn without_history(mut self) -> Self {
+        self.drop_history();
+        self
+    }
+
+    fn drop_history(&mut self) {
         self.history = History::starting_at(self.revision.next());
         // The summary lacks the deletions in the dropped events.
         self.deletions = Default::default();
-        self
     }
 
     /// Returns the initial state of a cluster with this identity that is restored from this state.

@@ -10,8 +10,10 @@
 //!   one by one, so no revision has to release everything at once.
 //! - It opens one session that stands for the rival's leases, and grants nothing until that has expired. A session is used
 //!   because its timer is safe through leader changes, restarts and clock jumps.
+//! - If the rival's revision was raised for etcd's clients, whose fencing token it is, the cluster raises its own beyond it.
+//!   Otherwise it keeps its history.
 //!
-//! Invariants: the restore epoch only increases. The cluster keeps its id, its history and the identity that it was founded
+//! Invariants: the restore epoch only increases. The cluster keeps its id and the identity that it was founded
 //! with, which names its checkpoints and orders its writes among those of its rivals.
 
 use std::sync::Arc;
@@ -90,6 +92,14 @@ pub(crate) fn check_grant(state: &State, command: &Command) -> Result<(), Reject
 }
 
 impl State {
+    /// Raises the revision for a switch that will take effect. The history has no holes, so it starts anew.
+    pub(crate) fn prepare_switch(&mut self, above: RestoreEpoch, revision: Revision) {
+        if self.identity().restore_epoch <= above && self.revision < revision {
+            self.revision = revision;
+            self.drop_history();
+        }
+    }
+
     /// Takes the new restore epoch. Like that of a restore, it is at least the Unix time in seconds, so that it is also above
     /// those of earlier restores that this cluster has never heard of.
     pub(crate) fn finish_switch(&mut self, above: RestoreEpoch, session: SessionId) {

@@ -54,3 +54,11 @@ pub fn with_raised_revision(mut restored: State) -> State {
     apply(&mut state, at, &Command::CloseSession { id });
     state
 }
+
+/// Returns a revision that this cluster will not reach, if its revision was raised. Its clients use revisions as fencing
+/// tokens, so a cluster that takes over from it must continue there.
+#[must_use]
+pub fn beyond_raised_revision(state: &State) -> Option<Revision> {
+    let raises = state.revision.get() / RAISE;
+    (raises > 0).then(|| Revision((raises + 2) * RAISE))
+}

@@ -152,13 +152,21 @@ fn run(
     origin: &Origin,
     cached_in: Option<SessionId>,
 ) -> Applied {
-    let evaluated = validate::origin(state.level(), origin)
+    let permitted = validate::origin(state.level(), origin)
         .and_then(|()| match origin.attribution() {
             Some(who) => state.permits_at(state.level(), Some(&who), command, None),
             None => Ok(()),
         })
-        .and_then(|()| switch::check_grant(state, command))
-        .and_then(|()| evaluate(state, at, command, origin));
+        .and_then(|()| switch::check_grant(state, command));
+    if let Err(rejection) = permitted {
+        return unchanged(state, Err(rejection));
+    }
+
+    // A switch that is permitted cannot be rejected, and its event must have the raised revision.
+    if let Command::Switch { above, revision, .. } = command {
+        state.prepare_switch(*above, *revision);
+    }
+    let evaluated = evaluate(state, at, command, origin);
     let (reply, mut effects) = match evaluated {
         Ok(evaluated) => evaluated,
         Err(rejection) => return unchanged(state, Err(rejection)),
@@ -285,7 +293,7 @@ fn evaluate(
         // `run` raises the level.
         Command::RaiseLevel { to } => migrate(&mut draft, *to),
         Command::RecordAction(_) => Reply::Done,
-        Command::Switch { above, ttl_ms } => switch::begin(&mut draft, *above, *ttl_ms),
+        Command::Switch { above, ttl_ms, .. } => switch::begin(&mut draft, *above, *ttl_ms),
         Command::Link(command) => link::run(&mut draft, command)?,
         Command::SetQuota(command) => command.validate(state).map(|()| Reply::Done)?,
         Command::SetClockBack { to_ms } => clock::set_back(&mut draft, *to_ms),

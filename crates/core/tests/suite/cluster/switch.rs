@@ -17,9 +17,13 @@ fn newest_state() -> State {
     state
 }
 
+fn command(above: u64, revision: Revision) -> Command {
+    Command::Switch { above: RestoreEpoch(above), ttl_ms: 90_000, revision }
+}
+
 /// Returns the session that stands for the rival's leases.
 fn switch(state: &mut State, above: u64) -> SessionId {
-    match accept(state, &Command::Switch { above: RestoreEpoch(above), ttl_ms: 90_000 }) {
+    match accept(state, &command(above, Revision(0))) {
         Reply::OpenSession { id, .. } => id,
         other => panic!("{other:?}"),
     }
@@ -59,8 +63,8 @@ fn a_switch_happens_once_and_survives_a_checkpoint_but_no_restore() {
     let mut state = newest_state();
     let before = state.clone();
     switch(&mut state, 7);
-    let again = Command::Switch { above: RestoreEpoch(7), ttl_ms: 1 };
-    assert_eq!(accept(&mut state, &again), Reply::Done);
+    assert_eq!(accept(&mut state, &command(7, Revision(500))), Reply::Done);
+    assert_eq!(state.revision(), before.revision().next());
     assert_eq!(state.changed_since(&before).len(), 2, "the session and the record of the switch");
 
     // Writes keep their order among those of the rivals.

@@ -21,5 +21,6 @@ pub(super) fn add(golden: &mut Golden) {
     switch.restore_epoch = 1;
     switch.session = Some(SessionId { restore: RestoreEpoch(2), revision: Revision(3) });
     golden.add("last_switch.record", &(Kind::LastSwitch, Record::LastSwitch(switch.into())));
-    golden.add("last_switch.command", &Command::Switch { above: RestoreEpoch(1), ttl_ms: 2 });
+    let command = Command::Switch { above: RestoreEpoch(1), ttl_ms: 2, revision: Revision(3) };
+    golden.add("last_switch.command", &command);
 }

@@ -2,7 +2,7 @@
 //!
 //! | the other cluster | this one |
 //! | --- | --- |
-//! | is its predecessor | delays its grants from its start, as its lineage says |
+//! | is its predecessor | delays its grants from its start, as its lineage says, or for the TTL that the other reports |
 //! | has just had a quorum | delays its grants for the other's TTL |
 //! | has had holders under a higher restore epoch, or while this one did not serve | commits a switch (`quorate_core`'s `restore::switch`) |
 //!
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use quorate_core::{
-    Command, Origin, Request, RestoreEpoch,
+    Command, Origin, Request, RestoreEpoch, Revision,
     internal::restore::{Lease, WITH_SWITCHES, awaited_ttl_ms},
 };
 use quorate_platform::log;
@@ -21,7 +21,7 @@ use quorate_proto::v1::ClusterLeases;
 use quorate_storage::{EncodedRequest, View};
 use tokio::time::Instant;
 
-use super::{ASK_INTERVAL, Knowledge, Report, Rivals, Side, round::Rival};
+use super::{ASK_INTERVAL, Knowledge, Report, Rivals, Side, round::Rival, side::covering};
 use crate::consensus::proposer;
 
 impl Rivals {
@@ -71,10 +71,15 @@ impl Rivals {
         (view.state.level() >= WITH_SWITCHES || is_behind).then_some(leases)
     }
 
-    /// Notes a rival's report that shows it serving. Every report counts, since the rival may yield before the next round.
+    /// Notes how long a rival's holders may still act. Every report counts, since the rival may yield before the next round.
     pub(super) fn note_service(&self, known: &mut Knowledge, rival: &Report) {
-        let Some(leases) = rival.wire.leases else { return };
-        if !rival.wire.has_quorum || leases.ttl_ms == 0 {
+        let Some(leases) = rival.wire.leases.filter(|leases| leases.ttl_ms > 0) else { return };
+        if !rival.wire.has_quorum {
+            // Former members that return may know of longer TTLs than the backup or the survivor did.
+            if known.lineage.is_some() {
+                let end = lease_end(known.started.unwrap_or_else(Instant::now), leases.ttl_ms);
+                known.rival_leases_end = known.rival_leases_end.max(Some(end));
+            }
             return;
         }
 
@@ -109,8 +114,7 @@ impl Rivals {
         let is_pending = |leases: &ClusterLeases| leases.restore_epoch >= current;
         let Some(mut leases) = leases.filter(is_pending) else { return };
         if let Some(earlier) = known.rivalry.rival_leases.filter(is_pending) {
-            leases.restore_epoch = leases.restore_epoch.max(earlier.restore_epoch);
-            leases.ttl_ms = leases.ttl_ms.max(earlier.ttl_ms);
+            leases = covering(leases, earlier);
         }
 
         if known.rivalry.rival_leases != Some(leases) {
@@ -129,8 +133,11 @@ impl Rivals {
             return;
         }
 
-        let command =
-            Command::Switch { above: RestoreEpoch(leases.restore_epoch), ttl_ms: leases.ttl_ms };
+        let command = Command::Switch {
+            above: RestoreEpoch(leases.restore_epoch),
+            ttl_ms: leases.ttl_ms,
+            revision: Revision(leases.revision),
+        };
         let origin = Origin::new("leader", "a rival cluster has served in this one's place");
         let request = EncodedRequest::new(&Request { origin, ..command.into() });
         let outcome = match self.members.proposer.submit(request, proposer::Origin::Forwarded) {

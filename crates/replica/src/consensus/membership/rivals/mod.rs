@@ -27,7 +27,10 @@ use std::{collections::BTreeMap, io, slice, sync::Arc, time::Duration};
 
 use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
-use quorate_core::{ClusterId, MemberId, Revision, internal::restore::holders_ttl_ms};
+use quorate_core::{
+    ClusterId, MemberId, Revision,
+    internal::restore::{beyond_raised_revision, holders_ttl_ms},
+};
 use quorate_proto::v1::{self, ClusterChoice, ClusterLeases, Lineage, Rivalry, WritePosition};
 use quorate_storage::{Disk, LogId, Storage, internal::state_after_log};
 use tokio::{
@@ -129,7 +132,7 @@ struct Knowledge {
     rival_addresses: Vec<String>,
     /// Whether the last round found a rival, and a quorum of this cluster.
     has_running_quorum: bool,
-    /// When the leases end that a rival may have renewed while it was last seen with a quorum.
+    /// When the leases end that rivals have reported.
     rival_leases_end: Option<Instant>,
     /// The leases of a rival that served while this member had no leader, until a round has judged them.
     served_instead: Option<ClusterLeases>,
@@ -383,6 +386,7 @@ impl Rivals {
         let mut leases = ClusterLeases::default();
         leases.restore_epoch = state.identity().restore_epoch.get();
         leases.ttl_ms = holders_ttl_ms(&state, began);
+        leases.revision = beyond_raised_revision(&state).map_or(0, Revision::get);
         let summary =
             LogSummary { last_entry, began, last_write: writes::of_state(&state), leases };
         *cached = Some(summary);

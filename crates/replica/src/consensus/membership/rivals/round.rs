@@ -100,8 +100,10 @@ impl Rival {
 
     /// Says how many writes would be lost with each side.
     fn writes(&self, own: &Side) -> String {
+        let when = if self.running_at.is_some() { "" } else { ", as of when it last responded" };
         format!(
-            "This cluster, {}, has {} that the other lacks. Cluster {} has {} that this one lacks",
+            "This cluster, {}, has {} that the other lacks. Cluster {} has {} that this one \
+             lacks{when}",
             own.cluster(),
             own.describe_writes_beyond(&self.side),
             self.side.cluster(),
@@ -131,8 +133,8 @@ impl Rival {
         format!(
             "cluster {cluster} was found at {address}, in the place of this one, after a restore \
              or recovery, and {}. {}. Nothing was discarded. Back up any data that only it has, \
-             and let its machines rejoin with empty data directories. Or start a quorum of it, \
-             and switch with `quorate choose {cluster} --config FILE`",
+             and let its machines rejoin with empty data directories. Or switch to it with \
+             `quorate choose {cluster} --config FILE`, while a quorum of it runs",
             self.data(own),
             self.writes(own)
         )

@@ -58,10 +58,7 @@ impl Side {
             side.addresses.extend(report.addresses().cloned());
             side.addresses.extend([report.address.clone(), wire.peer_address.clone()]);
             side.configured.extend(wire.configured_addresses.iter().cloned());
-
-            let leases = report.leases();
-            side.leases.restore_epoch = side.leases.restore_epoch.max(leases.restore_epoch);
-            side.leases.ttl_ms = side.leases.ttl_ms.max(leases.ttl_ms);
+            side.leases = covering(side.leases, report.leases());
         }
         side.last_write = most_recent(reports).map(Report::last_write).unwrap_or_default();
 
@@ -190,6 +187,14 @@ impl Side {
     fn last_writes(&self) -> impl Iterator<Item = &WritePosition> {
         self.lineage.iter().flat_map(|it| &it.source_writes).chain([&self.last_write])
     }
+}
+
+/// Returns leases that include both.
+pub(super) fn covering(mut one: ClusterLeases, other: ClusterLeases) -> ClusterLeases {
+    one.restore_epoch = one.restore_epoch.max(other.restore_epoch);
+    one.ttl_ms = one.ttl_ms.max(other.ttl_ms);
+    one.revision = one.revision.max(other.revision);
+    one
 }
 
 /// Returns the report with the latest write.
