@@ -62,7 +62,7 @@ async fn announce_to(seed: &str, context: &Context, contact: &Contact) -> Bootst
                     its_cluster = %ClusterId(there.cluster_id),
                     this_cluster = %ClusterId(me.cluster_id),
                     "a seed belongs to another cluster of the same name: stop the coordinators of \
-                     the wrong one and empty their data directories"
+                     the wrong one, then back up and empty their data directories"
                 );
             }
             foreign = other;

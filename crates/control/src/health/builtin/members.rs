@@ -44,18 +44,32 @@ pub(super) fn fault_tolerance(context: &HealthContext, _: &mut Ages) -> Findings
 }
 
 /// Finds unrelated clusters of the same name that were met through seeds.
-pub(super) fn separate_clusters(context: &HealthContext, _: &mut Ages) -> Findings {
-    let mut findings = Findings::new();
-    for (cluster, address) in &context.separate {
-        let message = format!(
-            "the coordinator at {address} belongs to cluster {cluster}, which has the same name as \
-             this one, but other data. Clusters never merge, and nothing was discarded. To let it \
-             join this cluster, stop it, back up and empty its data directory, and start it with \
-             this cluster's seeds. If it is not meant to join, correct the seeds"
-        );
-        findings.insert(cluster.to_string(), Finding::new(Severity::Critical, message));
+pub(super) struct SeparateCluster;
+
+#[async_trait]
+impl HealthCheck for SeparateCluster {
+    fn name(&self) -> Name {
+        Name::new("separate_cluster").expect("the text is a valid name")
     }
-    findings
+
+    fn pace(&self, settings: &Settings) -> Pace {
+        Pace { failures: 1, ..Pace::of(settings) }
+    }
+
+    async fn check(&self, context: &HealthContext) -> Result<Findings, String> {
+        let mut findings = Findings::new();
+        for (cluster, address) in &context.separate {
+            let message = format!(
+                "the coordinator at {address} belongs to cluster {cluster}, which has the same \
+                 name as this one, but other data. Clusters never merge, and nothing was \
+                 discarded. To let it join this cluster, stop it, back up and empty its data \
+                 directory, and start it with this cluster's seeds. If it is not meant to join, \
+                 correct the seeds"
+            );
+            findings.insert(cluster.to_string(), Finding::new(Severity::Critical, message));
+        }
+        Ok(findings)
+    }
 }
 
 /// Finds other clusters in this one's place, until a member of this one responds at their address.

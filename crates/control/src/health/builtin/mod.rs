@@ -84,7 +84,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(OfState::new("member_unheard", members::unheard)),
         Arc::new(OfState::new(Redundancy::CHECK, members::fault_tolerance)),
         Arc::new(members::RivalCluster),
-        Arc::new(OfState::new("separate_cluster", members::separate_clusters)),
+        Arc::new(members::SeparateCluster),
         Arc::new(machine::StalledVoter::default()),
         Arc::new(machine::DiskSpace { data_dir: data_dir.to_owned() }),
         Arc::new(OfState::new("worker_down", worker::down)),
