@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_client::{AcquireError, LockError, network_file::FileError, security::TlsError};
+use quorate_client::{
+    AcquireError, ErrorKind, LockError, network_file::FileError, security::TlsError,
+};
 use quorate_core::{
     access::{InvalidAccountName, InvalidPermission},
     key::UnknownKind,
@@ -104,6 +106,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the category of a call that has failed, such as a rejection or an unknown outcome. `None` for other errors.
+    #[must_use]
+    pub fn kind(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Call(error) => Some(error.kind()),
+            _ => None,
+        }
+    }
+
     /// Returns whether the same call may succeed later, without risk of being applied twice: the cluster was unavailable
     /// or overloaded, a shard had no owner, other writers came first, or a lock or pool stayed busy.
     ///
