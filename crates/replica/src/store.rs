@@ -66,8 +66,6 @@ pub(crate) const RIVAL: &str =
 /// How long the writes to a new cluster wait for its feature level, which an older or unreachable
 /// member holds back.
 const FIRST_RAISE_MAX: Duration = Duration::from_secs(3);
-/// The part of a write's timeout that is kept for telling the caller that there is no leader.
-const REFUSAL_TRANSIT_MAX: Duration = Duration::from_millis(100);
 
 /// The origin of a new cluster's first write, which does not wait for its feature level.
 pub(crate) fn initial_settings_origin() -> quorate_core::Origin {
@@ -189,10 +187,7 @@ impl Store {
         // Keep only the encoded copy while waiting.
         drop(request);
 
-        // A refusal must reach the caller before its deadline. Otherwise it cannot know that nothing was applied.
-        let left = deadline.saturating_duration_since(Instant::now());
-        let usable = left - (left / 4).min(REFUSAL_TRANSIT_MAX);
-        let wait_until = Instant::now() + usable.min(self.parts.leader_wait_max);
+        let wait_until = deadline.min(Instant::now() + self.parts.leader_wait_max);
         let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
         loop {
             self.wait_for_leader(wait_until).await?;

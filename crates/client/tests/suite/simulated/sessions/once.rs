@@ -98,20 +98,3 @@ async fn a_retry_gets_the_cached_response_even_if_it_exceeds_a_new_limit() {
     other.context.as_mut().unwrap().serial = 2;
     store.put(other).await.unwrap_err();
 }
-
-#[tokio::test(crate = "simulated")]
-async fn a_write_to_a_member_that_knows_it_has_no_quorum_is_known_not_to_be_applied() {
-    let mut cluster = SimCluster::serving(3).await;
-    let client = cluster.client();
-    let survivor = client.put("k", "v").await.unwrap().header.member_id;
-    for id in (1..=3).map(MemberId).filter(|id| *id != survivor) {
-        cluster.crash(id);
-    }
-    sleep(Duration::from_secs(4)).await;
-
-    for timeout_ms in [500, 2_000] {
-        let put = client.put("k", "w").timeout(Duration::from_millis(timeout_ms));
-        let error = put.await.unwrap_err();
-        assert!(error.is_retryable(), "{error}");
-    }
-}
