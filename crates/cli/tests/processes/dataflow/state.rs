@@ -30,8 +30,11 @@ fn entries(cluster: &Cluster, prefix: &str) -> BTreeMap<String, String> {
 }
 
 /// The keys of the network, without the reports that workers keep under their sessions and withdraw within a second.
+/// It also omits the receipts of callers, which belong to the id that a caller has addressed, and expire.
 fn stored_keys(cluster: &Cluster) -> Vec<String> {
-    let is_report = |key: &str| key.starts_with("problems/") || key.starts_with("status/");
+    let is_report = |key: &str| {
+        ["problems/", "status/", "deploy/receipts/"].iter().any(|prefix| key.starts_with(prefix))
+    };
     entries(cluster, "").into_keys().filter(|key| !is_report(key)).collect()
 }
 
