@@ -73,11 +73,12 @@ impl Side {
         side
     }
 
-    /// The side of a cluster that is about to be made from the `former` ones.
+    /// The side of a cluster that is about to be made from the `former` ones. It is newer than all that exist.
     pub(crate) fn planned(name: &str, former: &[u64]) -> Self {
         let mut lineage = Lineage::default();
         lineage.former_cluster_ids = former.to_vec();
-        Self { name: name.to_owned(), lineage: Some(lineage), ..Self::default() }
+        let restore_epoch = u64::MAX;
+        Self { name: name.to_owned(), restore_epoch, lineage: Some(lineage), ..Self::default() }
     }
 
     pub(super) fn cluster(&self) -> ClusterId {

@@ -129,6 +129,7 @@ mod tests {
             has_running_quorum: true,
             is_active: true,
             addresses: ["m1".to_owned()].into(),
+            restore_epoch: 0,
             ..Side::planned("a", &[1])
         };
         live.last_write.cluster_id = 1;
@@ -189,6 +190,14 @@ mod tests {
         assert_eq!(verdicts(&[OLD_WROTE, FORCED]), [Exit, Serve]);
         assert_eq!(verdicts(&[NEW_WROTE]), [Yield, Serve]);
         assert_eq!(verdicts(&[UNCOMMITTED]), [Serve, Yield]);
+    }
+
+    /// Otherwise `recover` and `snapshot restore` would take that successor for a drill, and not refuse.
+    #[test]
+    fn a_cluster_that_is_about_to_be_made_competes_with_a_successor_that_runs() {
+        let (_, mut successor) = sides();
+        successor.configured = ["m1".to_owned()].into();
+        assert!(Side::planned("a", &[1]).is_rival(&successor));
     }
 
     #[test]
