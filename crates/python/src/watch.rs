@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     face::CallAdapter,
     record::{Change, read_token},
-    runtime::InRuntime,
+    runtime::{InRuntime, runtime},
 };
 
 /// The approximate maximum number of changes delivered in one batch.
@@ -27,7 +27,8 @@ const CHANGES_MAX: usize = 512;
 #[pyclass(frozen, module = "quorate")]
 pub(crate) struct Watch {
     face: CallAdapter,
-    stream: InRuntime<Arc<tokio::sync::Mutex<quorate_client::Watch>>>,
+    /// `None` once it is closed.
+    stream: InRuntime<Arc<tokio::sync::Mutex<Option<quorate_client::Watch>>>>,
     closed: CancellationToken,
     ready: Arc<Mutex<VecDeque<Event>>>,
 }
@@ -54,7 +55,7 @@ impl Watch {
         };
         let start = start.unwrap_or(after_seen);
         let watch = client.watch(WatchOptions { start, ..options });
-        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(watch)));
+        let stream = InRuntime::new(Arc::new(tokio::sync::Mutex::new(Some(watch))));
         Self { face, stream, closed: CancellationToken::new(), ready: Arc::default() }
     }
 }
@@ -79,6 +80,7 @@ impl Watch {
         let closed = self.closed.clone();
         self.face.run(py, async move {
             let mut stream = stream.lock().await;
+            let Some(stream) = stream.as_mut() else { return Ok(()) };
             while ready.lock().is_empty() {
                 let event = tokio::select! {
                     biased;
@@ -98,11 +100,14 @@ impl Watch {
         })
     }
 
-    /// Closes the watch and wakes any waiting caller.
-    fn close(&self) {
+    /// Wakes any waiting caller, and ends the stream at its coordinator.
+    fn close(&self) -> PyResult<()> {
         if self.face.owner.is_current() {
             self.closed.cancel();
+            let stream = self.stream.checked()?.clone();
+            runtime()?.spawn(async move { *stream.lock().await = None });
         }
+        Ok(())
     }
 
     #[getter]

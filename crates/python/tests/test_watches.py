@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 import subprocess
+import time
+import urllib.request
 
 import pytest
 
@@ -80,3 +82,20 @@ def test_cancelled_waits_lose_no_warm_up(run):
                 assert warm_up.number in (0, 1)
 
     run(work)
+
+
+def test_closing_a_watch_ends_its_stream_although_the_object_is_kept():
+    with quorate.testing.cluster(1) as cluster, cluster.client() as client:
+
+        def watchers():
+            with urllib.request.urlopen(f"http://127.0.0.1:{cluster._metrics[0]}/metrics") as page:
+                return next(float(line.split()[1]) for line in page if line.startswith(b"quorate_watchers "))
+
+        changes = client.watch("key", since=client.put("key", "value"))
+        next(changes)
+        assert watchers() == 1
+        changes.close()
+        deadline = time.monotonic() + 60
+        while watchers() > 0:
+            assert time.monotonic() < deadline
+            time.sleep(0.05)
