@@ -34,6 +34,17 @@ pub mod v1 {
 pub mod internal {
     pub use crate::context_header::{insert_context, read_context};
 
+    /// Returns the response of a coordinator's port for `purpose` to a call that it does not serve. The header of the feature
+    /// level tells a client that no proxy has made it up, so that a retry would not help.
+    #[must_use]
+    pub fn wrong_port(purpose: &str) -> tonic::Status {
+        let message =
+            format!("this is not a client address, but a coordinator's port for {purpose}");
+        let mut status = tonic::Status::unimplemented(message);
+        crate::level::tell(status.metadata_mut());
+        status
+    }
+
     include!(concat!(env!("OUT_DIR"), "/lists.rs"));
 }
 

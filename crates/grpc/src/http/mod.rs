@@ -28,7 +28,9 @@ use prometheus::TextEncoder;
 use quorate_control::coordinator::Coordinator;
 use quorate_core::{Area, Need, Right};
 use quorate_platform::log;
+use quorate_proto::internal::wrong_port;
 use quorate_replica::security::AuthPolicy;
+use quorate_replica::transport::content_type;
 use quorate_tls_core::Acceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -96,7 +98,7 @@ pub fn serve_with(
     let more = ["/livez", "/livez/{check}", "/readyz", "/readyz/{check}"]
         .into_iter()
         .fold(more, |all, path| all.route(path, probes.clone().with_state(shown.clone())));
-    let routes = more.merge(routes(shown).layer(admit));
+    let routes = more.merge(routes(shown).layer(admit)).layer(middleware::from_fn(refuse_grpc));
     Box::pin(listener::serve(listener, tls, routes, limits, shutdown))
 }
 
@@ -123,6 +125,16 @@ async fn admit(
         Ok(()) => charged(next.run(request).await, &other).await,
         Err(refused) => deny(&other.peer_identity, &refused),
     }
+}
+
+/// Tells a gRPC client that it has the wrong port. It would take a 404 for that of a proxy, and retry.
+async fn refuse_grpc(request: Request, next: Next) -> Response {
+    let is_grpc = request.uri().path().starts_with("/quorate.v1.")
+        && content_type::refusal(request.headers()).is_none();
+    if is_grpc {
+        return wrong_port("metrics").into_http();
+    }
+    next.run(request).await
 }
 
 /// Serves `/metrics` on the client address, to the same callers as on the HTTP address.

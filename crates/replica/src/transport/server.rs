@@ -4,6 +4,7 @@ use std::{io, sync::Arc};
 
 use axum::middleware::{Next, from_fn};
 use futures::{FutureExt as _, Stream, StreamExt, TryStreamExt as _, future, stream::BoxStream};
+use quorate_proto::internal::wrong_port;
 use quorate_proto::v1::{
     self,
     deadline_service_server::{DeadlineService, DeadlineServiceServer},
@@ -45,7 +46,8 @@ type Connection = Guarded<Secured, Arc<PendingConnection>>;
 /// A server for peers. It pings a silent connection and drops it without a response, so a peer whose machine vanished
 /// leaves no connection or stream behind. Elections do not depend on that, so it pings less often than callers do.
 pub fn router(config: &Config, routes: Routes) -> Router {
-    let routes = routes.into_axum_router().route_layer(from_fn(admit));
+    let unknown = async || wrong_port("peers").into_http::<axum::body::Body>();
+    let routes = routes.into_axum_router().route_layer(from_fn(admit)).fallback(unknown);
     let timing = Timing::of(config.raft.election_max());
     Server::builder()
         .initial_connection_window_size(8 << 20)
