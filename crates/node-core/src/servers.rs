@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use quorate_control::{
     activity::Panics,
     coordinator::{Coordinator, HasStore},
@@ -188,7 +188,7 @@ impl Servers {
     ) -> Result<JoinHandle<()>, StartError> {
         let accepted = match listener {
             Some(listener) => TcpIncoming::from(listener).with_nodelay(Some(true)).left_stream(),
-            None => futures::stream::pending().right_stream(),
+            None => stream::pending().right_stream(),
         };
         let incoming = connection_limit::limit(
             accepted,
@@ -210,11 +210,28 @@ impl Servers {
         let (startup, tasks) = (self.startup.clone(), self.service_tasks.clone());
         Ok(task::spawn(self.tasks.critical("client server", stop.clone(), async move {
             stop.run_until_cancelled(tokio::time::timeout(SOON, startup.joined())).await;
-            let incoming = incoming.map_ok(move |connection| startup.adapt(connection));
-            let stop = stop.cancelled_owned();
-            if let Err(error) = server.serve_with_incoming_shutdown(service, incoming, stop).await {
-                log::error!(%error, "serving clients failed");
+            let serving = stop.child_token();
+            let _ends_with_this_task = serving.clone().drop_guard();
+            let connections = TaskTracker::new();
+            let mut incoming = Box::pin(incoming);
+            while let Some(Some(accepted)) = serving.run_until_cancelled(incoming.next()).await {
+                // The listener has logged the error.
+                let Ok(connection) = accepted else { continue };
+
+                // tonic sends GOAWAY only when a server stops, so each connection has a server of its own.
+                let (connection, go_away) = startup.adapt(connection, &serving);
+                let one = stream::iter([io::Result::Ok(connection)]).chain(stream::pending());
+                let served =
+                    server.clone().serve_with_incoming_shutdown(service.clone(), one, go_away);
+                connections.spawn(served.map(|result| {
+                    if let Err(error) = result {
+                        log::error!(%error, "serving a client failed");
+                    }
+                }));
             }
+            drop(incoming);
+            connections.close();
+            connections.wait().await;
             tasks.close();
             tasks.wait().await;
         })))

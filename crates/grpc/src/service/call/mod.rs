@@ -1,6 +1,7 @@
 //! Middleware for every call: checks that it is gRPC, reserves a call slot and memory, records
 //! metrics, and contains panics to that call.
 
+pub(crate) mod adapted_connection;
 pub mod admission;
 pub mod audit;
 pub mod call_slots;
@@ -8,7 +9,6 @@ pub mod caller;
 pub(crate) mod coalescing;
 pub mod connection_limit;
 pub(crate) mod dispatch;
-pub(crate) mod etcd_connection;
 pub(crate) mod pipeline;
 pub mod read;
 pub mod request_memory;

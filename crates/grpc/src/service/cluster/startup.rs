@@ -8,7 +8,7 @@
 //! | suspended beside a rival cluster | refused, except `Status` | refused |
 //!
 //! etcd's clients do not retry a refused write. Most of them stay away until the last stage: see
-//! `etcd_connection`. One server spans all stages, so connections survive them.
+//! `adapted_connection`. One server spans all stages, so calls survive them.
 
 use std::{
     convert::Infallible,
@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{FutureExt as _, TryFutureExt as _};
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use http::{Request, Response, Version};
 use quorate_control::coordinator::{Coordinator, HasStore as _};
 use quorate_platform::task::inherit;
@@ -35,7 +35,7 @@ use crate::{
     rpc::deadline,
     service::{
         Context, OwnServices,
-        call::{coalescing::Coalescing, etcd_connection::EtcdConnection},
+        call::{adapted_connection::AdaptedConnection, coalescing::Coalescing},
     },
 };
 
@@ -45,6 +45,8 @@ const WAITING_MAX: usize = 4_096;
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// After this long they are let in regardless.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+/// How long a member without a quorum keeps a new connection. It bounds how often a client reconnects while no member has one.
+const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The stage of a coordinator's start, and its services once they exist.
@@ -109,10 +111,32 @@ impl Startup {
         self.joined.cancelled().await;
     }
 
-    /// Adapts a new connection to h2, and to etcd's clients if they are served.
-    pub fn adapt<S: AsyncWrite + Unpin>(&self, connection: S) -> Coalescing<EtcdConnection<S>> {
+    /// Adapts a new connection to h2, and to the clients of other gRPC libraries. Also returns a future that resolves when
+    /// the connection is to take no new calls: at `stop`, once it has closed, or while this member has no quorum. Its client
+    /// then reconnects, so a load balancer or the client's library can pick another member. Open calls continue.
+    pub fn adapt<S: AsyncWrite + Unpin>(
+        self: &Arc<Self>,
+        connection: S,
+        stop: &CancellationToken,
+    ) -> (Coalescing<AdaptedConnection<S>>, BoxFuture<'static, ()>) {
         let ready = self.serves_etcd.then(|| self.ready.clone().cancelled_owned().boxed());
-        Coalescing::new(EtcdConnection::new(connection, ready))
+        let ended = stop.child_token();
+        let adapted = AdaptedConnection::new(connection, ready, ended.clone().drop_guard());
+        let go_away = ended.run_until_cancelled_owned(self.clone().lacks_quorum());
+        (Coalescing::new(adapted), go_away.map(drop).boxed())
+    }
+
+    async fn lacks_quorum(self: Arc<Self>) {
+        // A delayed handshake must not end in a closed connection, which etcd's clients would take for a failure.
+        if self.serves_etcd {
+            self.ready.cancelled().await;
+        }
+        sleep(RECONNECT_AFTER).await;
+
+        if let Some(services) = self.services.get() {
+            // An error means that the coordinator is stopping.
+            drop(services.store.in_contact().wait_for(|has_contact| !has_contact).await);
+        }
     }
 
     /// Returns the service for all stages. `forming` gets the calls that cannot be served yet, and

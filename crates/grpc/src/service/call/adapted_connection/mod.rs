@@ -1,9 +1,10 @@
-//! Adapts a connection to etcd's clients, between TLS and HTTP.
+//! Adapts a connection to the clients of gRPC's own libraries, between TLS and HTTP.
 //!
-//! - **A starting coordinator delays its HTTP/2 handshake** until it is ready or the client sends a
+//! - **An endpoint list in `:authority` is replaced**, because h2 would reset the stream. etcd's clients send one, and so
+//!   does gRPC's C core for a target such as `ipv4:A,B,C`.
+//! - **A starting coordinator that serves etcd's API delays its HTTP/2 handshake** until it is ready or the client sends a
 //!   request. gRPC's own libraries wait for the handshake, and use their other endpoints meanwhile.
 //!   Ours does not wait, so `quorate status` works.
-//! - **An endpoint list in `:authority` is replaced**, because h2 would reset the stream.
 //!
 //! After a first request with a valid authority, bytes pass through uninspected.
 
@@ -18,36 +19,38 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::DropGuard;
 use tonic::transport::server::Connected;
 
 use self::inbound::{FRAME_BYTES_MAX, Inbound};
 
-/// A client connection. Its server must also accept HTTP/1.1, so that it reads before it writes.
-pub struct EtcdConnection<S> {
+/// A client connection. To delay the handshake, its server must also accept HTTP/1.1, so that it reads before it writes.
+pub struct AdaptedConnection<S> {
     stream: S,
-    /// `None`: bytes pass through.
-    inbound: Option<Inbound>,
+    inbound: Inbound,
     /// Ends the delay of the handshake.
     ready: Option<BoxFuture<'static, ()>>,
+    /// Reports that the connection has closed.
+    _open: DropGuard,
 }
 
-impl<S> EtcdConnection<S> {
-    /// Wraps `stream`. Without `ready`, it is not adapted.
-    pub(crate) fn new(stream: S, ready: Option<BoxFuture<'static, ()>>) -> Self {
-        Self { stream, inbound: ready.is_some().then(Inbound::default), ready }
+impl<S> AdaptedConnection<S> {
+    /// Wraps `stream`. Without `ready`, the handshake is not delayed.
+    pub(crate) fn new(stream: S, ready: Option<BoxFuture<'static, ()>>, open: DropGuard) -> Self {
+        Self { stream, inbound: Inbound::default(), ready, _open: open }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for EtcdConnection<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AdaptedConnection<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { stream, inbound, ready } = self.get_mut();
-        let Some(inbound) = inbound.as_mut().filter(|it| !it.is_finished()) else {
+        let Self { stream, inbound, ready, .. } = self.get_mut();
+        if inbound.is_finished() {
             return Pin::new(stream).poll_read(context, buffer);
-        };
+        }
         loop {
             ready.take_if(|it| !inbound.is_handshake() || it.poll_unpin(context).is_ready());
             if ready.is_none() {
@@ -68,7 +71,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for EtcdConnection<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for EtcdConnection<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AdaptedConnection<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -98,7 +101,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for EtcdConnection<S> {
     }
 }
 
-impl<S: Connected> Connected for EtcdConnection<S> {
+impl<S: Connected> Connected for AdaptedConnection<S> {
     type ConnectInfo = S::ConnectInfo;
 
     fn connect_info(&self) -> S::ConnectInfo {
