@@ -96,6 +96,11 @@ impl Channel {
         Ok(connection)
     }
 
+    /// Whether it has a connection that is not known to be broken.
+    pub(crate) fn is_open(&self) -> bool {
+        self.current.lock().as_ref().is_some_and(|it| !it.connection.broken.is_cancelled())
+    }
+
     /// Lets the next call open a new connection. What was sent on the old one may still arrive.
     pub(crate) fn close(&self) {
         self.current.lock().take();

@@ -21,7 +21,7 @@ use quorate_node::{
     transport::{Peer, PeerError, PeerErrorKind, Transport},
 };
 use quorate_platform::task::Process;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom as _};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout_at},
@@ -350,6 +350,17 @@ impl SimNetwork {
     /// From now on programs reach the member.
     pub(crate) fn serve_clients(&self, id: MemberId, routes: Routes) {
         self.change(|links| links.services.insert(id, routes));
+    }
+
+    /// Whether a member accepts the connections of programs.
+    pub(crate) fn listens(&self, id: MemberId) -> bool {
+        self.shared.links.lock().services.contains_key(&id)
+    }
+
+    /// A random one of the members that do.
+    pub(crate) fn any_listening(&self) -> Option<MemberId> {
+        let links = &mut *self.shared.links.lock();
+        links.services.keys().copied().choose(&mut links.random)
     }
 
     /// Refuses new calls of programs. Those in flight continue.

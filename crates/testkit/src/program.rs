@@ -15,8 +15,11 @@ use tokio::{task::JoinHandle, time::Instant};
 use crate::{
     cluster::{address, member_at},
     network::{End, SimNetwork},
-    rpc::Channel,
+    rpc::{Channel, Server},
 };
+
+/// The address of the load balancer in front of the members.
+const BALANCER: &str = "balancer:7100";
 
 /// One run of a program. Clones are the same run.
 ///
@@ -28,13 +31,22 @@ pub struct SimProgram {
     end: End,
     process: Process,
     clock: Arc<LeaseClock>,
+    has_one_address: bool,
 }
 
 impl SimProgram {
     pub(crate) fn start(network: &SimNetwork) -> Self {
         let end = network.begin_program();
         let clock = Arc::new(LeaseClock(Mutex::new((Instant::now(), Duration::ZERO, 1.0))));
-        Self { network: network.clone(), end, process: network.process(end.id), clock }
+        let process = network.process(end.id);
+        Self { network: network.clone(), end, process, clock, has_one_address: false }
+    }
+
+    /// Gives its clients only the address of a load balancer, which passes each connection to a random member that runs.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn behind_one_address(self) -> Self {
+        Self { has_one_address: true, ..self }
     }
 
     /// Its host's id in the [`SimNetwork`].
@@ -81,11 +93,14 @@ impl SimProgram {
     #[must_use]
     #[doc(hidden)]
     pub fn channel(&self, member: MemberId) -> Channel {
-        Channel::open(&self.network, self.end, member, &ClientConfig::default())
+        Channel::open(&self.network, self.end, Server::Member(member), &ClientConfig::default())
     }
 
     fn configure(&self, change: impl FnOnce(&mut ClientConfig)) -> (ClientConfig, Embedding) {
-        let endpoints = self.network.members().into_iter().map(|id| address(id).client);
+        let mut endpoints = vec![BALANCER.to_owned()];
+        if !self.has_one_address {
+            endpoints = self.network.members().into_iter().map(|id| address(id).client).collect();
+        }
         // The default label is the name of the test's executable.
         let mut config = ClientConfig::new(endpoints).with_label("program");
         config.clock = self.clock.clone();
@@ -93,9 +108,12 @@ impl SimProgram {
         let (network, end, timeouts) = (self.network.clone(), self.end, config.clone());
         let mut embedding = Embedding::default();
         embedding.in_process = Some(Arc::new(move |endpoint: &Endpoint| {
-            // No member has the id 0, so other addresses refuse connections.
-            let member = member_at(endpoint.as_str()).unwrap_or(MemberId(0));
-            Channel::open(&network, end, member, &timeouts).0
+            let server = match endpoint.as_str() {
+                BALANCER => Server::Balancer,
+                // No member has the id 0, so other addresses refuse connections.
+                address => Server::Member(member_at(address).unwrap_or(MemberId(0))),
+            };
+            Channel::open(&network, end, server, &timeouts).0
         }));
         (config, embedding)
     }

@@ -23,6 +23,7 @@ use futures::{
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyStream, StreamBody};
+use parking_lot::Mutex;
 use quorate_client::{ClientConfig, internal::InProcess};
 use quorate_node::{
     core::MemberId,
@@ -42,12 +43,30 @@ use crate::{
 #[derive(Clone)]
 pub struct Channel(pub(crate) InProcess);
 
+/// Where a channel's connections lead.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Server {
+    Member(MemberId),
+    /// A TCP load balancer without health checks: each connection leads to a random member that listens.
+    Balancer,
+}
+
+impl Server {
+    /// No member has the id 0.
+    fn id(self) -> MemberId {
+        match self {
+            Self::Member(id) => id,
+            Self::Balancer => MemberId(0),
+        }
+    }
+}
+
 impl Channel {
     /// Connects on first use, and detects a dead connection as `config` says.
     pub(crate) fn open(
         network: &SimNetwork,
         client: End,
-        server: MemberId,
+        server: Server,
         config: &ClientConfig,
     ) -> Self {
         let pings =
@@ -56,8 +75,9 @@ impl Channel {
             network: network.clone(),
             channel: connection::Channel::new(network, client).with_pings(pings),
             server,
+            chosen: Mutex::default(),
             connect_timeout: config.connect_timeout,
-            tap: network.transcript().tap(client.id, server),
+            tap: network.transcript().tap(client.id, server.id()),
         });
         Self(Arc::new(move |request| {
             let failed = |error: PeerError| Status::unavailable(error.to_string()).into_http();
@@ -103,14 +123,28 @@ impl std::fmt::Debug for Channel {
 struct Link {
     network: SimNetwork,
     channel: connection::Channel,
-    server: MemberId,
+    server: Server,
+    /// The member to which the balancer has passed the last connection.
+    chosen: Mutex<Option<MemberId>>,
     connect_timeout: Duration,
     tap: Tap,
 }
 
 impl Link {
+    /// Returns the member that gets the next call.
+    fn member(&self) -> MemberId {
+        if let Server::Member(id) = self.server {
+            return id;
+        }
+        let mut chosen = self.chosen.lock();
+        if !chosen.is_some_and(|id| self.channel.is_open() && self.network.listens(id)) {
+            *chosen = self.network.any_listening();
+        }
+        chosen.unwrap_or(self.server.id())
+    }
+
     async fn call(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, PeerError> {
-        let (server, mut routes) = self.network.reach_services(self.server).await?;
+        let (server, mut routes) = self.network.reach_services(self.member()).await?;
         let connection = timeout(self.connect_timeout, self.channel.connect(server)).await;
         let late = |_| PeerError::new(PeerErrorKind::Timeout, "cannot connect in time");
         let connection = connection.map_err(late)??;

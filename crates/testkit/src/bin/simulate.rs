@@ -16,7 +16,7 @@ use std::{
 
 use clap::{Parser, ValueEnum as _};
 use quorate_testkit::{
-    internal::{FaultKind, run_apart_with},
+    internal::{FaultKind, Variation, run_apart_with},
     repeats,
     simulation::{Report, Simulation},
 };
@@ -41,6 +41,9 @@ struct Arguments {
     /// Make only this kind of fault, to search it more deeply.
     #[arg(long, value_name = "KIND")]
     only: Option<FaultKind>,
+    /// Give the programs only the address of a load balancer, which passes each connection to a random member.
+    #[arg(long)]
+    one_address: bool,
     /// How many run at a time [default: one for each core].
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
@@ -134,7 +137,8 @@ fn work(arguments: &Arguments, next: &AtomicU64, total: &Mutex<Total>, began: In
 
 fn simulate(arguments: &Arguments, seed: u64) -> Result<Report, String> {
     let length = Duration::from_secs(arguments.time);
-    run_apart_with(Simulation { seed, length, members: arguments.members }, arguments.only)
+    let variation = Variation { only: arguments.only, has_one_address: arguments.one_address };
+    run_apart_with(Simulation { seed, length, members: arguments.members }, variation)
 }
 
 impl Total {
@@ -183,8 +187,9 @@ impl Total {
         }
         let only = arguments.only.and_then(|kind| kind.to_possible_value());
         let only = only.map(|it| format!(" --only {}", it.get_name())).unwrap_or_default();
+        let one_address = if arguments.one_address { " --one-address" } else { "" };
         say(&format!(
-            "  again: {} --seeds 1 --from {seed} --time {} --members {}{only}",
+            "  again: {} --seeds 1 --from {seed} --time {} --members {}{only}{one_address}",
             // Another build may take another course.
             std::env::args().next().unwrap_or_default(),
             arguments.time,

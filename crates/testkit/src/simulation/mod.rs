@@ -38,7 +38,7 @@ use tokio::{
 
 use crate::{
     Conditions, SimCluster, SimOptions,
-    internal::{FaultKind, run_apart_with},
+    internal::{Variation, run_apart_with},
     simulate,
 };
 use faults::Faults;
@@ -71,7 +71,7 @@ pub struct Simulation {
 /// # Errors
 /// Fails if the runtime cannot be created. Violations are in the report.
 pub fn run(simulation: Simulation) -> io::Result<Report> {
-    simulate(simulation.seed, course(simulation, None))
+    simulate(simulation.seed, course(simulation, Variation::default()))
 }
 
 /// Like [`run`], on a new thread.
@@ -79,10 +79,10 @@ pub fn run(simulation: Simulation) -> io::Result<Report> {
 /// # Errors
 /// Fails if the simulation cannot start, or panics.
 pub fn run_apart(simulation: Simulation) -> Result<Report, String> {
-    run_apart_with(simulation, None)
+    run_apart_with(simulation, Variation::default())
 }
 
-pub(crate) async fn course(simulation: Simulation, only: Option<FaultKind>) -> Report {
+pub(crate) async fn course(simulation: Simulation, variation: Variation) -> Report {
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
@@ -91,10 +91,10 @@ pub(crate) async fn course(simulation: Simulation, only: Option<FaultKind>) -> R
         Ok(cluster) => Faults::new(cluster, story.clone(), random.random()),
         Err(error) => return Report::failed(simulation, format!("no cluster: {error}")),
     };
-    faults.only = only;
+    faults.only = variation.only;
     faults.cluster.members().for_each(|id| faults.introduce(id));
     let until = Instant::now() + simulation.length;
-    let programs = start_programs(&faults, until, &mut random);
+    let programs = start_programs(&faults, variation, until, &mut random);
     let mut wrong = Vec::from_iter(faults.run(until).await.err());
     wrong.append(&mut faults.outages);
     let programs = programs.join_all().await;
@@ -130,13 +130,19 @@ fn calm() -> Conditions {
     Conditions { call_max: timing.call, patience: timing.dead_after, ..Conditions::default() }
 }
 
-fn start_programs(faults: &Faults, until: Instant, random: &mut StdRng) -> JoinSet<Supervisor> {
+fn start_programs(
+    faults: &Faults,
+    variation: Variation,
+    until: Instant,
+    random: &mut StdRng,
+) -> JoinSet<Supervisor> {
     let scene = Scene {
         story: faults.story.clone(),
         members: faults.members.clone(),
         guesses: Default::default(),
         pause_ms_max: PAUSES_MS_MAX[random.random_range(0..PAUSES_MS_MAX.len())],
         until,
+        has_one_address: variation.has_one_address,
     };
     let start =
         |number| Supervisor::start(faults.cluster.network(), &scene, number, random.random());

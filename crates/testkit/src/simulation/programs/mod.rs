@@ -94,6 +94,8 @@ pub(super) struct Scene {
     pub(super) pause_ms_max: u64,
     /// When faults and load end. Programs keep what they hold, and compete for it, until they are killed.
     pub(super) until: Instant,
+    /// Whether the programs reach the members through a load balancer.
+    pub(super) has_one_address: bool,
 }
 
 /// One run of one program.

@@ -31,7 +31,12 @@ impl Supervisor {
         number: usize,
         seed: u64,
     ) -> Self {
-        let (program, mut random) = (SimProgram::start(network), StdRng::seed_from_u64(seed));
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut program = SimProgram::start(network);
+        // A direct caller names the member of each call.
+        if scene.has_one_address && ROLES[number] != Role::DirectCaller {
+            program = program.behind_one_address();
+        }
         program.set_clock_rate(*CLOCK_RATES.choose(&mut random).unwrap_or(&1.0));
         let ttl = match ROLES[number] {
             // That of the session that deduplicates its writes.
