@@ -90,7 +90,8 @@ impl Client {
     ) -> Result<Self, Error> {
         let pool = EndpointPool::new(&config, &security, &embedding)?;
         let endpoints = pool.endpoints().cloned().collect();
-        let link = Arc::new(Link { config, pool, watermark, embedding });
+        let link =
+            Arc::new(Link { config, pool, watermark, embedding, watch_log: Default::default() });
         let (keeper, writes) = (Keeper::new(link.clone()), Writes::default());
         let shared =
             Arc::new(Shared { link, endpoints, security, keeper, writes, feeds: Feeds::default() });

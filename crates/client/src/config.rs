@@ -12,6 +12,9 @@ use crate::{
 /// The default of `ClientConfig::exactly_once`.
 const EXACTLY_ONCE_DEFAULT: bool = true;
 
+/// `attempt_timeout` divided by this is the stagger: 250 ms by default.
+const STAGGERS_PER_ATTEMPT: u32 = 8;
+
 /// The longest label that a coordinator accepts.
 const LABEL_BYTES_MAX: usize = 128;
 
@@ -77,7 +80,8 @@ pub struct Backoff {
 /// ```
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
-    /// The coordinators' client addresses, as `host:port`. Must not be empty.
+    /// The coordinators' client addresses, as `host:port`. Must not be empty. One address is enough if it is that of a
+    /// load balancer, or a name with the addresses of all coordinators.
     pub endpoints: Vec<String>,
     /// Which endpoint to try first.
     pub first: FirstEndpoint,
@@ -96,7 +100,8 @@ pub struct ClientConfig {
     /// How long a ping, or sent data (`TCP_USER_TIMEOUT`, on Linux), may go unacknowledged before
     /// the connection is closed.
     pub keep_alive_timeout: Duration,
-    /// The number of connections to each endpoint. Calls use them round-robin.
+    /// The number of connections to each endpoint. Calls use them round-robin. Watches get further connections if they
+    /// would use more than a quarter of the streams that the peer allows.
     pub connections_per_endpoint: NonZeroUsize,
     /// The backoff between attempts once every endpoint has been tried.
     pub backoff: Backoff,
@@ -194,6 +199,16 @@ impl ClientConfig {
 }
 
 impl ClientConfig {
+    /// Returns how long a connection may be silent before another one is tried too.
+    pub(crate) fn stagger(&self) -> Duration {
+        self.attempt_timeout / STAGGERS_PER_ATTEMPT
+    }
+
+    /// Returns how long it takes to try all endpoints, if each is silent.
+    pub(crate) fn round(&self) -> Duration {
+        self.stagger().saturating_mul(u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX))
+    }
+
     /// Returns the audit label and reason for a change, or `None` if both are empty.
     pub(crate) fn audit(&self, reason: Option<&str>) -> Option<v1::WriteContext> {
         let (label, reason) = (self.label.clone(), reason.unwrap_or(&self.reason).to_owned());

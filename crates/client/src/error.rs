@@ -2,11 +2,12 @@
 //!
 //! Invariant: a write's error reports `NOT_APPLIED` only if no attempt can have been applied.
 
-use std::{error::Error as _, fmt, time::Duration};
+use std::{error::Error as _, fmt, sync::Arc, time::Duration};
 
+use http::StatusCode;
 use quorate_core::{MemberId, Revision};
 pub use quorate_proto::ConvertError;
-use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
+use quorate_proto::{ErrorDetails, Reason, WriteOutcome, level};
 use tonic::{Code, ConnectError, Status};
 
 use crate::config::Endpoint;
@@ -35,6 +36,27 @@ struct Inner {
     details: ErrorDetails,
     endpoint: Option<Endpoint>,
     connected: bool,
+    /// Whether the response was an `UNIMPLEMENTED` that a proxy may have made up.
+    is_unrouted: bool,
+}
+
+/// The status of an HTTP response that is not gRPC. A coordinator's client address never sends one.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("a proxy or another HTTP server responded with status {0}")]
+pub(crate) struct HttpStatus(pub(crate) StatusCode);
+
+impl From<HttpStatus> for Status {
+    fn from(http: HttpStatus) -> Self {
+        let code = match http.0 {
+            StatusCode::UNAUTHORIZED => Code::Unauthenticated,
+            StatusCode::FORBIDDEN => Code::PermissionDenied,
+            StatusCode::PAYLOAD_TOO_LARGE => Code::ResourceExhausted,
+            _ => Code::Unavailable,
+        };
+        let mut status = Self::new(code, http.to_string());
+        status.set_source(Arc::new(http));
+        status
+    }
 }
 
 /// Whether a call has side effects.
@@ -168,8 +190,7 @@ impl Error {
 
     /// The deadline passed before anything was sent, or between attempts.
     pub(crate) fn deadline_exceeded(message: impl Into<String>) -> Self {
-        let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
-        Self::of(ErrorKind::Unavailable, details.with_code(Code::DeadlineExceeded))
+        Self::without_reason(ErrorKind::Unavailable, Code::DeadlineExceeded, message)
     }
 
     /// The deadline passed while an attempt was in flight.
@@ -193,18 +214,29 @@ impl Error {
 
     /// Returns whether this is a bare timeout of a request that was certainly not applied.
     fn is_cut_short(&self) -> bool {
-        let Inner { kind, details, .. } = &*self.0;
-        *kind == ErrorKind::Unavailable
-            && details.reason.is_none()
-            // The transport reports an attempt's deadline as a cancellation.
-            && matches!(details.code, Code::DeadlineExceeded | Code::Cancelled)
+        self.kind() == ErrorKind::Unavailable && self.is_timeout()
+    }
+
+    /// Returns whether an attempt's deadline passed without a response from a coordinator.
+    pub(crate) fn is_timeout(&self) -> bool {
+        // The server's transport reports the deadline as a cancellation.
+        self.reason().is_none() && matches!(self.code(), Code::DeadlineExceeded | Code::Cancelled)
+    }
+
+    /// Returns whether the response was `UNIMPLEMENTED`, but may be from a proxy. Such an error is retryable.
+    pub(crate) fn is_unrouted(&self) -> bool {
+        self.0.is_unrouted
+    }
+
+    /// A coordinator is known not to serve the call.
+    pub(crate) fn unimplemented(message: &str) -> Self {
+        Self::without_reason(ErrorKind::Rejected, Code::Unimplemented, message)
     }
 
     /// A response that cannot be decoded.
     pub(crate) fn unreadable(effect: Effect, error: &ConvertError) -> Self {
         let message = format!("invalid response: {error}");
-        let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
-        let error = Self::of(ErrorKind::Unavailable, details.with_code(Code::Internal));
+        let error = Self::without_reason(ErrorKind::Unavailable, Code::Internal, message);
         if effect == Effect::Write { error.into_unknown() } else { error }
     }
 
@@ -257,6 +289,16 @@ impl Error {
 
     /// Classifies a status without details, which comes from the local transport or a proxy.
     fn from_bare_status(status: &Status, effect: Effect) -> Self {
+        // Envoy and others respond like this while they have no route. A coordinator's other ports identify themselves.
+        if status.code() == Code::Unimplemented && !status.metadata().contains_key(level::HEADER) {
+            let message = "the response is UNIMPLEMENTED, but not from a coordinator's client address: \
+                           a proxy may have no route";
+            let mut error =
+                Self::without_reason(ErrorKind::Unavailable, Code::Unavailable, message);
+            error.0.is_unrouted = true;
+            return error;
+        }
+
         let connected = !never_connected(status);
         let message = match status.source().and_then(innermost) {
             Some(cause) if !status.message().contains(&cause) => {
@@ -264,15 +306,14 @@ impl Error {
             }
             _ => status.message().to_owned(),
         };
-        let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) }
-            .with_code(status.code());
         let kind = match status.code() {
             Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied => {
                 ErrorKind::Rejected
             }
+            _ if is_too_large_for_proxy(status) => ErrorKind::Rejected,
             _ => ErrorKind::Unavailable,
         };
-        let mut error = Self::of(kind, details);
+        let mut error = Self::without_reason(kind, status.code(), message);
         error.0.connected = connected;
         if kind == ErrorKind::Unavailable && connected && effect == Effect::Write {
             return error.into_unknown();
@@ -302,7 +343,12 @@ impl Error {
     }
 
     fn of(kind: ErrorKind, details: ErrorDetails) -> Self {
-        Self(Box::new(Inner { kind, details, endpoint: None, connected: true }))
+        Self(Box::new(Inner { kind, details, endpoint: None, connected: true, is_unrouted: false }))
+    }
+
+    fn without_reason(kind: ErrorKind, code: Code, message: impl Into<String>) -> Self {
+        let details = ErrorDetails { reason: None, ..ErrorDetails::new(Reason::NoQuorum, message) };
+        Self::of(kind, details.with_code(code))
     }
 }
 
@@ -324,6 +370,12 @@ fn is_transient(code: Code) -> bool {
             | Code::Internal
             | Code::Unknown
     )
+}
+
+/// Returns whether a proxy has refused the body of a request, and so has not passed all of it on.
+pub(crate) fn is_too_large_for_proxy(status: &Status) -> bool {
+    let http = status.source().and_then(|source| source.downcast_ref::<HttpStatus>());
+    http.is_some_and(|http| http.0 == StatusCode::PAYLOAD_TOO_LARGE)
 }
 
 /// Returns whether connecting failed, so that the request was never sent.
@@ -348,7 +400,7 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> Option<String> {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Inner { kind, details, endpoint, connected } = &*self.0;
+        let Inner { kind, details, endpoint, connected, .. } = &*self.0;
         if let Some(endpoint) = endpoint {
             write!(f, "{endpoint}: ")?;
         }

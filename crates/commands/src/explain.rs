@@ -1,6 +1,6 @@
 //! Presents errors of the client library to the user: an exit code, one line, and hints.
 
-use quorate_client::{Code, Error, ErrorKind};
+use quorate_client::{Code, Error, ErrorKind, internal::is_denial};
 use quorate_core::{Name, internal::is_disk_rule, setting::definition};
 use quorate_proto::Reason;
 
@@ -25,6 +25,14 @@ pub(crate) fn explain(error: &Error, endpoints: &[String]) -> Failure {
             failure = failure
                 .hint(format!("tried {}", endpoints.join(", ")))
                 .hint("the change may have been applied, or may still be: check before you retry");
+        }
+        ErrorKind::Rejected
+            if error.reason().is_none() && error.code() == Code::ResourceExhausted =>
+        {
+            failure = failure.hint("raise the proxy's limit on the size of a request, such as nginx's client_max_body_size");
+        }
+        ErrorKind::Rejected if error.reason().is_none() && is_denial(error) => {
+            failure = failure.hint("a proxy in front of the coordinators may have refused the call: check its access rules");
         }
         ErrorKind::Rejected if error.reason().is_none() => {
             failure = failure.hint("--endpoints must name the client addresses of coordinators: `listen.client`, by default port 7100 + member id");
@@ -80,16 +88,6 @@ fn raise(rule: &str) -> Option<String> {
 /// Formats the message, followed by the reason code. A rejection does not name the coordinator,
 /// since all would reject the request alike.
 fn line(error: &Error) -> String {
-    if let (Code::Unimplemented, None, Some(endpoint)) =
-        (error.code(), error.reason(), error.endpoint())
-    {
-        // A coordinator's other two servers: the peer port lacks this RPC, and the metrics port
-        // does not speak gRPC.
-        let port = if error.message().contains("HTTP status") { "metrics" } else { "peers" };
-        return format!(
-            "{endpoint} is not a client address: it responds like a coordinator's port for {port}"
-        );
-    }
     let text = match (error.kind(), error.reason()) {
         (ErrorKind::Rejected | ErrorKind::NotFound, Some(_)) => error.message().to_owned(),
         _ => error.to_string(),

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
@@ -56,7 +56,13 @@ pub struct Connector {
     handshake_max: Duration,
     tls: Option<Secured>,
     or_plain: bool,
+    /// `None`: every connection begins with a name's first address.
+    rotation: Option<Arc<Rotation>>,
 }
+
+/// The address that accepted the last connection.
+#[derive(Debug, Default)]
+struct Rotation(Mutex<Option<IpAddr>>);
 
 #[derive(Debug, Clone)]
 struct Secured {
@@ -72,7 +78,7 @@ impl Connector {
     #[must_use]
     pub fn plain(mut tcp: HttpConnector) -> Self {
         tcp.enforce_http(false);
-        Self { tcp, handshake_max: Duration::MAX, tls: None, or_plain: false }
+        Self { tcp, handshake_max: Duration::MAX, tls: None, or_plain: false, rotation: None }
     }
 
     /// Falls back to plaintext if the server does not speak TLS. For a cluster that is migrating
@@ -128,6 +134,27 @@ impl Connector {
         let certificates = Certificates::open(Files { ca: PathBuf::new(), own: None })?;
         let tls = Secured { certificates, allowlist: None, protocol: HTTP_1, is_monitored: false };
         Ok(Self { handshake_max, tls: Some(tls), ..Self::plain(tcp) })
+    }
+}
+
+/// Makes each connection begin with the address after that of the last one. So a client that reconnects reaches every
+/// server of a name, also if the first accepts connections and cannot serve them.
+#[must_use]
+pub fn rotating(connector: Connector) -> Connector {
+    Connector { rotation: Some(Arc::default()), ..connector }
+}
+
+impl Rotation {
+    /// Orders a name's addresses for the next connection. The first keeps the resolver's order.
+    fn order(&self, addresses: &mut [IpAddr]) {
+        if let Some(last) = *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            // A name server may shuffle its answers.
+            addresses.sort_by_key(|address| (*address <= last, *address));
+        }
+    }
+
+    fn accepted(&self, address: IpAddr) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(address);
     }
 }
 
@@ -207,11 +234,18 @@ pub async fn dial(
         report(Step::Lookup);
         let port = to.port_u16().unwrap_or(if to.scheme_str() == Some("https") { 443 } else { 80 });
         let target = |ip| format!("http://{}", SocketAddr::new(ip, port)).parse();
-        targets = name.resolve().await?.into_iter().map(target).collect::<Result<_, _>>()?;
+        let mut addresses = name.resolve().await?;
+        if let Some(rotation) = &connector.rotation {
+            rotation.order(&mut addresses);
+        }
+        targets = addresses.into_iter().map(target).collect::<Result<_, _>>()?;
     }
     report(Step::Tcp);
     let tcp = first_accepted(&connector.tcp, &targets).await?;
     let address = tcp.peer_addr()?.ip();
+    if let Some(rotation) = &connector.rotation {
+        rotation.accepted(address);
+    }
     let Some(tls) = &connector.tls else { return Ok((Stream::Plain(tcp), address)) };
     report(Step::Tls);
     let late = || TlsError::Refused("the TLS handshake timed out".into());
@@ -237,5 +271,23 @@ async fn first_accepted(tcp: &HttpConnector, targets: &[Uri]) -> Result<TcpStrea
             Ok(None) => return Err(failure),
             Err(_) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_visit_all_addresses_however_the_name_server_orders_them() {
+        let rotation = Rotation::default();
+        let mut visited = Vec::new();
+        for answer in [[2, 1, 3], [2, 3, 1], [3, 2, 1], [1, 3, 2]] {
+            let mut addresses = answer.map(|last| IpAddr::from([127, 0, 0, last]));
+            rotation.order(&mut addresses);
+            rotation.accepted(addresses[0]);
+            visited.push(addresses[0]);
+        }
+        assert_eq!(visited, [2, 3, 1, 2].map(|last| IpAddr::from([127, 0, 0, last])));
     }
 }

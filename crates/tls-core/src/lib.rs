@@ -48,7 +48,7 @@ pub mod internal {
     pub use crate::authority::{is_ca, renew, verify};
     pub use crate::{
         accept::HANDSHAKE_MAX,
-        connect::{Step, dial},
+        connect::{Step, dial, rotating},
         members::Members,
         names::Name,
         naming::{Holder, Naming},

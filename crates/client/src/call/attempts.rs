@@ -13,7 +13,7 @@
 //! Invariant: when a call ends, its sequence number (serial) is marked finished and so is never
 //! applied later.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{Revision, mutation::InternalMutation};
@@ -25,9 +25,10 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Carried, Options, Safety, exchange::Exchange, probe};
+use super::{Carried, Options, Safety, exchange::Exchange, probe::Probe};
 use crate::{
     call::{
+        connection::Connection,
         endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
         sent_mark::{MarkingChannel, SentMark},
     },
@@ -36,9 +37,6 @@ use crate::{
     sessions::exactly_once::Ticket,
 };
 
-/// `attempt_timeout` divided by this is the delay before other endpoints are probed: 250 ms by
-/// default.
-const STAGGERS_PER_ATTEMPT: u32 = 8;
 /// The minimum time left for a retry, or 2% of the call's timeout if that is less.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 
@@ -136,23 +134,24 @@ impl<'a> Attempts<'a> {
                 let ticket = client.writes().begin(client, options.via.as_ref(), self.deadline);
                 self.ticket = Some(ticket.await?);
             }
-            let index = match self.choose().await {
-                Ok(index) => index,
+            let connection = match self.choose().await {
+                Ok(connection) => connection,
                 Err(error) => return Err(self.in_doubt(error.or_more_informative(earlier))),
             };
 
             let pool = self.client.channels();
+            let endpoint = pool.endpoint(connection.endpoint);
             let sent_at = Instant::now();
-            let error = match self.attempt(index, exchange).await {
+            let error = match self.attempt(&connection, exchange).await {
                 Ok(header) => {
-                    pool.succeeded(index);
+                    pool.served(&connection);
                     return Ok(header);
                 }
-                Err(error) => error.at(pool.endpoint(index)),
+                Err(error) => error.at(endpoint),
             };
 
-            self.failed_at(index, sent_at, &error);
-            log::debug!(endpoint = %pool.endpoint(index), %error, "attempt failed");
+            self.failed_at(&connection, sent_at, &error);
+            log::debug!(%endpoint, %error, "attempt failed");
             match self.next(&error) {
                 Next::Retry => {}
                 Next::RetryInNewSession => self.ticket = None,
@@ -168,15 +167,15 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Updates the endpoint's health and the attempt timeout after a failure.
-    fn failed_at(&mut self, index: EndpointIndex, sent_at: Instant, error: &Error) {
+    /// Updates the connection's health and the attempt timeout after a failure.
+    fn failed_at(&mut self, connection: &Arc<Connection>, sent_at: Instant, error: &Error) {
         let pool = self.client.channels();
         let took = sent_at.elapsed();
         // The endpoint is alive: it reported a failure after waiting for another coordinator, such
         // as a dead leader.
-        if !self.retried_same_endpoint && took >= self.stagger() && error.reason().is_some() {
+        if !self.retried_same_endpoint && took >= pool.stagger() && error.reason().is_some() {
             self.retried_same_endpoint = true;
-            self.tried.remove(index);
+            self.tried.remove(connection.endpoint);
             return;
         }
 
@@ -185,9 +184,9 @@ impl<'a> Attempts<'a> {
         }
 
         if error.is_retryable() || error.kind() == ErrorKind::OutcomeUnknown {
-            pool.failed(index);
+            pool.failed(connection, sent_at, error);
         } else {
-            pool.succeeded(index);
+            pool.served(connection);
         }
     }
 
@@ -201,34 +200,23 @@ impl<'a> Attempts<'a> {
         self.is_long || (self.effect == Effect::Write && self.ticket.is_none())
     }
 
-    /// Chooses the endpoint for the next attempt. An attempt that gets the whole remaining timeout
-    /// goes to an endpoint known to be responsive.
-    async fn choose(&mut self) -> Result<EndpointIndex, Error> {
-        if let Some(index) = self.only {
-            return Ok(index);
-        }
-        let index = self.pick();
-        let client = self.client;
-        if !self.uses_full_timeout() || client.channels().responded_recently(index) {
-            return Ok(index);
-        }
-
-        let read = self.read_as(client.watermark().revision());
-        probe::find(client, index, read, self.stagger(), self.deadline).boxed().await
-    }
-
-    /// Returns how long an endpoint may be unresponsive before others are probed.
-    fn stagger(&self) -> Duration {
-        self.client.config().attempt_timeout / STAGGERS_PER_ATTEMPT
-    }
-
-    fn pick(&mut self) -> EndpointIndex {
+    /// Chooses the connection for the next attempt. An attempt that gets the whole remaining timeout
+    /// uses one that is known to be responsive.
+    async fn choose(&mut self) -> Result<Arc<Connection>, Error> {
         let pool = self.client.channels();
-        if let Some(index) = pool.pick(&mut self.tried) {
-            return index;
+        if let Some(index) = self.only {
+            return Ok(pool.connection(index));
         }
-        self.tried = TriedEndpoints::default();
-        pool.pick(&mut self.tried).expect("a pool is never empty")
+        let connection = pool.connection(pool.pick_again(&mut self.tried));
+        if !self.uses_full_timeout() || connection.responded_recently() {
+            return Ok(connection);
+        }
+        self.probe(self.deadline).find(connection).boxed().await
+    }
+
+    fn probe(&self, deadline: Instant) -> Probe<'a> {
+        let read = self.read_as(self.client.watermark().revision());
+        Probe { client: self.client, read, deadline }
     }
 
     fn next(&mut self, error: &Error) -> Next {
@@ -295,7 +283,7 @@ impl<'a> Attempts<'a> {
 
     async fn attempt(
         &self,
-        index: EndpointIndex,
+        connection: &Arc<Connection>,
         exchange: &mut dyn Exchange,
     ) -> Result<Header, Error> {
         debug_assert_eq!(
@@ -304,21 +292,59 @@ impl<'a> Attempts<'a> {
             "only deduplicated writes have a ticket"
         );
 
-        let client = self.client;
-        let floor = client.watermark().revision();
-        let now = Instant::now();
-        let left = self.deadline.saturating_duration_since(now);
         let end = match self.uses_full_timeout() {
             true => self.deadline,
-            false => now + left.min(self.attempt_timeout),
+            false => self.deadline.min(Instant::now() + self.attempt_timeout),
         };
+        match self.send(connection, end, exchange).await {
+            Err(error) if error.is_unrouted() => {
+                self.confirm_unimplemented(connection, end, exchange, error).boxed().await
+            }
+            result => result,
+        }
+    }
 
+    /// Finds out who has responded with a bare `UNIMPLEMENTED`: a coordinator of an earlier release, or a proxy without a
+    /// route. Only a coordinator serves a probe. The call is then repeated, since the route may have just come back.
+    async fn confirm_unimplemented(
+        &self,
+        connection: &Arc<Connection>,
+        end: Instant,
+        exchange: &mut dyn Exchange,
+        unrouted: Error,
+    ) -> Result<Header, Error> {
+        let probe = Probe { client: self.client, read: Consistency::Local, deadline: end };
+        match timeout_at(end, probe.send(connection)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) if error.reason().is_some() => {}
+            _ => return Err(unrouted),
+        }
+
+        match self.send(connection, end, exchange).await {
+            Err(error) if error.is_unrouted() => Err(Error::unimplemented(
+                "the coordinator does not serve this call: it needs a later release",
+            )),
+            result => result,
+        }
+    }
+
+    /// Sends the request once.
+    async fn send(
+        &self,
+        connection: &Arc<Connection>,
+        end: Instant,
+        exchange: &mut dyn Exchange,
+    ) -> Result<Header, Error> {
+        let client = self.client;
+        let floor = client.watermark().revision();
         let carried = Carried { read: self.read_as(floor), context: self.context() };
         let mark = SentMark::default();
-        let (channel, pipeline) = client.channels().connection(index);
-        let channel = MarkingChannel::new(channel, mark.clone()).with_pipeline(pipeline, end - now);
+        let channel = MarkingChannel::new(connection.clone(), mark.clone()).until(end);
         let sent = exchange.send(carried, channel, client.config().message_bytes_max);
-        let result = self.await_response(index, now, end, sent).await;
+        let result = match self.only.is_some() || self.uses_full_timeout() {
+            true => timeout_at(end, sent).await.ok(),
+            false => self.probe(end).await_response(connection, sent).await,
+        };
 
         // A request that was never sent had no effect.
         let effect = if mark.is_set() { self.effect } else { Effect::None };
@@ -328,33 +354,6 @@ impl<'a> Attempts<'a> {
             Some(Ok(header)) => header,
         };
         self.accept(header, floor, exchange)
-    }
-
-    /// Waits for the response. Returns `None` at `end`, or once the endpoint is unresponsive while
-    /// another one responds.
-    async fn await_response<T>(
-        &self,
-        index: EndpointIndex,
-        sent_at: Instant,
-        end: Instant,
-        mut answer: BoxFuture<'_, T>,
-    ) -> Option<T> {
-        if self.only.is_some() || self.uses_full_timeout() {
-            return timeout_at(end, answer).await.ok();
-        }
-
-        let stagger = self.stagger();
-        if let Ok(answer) = timeout_at(end.min(sent_at + stagger), &mut answer).await {
-            return Some(answer);
-        }
-
-        let client = self.client;
-        let read = self.read_as(client.watermark().revision());
-        tokio::select! {
-            biased;
-            answer = timeout_at(end, answer) => answer.ok(),
-            () = probe::wait_until_unresponsive(client, index, sent_at, read, stagger, end).boxed() => None,
-        }
     }
 
     /// Returns the deduplication and audit context of a write, if it has any.

@@ -1,4 +1,4 @@
-//! A channel that attaches the client's token, if any, to each request.
+//! A channel that attaches the client's token, if any, to each request, and recognizes the responses of proxies.
 
 use std::{
     fmt,
@@ -6,36 +6,28 @@ use std::{
     task::{Context, Poll},
 };
 
-use futures::{
-    FutureExt as _,
-    future::{BoxFuture, Either},
-};
-use http::{HeaderValue, header::AUTHORIZATION};
-use tonic::{
-    body::Body,
-    codegen::Service,
-    transport::{self, Channel, channel},
-};
+use futures::{FutureExt as _, future::BoxFuture};
+use http::{HeaderValue, StatusCode, header::AUTHORIZATION};
+use tonic::{Status, body::Body, codegen::Service};
 
-use crate::{access::token_file::TokenFile, internal::InProcess};
+use crate::{
+    access::token_file::TokenFile, call::http2::Http2, error::HttpStatus, internal::InProcess,
+};
 
 /// The response to a request on either [`Transport`].
-pub(crate) type ResponseFuture = Either<
-    channel::ResponseFuture,
-    BoxFuture<'static, Result<http::Response<Body>, transport::Error>>,
->;
+pub(crate) type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Status>>;
 
-/// The transport to a coordinator: a network channel or an in-process service.
+/// The transport to a coordinator: a network connection or an in-process service.
 #[derive(Clone)]
 pub(crate) enum Transport {
-    Network(Channel),
+    Network(Arc<Http2>),
     InProcess(InProcess),
 }
 
 impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Network(channel) => channel.fmt(f),
+            Self::Network(connection) => connection.fmt(f),
             Self::InProcess(_) => f.write_str("InProcess"),
         }
     }
@@ -61,23 +53,31 @@ impl AuthorizedChannel {
 
 impl Service<http::Request<Body>> for AuthorizedChannel {
     type Response = http::Response<Body>;
-    type Error = transport::Error;
+    type Error = Status;
     type Future = ResponseFuture;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        match &mut self.transport {
-            Transport::Network(channel) => channel.poll_ready(context),
-            Transport::InProcess(_) => Poll::Ready(Ok(())),
-        }
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
         if let Some(token) = self.token() {
             request.headers_mut().insert(AUTHORIZATION, token.as_ref().clone());
         }
-        match &mut self.transport {
-            Transport::Network(channel) => Either::Left(channel.call(request)),
-            Transport::InProcess(service) => Either::Right(service(request).map(Ok).boxed()),
+        match &self.transport {
+            Transport::Network(connection) => {
+                let connection = connection.clone();
+                async move { require_grpc(connection.send(request).await?) }.boxed()
+            }
+            Transport::InProcess(service) => service(request).map(require_grpc).boxed(),
         }
     }
+}
+
+/// Fails on a proxy's own HTTP response. tonic would decode its error page as a message, or take a 404 for `UNIMPLEMENTED`.
+fn require_grpc(response: http::Response<Body>) -> Result<http::Response<Body>, Status> {
+    if response.status() == StatusCode::OK || response.headers().contains_key(Status::GRPC_STATUS) {
+        return Ok(response);
+    }
+    Err(HttpStatus(response.status()).into())
 }

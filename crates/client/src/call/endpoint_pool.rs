@@ -1,9 +1,8 @@
-//! The coordinators' addresses and the connections to them.
+//! The client's endpoints, and the order in which calls try them.
 //!
-//! Connections are opened lazily and reopened when lost. A failed endpoint is avoided with
-//! exponential backoff. The endpoint that responded last is tried first.
-//!
-//! Invariant: an endpoint counts as responsive for [`RESPONSIVE_FOR`] after a response.
+//! The endpoint that responded last is tried first. A failed one is avoided with exponential backoff. If its connection
+//! was silent, was lost or led to a coordinator without a quorum, the next attempt there uses a new connection. So a client
+//! with one endpoint, such as a load balancer, fails over too.
 
 use std::{
     sync::{
@@ -13,33 +12,21 @@ use std::{
     time::Duration,
 };
 
-use hyper_util::client::legacy::connect::HttpConnector;
-use parking_lot::Mutex;
 use quorate_platform::random;
-use quorate_tls_core::internal::{HANDSHAKE_MAX, Name};
+use quorate_proto::Reason;
 use rand::RngExt as _;
 use tokio::time::Instant;
-use tonic::transport::Endpoint as TonicEndpoint;
 
 use crate::{
     access::security::Security,
     call::{
-        authorized::{AuthorizedChannel, Transport},
-        pipeline::Pipeline,
+        connection::{Connection, WatchSlot},
+        endpoint::EndpointState,
     },
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
     error::{Effect, Error},
     internal::Embedding,
 };
-
-/// The HTTP/2 flow-control window of a stream. It bounds what a slow consumer leaves unread.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The window of a connection is HTTP/2's maximum, so that unread streams cannot stall other calls
-/// and keep-alives. h2 also derives from it how many small unread frames close the connection.
-const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
-
-/// How long a response counts as evidence that an endpoint is alive.
-const RESPONSIVE_FOR: Duration = Duration::from_secs(1);
 
 /// An endpoint's index in its pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,29 +57,9 @@ impl TriedEndpoints {
 /// The configured endpoints with their connections and health.
 #[derive(Debug)]
 pub(crate) struct EndpointPool {
-    members: Vec<Member>,
+    members: Vec<EndpointState>,
     preferred: AtomicUsize,
-    backoff: Backoff,
-}
-
-#[derive(Debug)]
-struct Member {
-    endpoint: Endpoint,
-    /// Its host, unless that is an IP address.
-    name: Option<Name>,
-    channels: Vec<(AuthorizedChannel, Arc<Pipeline>)>,
-    turn: AtomicUsize,
-    health: Mutex<Health>,
-    /// Held while probing this endpoint.
-    probe_lock: tokio::sync::Mutex<()>,
-}
-
-#[derive(Debug, Default)]
-struct Health {
-    failures: u32,
-    failed_at: Option<Instant>,
-    retry_at: Option<Instant>,
-    answered_at: Option<Instant>,
+    stagger: Duration,
 }
 
 impl EndpointPool {
@@ -104,16 +71,19 @@ impl EndpointPool {
         if config.endpoints.is_empty() {
             return Err(Error::invalid("endpoints", "must not be empty"));
         }
-        let members: Vec<_> = config
-            .endpoints
-            .iter()
-            .map(|text| Member::new(text, config, security, embedding))
-            .collect::<Result<_, _>>()?;
+        let mut members = Vec::new();
+        for text in &config.endpoints {
+            let index = EndpointIndex(members.len());
+            let endpoint = Endpoint::parse(text)?;
+            members.push(EndpointState::new(index, endpoint, config, security, embedding)?);
+        }
+
         let preferred = match config.first {
             FirstEndpoint::First => 0,
             FirstEndpoint::Random => random::generator().random_range(0..members.len()),
         };
-        Ok(Self { members, preferred: AtomicUsize::new(preferred), backoff: config.backoff })
+        let stagger = config.stagger();
+        Ok(Self { members, preferred: AtomicUsize::new(preferred), stagger })
     }
 
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
@@ -125,6 +95,11 @@ impl EndpointPool {
         self.members.len()
     }
 
+    /// Returns how long a connection may be silent before others are tried too.
+    pub(crate) fn stagger(&self) -> Duration {
+        self.stagger
+    }
+
     pub(crate) fn find(&self, endpoint: &Endpoint) -> Option<EndpointIndex> {
         self.members.iter().position(|member| member.endpoint == *endpoint).map(EndpointIndex)
     }
@@ -133,16 +108,28 @@ impl EndpointPool {
         &self.members[index.0].endpoint
     }
 
-    /// Returns one of the endpoint's connections, round-robin.
-    pub(crate) fn channel(&self, index: EndpointIndex) -> AuthorizedChannel {
-        self.connection(index).0
+    /// Returns the endpoint's connection for the next call.
+    pub(crate) fn connection(&self, index: EndpointIndex) -> Arc<Connection> {
+        self.members[index.0].connection()
     }
 
-    /// Like `channel`, but also returns the connection's pipelining stream.
-    pub(crate) fn connection(&self, index: EndpointIndex) -> (AuthorizedChannel, Arc<Pipeline>) {
-        let member = &self.members[index.0];
-        let turn = member.turn.fetch_add(1, Ordering::Relaxed);
-        member.channels[turn % member.channels.len()].clone()
+    /// Like `connection`, but never returns one of `silent`.
+    pub(crate) fn connection_except(
+        &self,
+        index: EndpointIndex,
+        silent: &[Arc<Connection>],
+    ) -> Arc<Connection> {
+        self.members[index.0].connection_except(silent)
+    }
+
+    /// Reserves a stream for a watch on one of the endpoint's connections.
+    pub(crate) fn watch_slot(&self, index: EndpointIndex) -> WatchSlot {
+        self.members[index.0].watch_slot()
+    }
+
+    /// Returns whether a watch must give up its slot, because the peer allows fewer streams than was known.
+    pub(crate) fn is_crowded(&self, slot: &WatchSlot) -> bool {
+        self.member(slot.connection()).is_crowded(slot.connection())
     }
 
     /// Picks the next untried endpoint: the first that is not in backoff, starting from the
@@ -151,73 +138,72 @@ impl EndpointPool {
         let (count, now) = (self.members.len(), Instant::now());
         let preferred = self.preferred.load(Ordering::Relaxed);
         let in_turn = (0..count).map(|offset| EndpointIndex((preferred + offset) % count));
-        let untried: Vec<_> = in_turn.filter(|index| !tried.0.contains(index)).collect();
-        let wait = |index: &EndpointIndex| {
-            let retry_at = self.members[index.0].health.lock().retry_at;
-            retry_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
-        };
+        let untried = in_turn.filter(|index| !tried.0.contains(index));
         // `min_by_key` returns the first minimum, which keeps the order among endpoints that are
         // not in backoff.
-        let picked = untried.into_iter().min_by_key(wait)?;
+        let picked = untried.min_by_key(|index| self.members[index.0].avoided_for(now))?;
         tried.0.push(picked);
         Some(picked)
     }
 
-    /// Records a response, and makes the endpoint the preferred one.
-    pub(crate) fn succeeded(&self, index: EndpointIndex) {
-        let answered_at = Some(Instant::now());
-        *self.members[index.0].health.lock() = Health { answered_at, ..Health::default() };
-        if self.preferred.load(Ordering::Relaxed) != index.0 {
-            self.preferred.store(index.0, Ordering::Relaxed);
+    /// Like `pick`, but begins another round if all were tried.
+    pub(crate) fn pick_again(&self, tried: &mut TriedEndpoints) -> EndpointIndex {
+        if tried.len() >= self.len() {
+            *tried = TriedEndpoints::default();
+        }
+        self.pick(tried).expect("a pool is never empty")
+    }
+
+    /// Records a response, and makes its endpoint the preferred one.
+    pub(crate) fn succeeded(&self, connection: &Connection) {
+        self.member(connection).succeeded(connection);
+        if self.preferred.load(Ordering::Relaxed) != connection.endpoint.0 {
+            self.preferred.store(connection.endpoint.0, Ordering::Relaxed);
         }
     }
 
-    /// Returns whether the endpoint responded recently enough to need no probe.
-    pub(crate) fn responded_recently(&self, index: EndpointIndex) -> bool {
-        self.answered_within(index, RESPONSIVE_FOR)
+    /// Like `succeeded`, for a call or a probe. Its connection gets the next calls, even if another is being tried.
+    pub(crate) fn served(&self, connection: &Arc<Connection>) {
+        self.member(connection).take_back(connection);
+        self.succeeded(connection);
     }
 
-    /// Returns whether the endpoint responded within `age_max` and has not failed since.
-    pub(crate) fn answered_within(&self, index: EndpointIndex, age_max: Duration) -> bool {
-        let answered_at = self.members[index.0].health.lock().answered_at;
-        answered_at.is_some_and(|at| at.elapsed() < age_max)
+    /// Records that a request from `sent_at` was not served. Returns the endpoint's backoff delay.
+    pub(crate) fn failed(
+        &self,
+        connection: &Arc<Connection>,
+        sent_at: Instant,
+        error: &Error,
+    ) -> Duration {
+        let is_broken = match error.reason() {
+            // A new connection would only add to the load of a coordinator that is at a limit.
+            Some(reason) => reason == Reason::NoQuorum,
+            // A caller's short timeout says nothing about the connection, unless it keeps passing.
+            None if error.is_timeout() => connection.note_timeout(sent_at) >= self.stagger,
+            None => true,
+        };
+        self.member(connection).failed(connection, is_broken)
     }
 
-    /// Returns whether the endpoint failed at or after `since` and has not responded since that
-    /// failure.
-    pub(crate) fn failed_since(&self, index: EndpointIndex, since: Instant) -> bool {
-        self.members[index.0].health.lock().failed_at.is_some_and(|at| at >= since)
+    /// Records that a connection was silent while another responded.
+    pub(crate) fn was_silent(&self, connection: &Arc<Connection>) {
+        self.member(connection).failed(connection, true);
     }
 
     /// Returns the error of a call that timed out, which names the endpoints that could not even be dialed.
     pub(crate) fn timed_out(&self, effect: Effect, after: Duration) -> Error {
-        let names = self.members.iter().filter_map(|it| it.name.as_ref()?.unresolved());
-        let names = names.collect::<Vec<_>>().join(", ");
+        let names: Vec<_> = self.members.iter().filter_map(EndpointState::unresolved).collect();
         if names.is_empty() || effect == Effect::Write {
             return Error::timed_out(effect, after);
         }
         Error::deadline_exceeded(format!(
-            "no response within {after:.1?}; the name server has not resolved {names}"
+            "no response within {after:.1?}; the name server has not resolved {}",
+            names.join(", ")
         ))
     }
 
-    /// Acquires the endpoint's probe lock, so that only one call probes it at a time.
-    pub(crate) async fn probe_lock(&self, index: EndpointIndex) -> tokio::sync::MutexGuard<'_, ()> {
-        self.members[index.0].probe_lock.lock().await
-    }
-
-    /// Records that the endpoint is unreachable or cannot serve requests. Returns its backoff
-    /// delay.
-    pub(crate) fn failed(&self, index: EndpointIndex) -> Duration {
-        let mut health = self.members[index.0].health.lock();
-        let (delay, now) = (delay(self.backoff, health.failures), Instant::now());
-        *health = Health {
-            failures: health.failures.saturating_add(1),
-            failed_at: Some(now),
-            retry_at: Some(now + delay),
-            answered_at: None,
-        };
-        delay
+    fn member(&self, connection: &Connection) -> &EndpointState {
+        &self.members[connection.endpoint.0]
     }
 }
 
@@ -226,58 +212,4 @@ impl EndpointPool {
 pub fn delay(backoff: Backoff, failures: u32) -> Duration {
     let doubled = backoff.min.saturating_mul(1_u32.checked_shl(failures).unwrap_or(u32::MAX));
     doubled.min(backoff.max).mul_f64(random::generator().random_range(0.5..=1.0))
-}
-
-impl Member {
-    fn new(
-        text: &str,
-        config: &ClientConfig,
-        security: &Security,
-        embedding: &Embedding,
-    ) -> Result<Self, Error> {
-        let endpoint = Endpoint::parse(text)?;
-        let transport = TonicEndpoint::from_shared(format!("http://{endpoint}"))
-            .map_err(|error| Error::invalid("endpoints", format!("{text:?}: {error}")))?
-            .http2_keep_alive_interval(config.keep_alive_interval)
-            .keep_alive_timeout(config.keep_alive_timeout)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            // Responses to cancelled calls count toward this limit. It covers the connection's
-            // whole lifetime, so any limit would eventually close the connection and its streams.
-            .http2_max_local_error_reset_streams(None::<usize>);
-        // A failover to this endpoint must not depend on the name server.
-        let name = transport.uri().host().and_then(Name::of);
-        if let Some(name) = name.as_ref().filter(|_| embedding.in_process.is_none()) {
-            name.refresh();
-        }
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(config.connect_timeout));
-        #[cfg(target_os = "linux")]
-        tcp.set_tcp_user_timeout(Some(config.keep_alive_timeout));
-        let connector = security
-            .connector(tcp, config.connect_timeout.max(HANDSHAKE_MAX))
-            .map_err(|error| Error::invalid("security", error.to_string()))?;
-        let channels = (0..config.connections_per_endpoint.get()).map(|_| {
-            let carrier = match &embedding.in_process {
-                Some(connect) => Transport::InProcess(connect(&endpoint)),
-                None => {
-                    Transport::Network(transport.connect_with_connector_lazy(connector.clone()))
-                }
-            };
-            let channel = AuthorizedChannel::new(carrier, security.token());
-            let pipeline = Pipeline::new(channel.clone(), config.message_bytes_max, embedding);
-            (channel, Arc::new(pipeline))
-        });
-        let channels = channels.collect();
-        Ok(Self {
-            endpoint,
-            name,
-            channels,
-            turn: AtomicUsize::new(0),
-            health: Mutex::default(),
-            probe_lock: tokio::sync::Mutex::default(),
-        })
-    }
 }

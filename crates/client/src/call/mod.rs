@@ -19,15 +19,18 @@
 
 mod attempts;
 pub(crate) mod authorized;
+pub(crate) mod connection;
 pub(crate) mod direct;
+mod endpoint;
 pub(crate) mod endpoint_pool;
 mod exchange;
+mod http2;
 pub(crate) mod in_flight;
 pub(crate) mod log_limit;
 mod not_a_future;
 pub(crate) mod pages;
 mod pipeline;
-mod probe;
+pub(crate) mod probe;
 pub(crate) mod sent_mark;
 mod snapshot_read;
 pub(crate) mod watermark;

@@ -10,8 +10,11 @@
 //! cause head-of-line blocking. With a coordinator in this process, the stream carries the messages
 //! without encoding them.
 //!
-//! Invariant: a call is marked as sent when it is handed to the stream. If the stream breaks, calls
-//! in flight fail as unary RPCs would.
+//! Proxies constrain the stream in two ways. They may hold back its response headers until the first response, so calls do
+//! not wait for those. And nginx counts all of it as one request body, so a stream is replaced before it reaches that limit.
+//!
+//! Invariant: a call is marked as sent when it is handed to the stream, which happens only on an open connection. If the
+//! stream breaks, calls in flight fail as unary RPCs would.
 
 use std::{
     collections::BTreeMap,
@@ -19,9 +22,10 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
+    task::Poll,
 };
 
+use futures::{StreamExt as _, TryFutureExt as _, stream};
 use http::HeaderValue;
 use parking_lot::Mutex;
 use prost::Message;
@@ -36,19 +40,25 @@ use tokio::{
         mpsc::{self, error::SendError},
         oneshot,
     },
+    time::Instant,
 };
-use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
 use tonic::{Code, Status};
 
 use crate::{
     call::{authorized::AuthorizedChannel, sent_mark::SentMark},
-    internal::{Direct, Embedding, Responses},
+    error::is_too_large_for_proxy,
+    internal::{Direct, Embedding, Responses, when_some},
 };
 
 /// The maximum size of a pipelined request, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The batch size, in bytes, at which a message is sent.
 const MESSAGE_BYTES: usize = 256 << 10;
+/// The bytes after which a stream takes no further message. With a last full message, that stays below 1 MiB, the default of
+/// nginx's `client_max_body_size`.
+const STREAM_BYTES: usize = 512 << 10;
+/// What a call adds to a stream beyond its own encoding: its tag and length, and the prefix of a gRPC message.
+const FRAMING_BYTES_MAX: usize = 9;
 /// The maximum number of queued calls. Further callers block (backpressure).
 const QUEUE_MAX: usize = 1_024;
 
@@ -119,7 +129,7 @@ type Queue = (mpsc::Sender<QueuedCall>, Option<Arc<HeaderValue>>);
 #[derive(Debug)]
 struct QueuedCall {
     wrapped: AnyRequest,
-    timeout_ms: u32,
+    deadline: Instant,
     mark: SentMark,
     answer: oneshot::Sender<CallResult>,
 }
@@ -159,7 +169,7 @@ impl Pipeline {
     pub(crate) async fn call<M: Pipelined>(
         &self,
         request: M,
-        timeout: Duration,
+        deadline: Instant,
         mark: SentMark,
     ) -> Result<Result<M::Answer, Status>, M> {
         let allowed = self.direct.as_ref().map_or(usize::MAX, |it| it.request_bytes_max());
@@ -169,10 +179,8 @@ impl Pipeline {
             return Err(request);
         }
 
-        // On the wire, 0 means that the call names no timeout.
-        let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
         let (answer, result) = oneshot::channel();
-        let waiting = QueuedCall { wrapped: request.wrap(), timeout_ms, mark, answer };
+        let waiting = QueuedCall { wrapped: request.wrap(), deadline, mark, answer };
         if let Err(SendError(QueuedCall { wrapped, .. })) = self.queue().send(waiting).await {
             // The stream or its runtime has ended. A unary RPC will surface the cause.
             return M::unwrap_request(wrapped).map_or_else(|| Ok(Err(broken())), Err);
@@ -204,7 +212,8 @@ impl Pipeline {
                 let client = StoreServiceClient::new(self.channel.clone())
                     .max_decoding_message_size(self.message_bytes_max);
                 let runtime = self.runtime.clone().unwrap_or_else(Handle::current);
-                runtime.spawn(inherit(run(client, self.direct.clone(), waiting)));
+                runtime
+                    .spawn(inherit(run(Opener { client, direct: self.direct.clone() }, waiting)));
                 queue.insert((sender, token)).0.clone()
             }
         }
@@ -215,131 +224,221 @@ fn broken() -> Status {
     Status::unavailable("the connection to the coordinator was lost")
 }
 
-/// Opens the stream and drives it until it ends or all senders are dropped.
-async fn run(
-    mut client: StoreServiceClient<AuthorizedChannel>,
+/// Opens the streams of one queue.
+struct Opener {
+    client: StoreServiceClient<AuthorizedChannel>,
     direct: Option<Arc<dyn Direct>>,
-    mut waiting: mpsc::Receiver<QueuedCall>,
-) {
-    let (requests, outgoing) = mpsc::channel(1);
-    let outgoing = ReceiverStream::new(outgoing);
-    let opened = match direct {
-        Some(direct) => direct.pipeline(Box::pin(outgoing)),
-        None => client.pipeline(outgoing).await.map(|it| Box::pin(it.into_inner()) as Responses),
-    };
+}
 
-    let failure = match opened {
-        Ok(answers) => {
-            let mut in_flight = InFlight::default();
-            let failure = pump(requests, answers, &mut waiting, &mut in_flight).await;
-            for answer in in_flight.answers.into_values() {
-                drop(answer.send(CallResult::Failure(failure.clone())));
-            }
-            failure
+/// One stream, and the calls in flight on it.
+struct Stream {
+    /// `None` once it takes no more calls.
+    requests: Option<mpsc::Sender<v1::PipelineRequest>>,
+    /// Resolves when the transport first asks for a message, which shows that its connection is open.
+    connected: Option<oneshot::Receiver<()>>,
+    responses: Responses,
+    in_flight: BTreeMap<u64, oneshot::Sender<CallResult>>,
+    /// The requests that were sent before the first response, in case the coordinator lacks the stream.
+    unconfirmed: Option<BTreeMap<u64, AnyRequest>>,
+    last_id: u64,
+    bytes_left: usize,
+}
+
+/// Why a stream takes no more calls.
+enum Stop {
+    /// It has carried its share of bytes.
+    Full,
+    /// The coordinator is stopping, or the queue has no sender left.
+    Ending,
+    Failed(Status),
+}
+
+/// Serves a queue until a stream ends or all senders are dropped.
+async fn run(opener: Opener, mut waiting: mpsc::Receiver<QueuedCall>) {
+    let mut first = None;
+    let failure = loop {
+        let mut stream = opener.open();
+        let stop = stream.pump(&mut first, &mut waiting).await;
+        if let Stop::Failed(failure) = stop {
+            stream.fail(&failure);
+            break failure;
         }
-        Err(status) => status,
+
+        // New calls do not wait for those in flight here.
+        tokio::spawn(inherit(stream.finish()));
+        if matches!(stop, Stop::Ending) {
+            break broken();
+        }
+        first = waiting.recv().await;
+        if first.is_none() {
+            return;
+        }
     };
 
     // These calls were never sent, so they can still become unary RPCs.
     waiting.close();
-    while let Some(QueuedCall { wrapped, answer, .. }) = waiting.recv().await {
-        let result = match failure.code() {
-            Code::Unimplemented => CallResult::Unsupported(wrapped),
-            _ => CallResult::Failure(failure.clone()),
-        };
-        drop(answer.send(result));
+    let unsent = stream::iter(first).chain(stream::poll_fn(|context| waiting.poll_recv(context)));
+    let mut unsent = std::pin::pin!(unsent);
+    while let Some(QueuedCall { wrapped, answer, .. }) = unsent.next().await {
+        drop(answer.send(CallResult::of_failure(&failure, Some(wrapped))));
     }
 }
 
-/// Sends and receives until the stream ends, and returns the cause.
-async fn pump(
-    requests: mpsc::Sender<v1::PipelineRequest>,
-    mut responses: Responses,
-    waiting: &mut mpsc::Receiver<QueuedCall>,
-    in_flight: &mut InFlight,
-) -> Status {
-    let mut requests = Some(requests);
-    let mut first: Option<QueuedCall> = None;
-    loop {
-        tokio::select! {
-            biased;
-            response = responses.next() => match response {
-                Some(Ok(response)) => {
-                    response.answers.into_iter().for_each(|answer| in_flight.complete(answer));
-                    if response.ending {
-                        requests = None;
-                        // New calls go elsewhere instead of waiting for the calls in flight here.
-                        waiting.close();
+impl CallResult {
+    /// Returns what a stream's failure means for one call. `request` is given if the coordinator cannot have served it.
+    fn of_failure(failure: &Status, request: Option<AnyRequest>) -> Self {
+        match request {
+            Some(request) if failure.code() == Code::Unimplemented => Self::Unsupported(request),
+            // The refusal is about the whole stream, and the proxy may have passed this call on.
+            _ if is_too_large_for_proxy(failure) => {
+                Self::Failure(Status::unavailable(failure.message()))
+            }
+            _ => Self::Failure(failure.clone()),
+        }
+    }
+}
+
+impl Opener {
+    fn open(&self) -> Stream {
+        let (requests, mut queued) = mpsc::channel(1);
+        let (on_poll, connected) = oneshot::channel();
+        let mut on_poll = Some(on_poll);
+        let outgoing = stream::poll_fn(move |context| -> Poll<Option<v1::PipelineRequest>> {
+            if let Some(on_poll) = on_poll.take() {
+                // An error means that the stream is no longer used.
+                let _ = on_poll.send(());
+            }
+            queued.poll_recv(context)
+        });
+
+        let (responses, bytes_left) = match &self.direct {
+            Some(direct) => {
+                let opened = std::future::ready(direct.pipeline(outgoing.boxed()));
+                (opened.try_flatten_stream().boxed(), usize::MAX)
+            }
+            None => {
+                let mut client = self.client.clone();
+                let opened = async move { Ok(client.pipeline(outgoing).await?.into_inner()) };
+                (opened.try_flatten_stream().boxed(), STREAM_BYTES)
+            }
+        };
+        Stream {
+            requests: Some(requests),
+            connected: Some(connected),
+            responses,
+            in_flight: BTreeMap::new(),
+            unconfirmed: Some(BTreeMap::new()),
+            last_id: 0,
+            bytes_left,
+        }
+    }
+}
+
+impl Stream {
+    /// Sends and receives for as long as the stream takes calls. `first` is a call that has left the queue and is not sent yet.
+    async fn pump(
+        &mut self,
+        first: &mut Option<QueuedCall>,
+        waiting: &mut mpsc::Receiver<QueuedCall>,
+    ) -> Stop {
+        while self.bytes_left > 0 {
+            let can_send = first.is_some() && self.connected.is_none();
+            tokio::select! {
+                biased;
+                response = self.responses.next() => match self.receive(response) {
+                    Ok(false) => {}
+                    Ok(true) => return Stop::Ending,
+                    Err(failure) => return Stop::Failed(failure),
+                },
+                // If the transport drops the request instead, the responses end with the cause.
+                _ = when_some(self.connected.as_mut()) => self.connected = None,
+                permit = when_some(self.requests.clone().map(mpsc::Sender::reserve_owned)), if can_send => {
+                    match permit {
+                        Ok(permit) => drop(permit.send(self.message(first.take(), waiting))),
+                        Err(_) => self.requests = None,
                     }
                 }
-                Some(Err(status)) => return status,
-                None => return broken(),
-            },
-            permit = reserve(requests.clone()), if first.is_some() => {
-                let (Some(permit), Some(first)) = (permit, first.take()) else { return broken() };
-                permit.send(in_flight.message(first, waiting));
+                next = waiting.recv(), if first.is_none() => match next {
+                    Some(next) => *first = Some(next),
+                    None => return Stop::Ending,
+                },
             }
-            next = waiting.recv(), if requests.is_some() && first.is_none() => match next {
-                Some(next) => first = Some(next),
-                None => requests = None,
-            },
         }
+        Stop::Full
+    }
 
-        // The stream takes no more calls, and ends after its last response.
-        if requests.is_none() {
-            while let Some(unsent) = first.take().or_else(|| waiting.try_recv().ok()) {
-                drop(unsent.answer.send(CallResult::Failure(broken())));
-            }
-            if in_flight.answers.is_empty() {
-                return broken();
+    /// Closes the stream for requests, and delivers the responses that are still due.
+    async fn finish(mut self) {
+        self.requests = None;
+        while !self.in_flight.is_empty() {
+            // A frozen coordinator behind a proxy would keep the stream for ever.
+            let abandoned = async {
+                for caller in self.in_flight.values_mut() {
+                    caller.closed().await;
+                }
+            };
+            let response = tokio::select! {
+                biased;
+                response = self.responses.next() => response,
+                () = abandoned => return,
+            };
+            if let Err(failure) = self.receive(response) {
+                return self.fail(&failure);
             }
         }
     }
-}
 
-async fn reserve(
-    requests: Option<mpsc::Sender<v1::PipelineRequest>>,
-) -> Option<mpsc::OwnedPermit<v1::PipelineRequest>> {
-    requests?.reserve_owned().await.ok()
-}
-
-/// The calls in flight, by id.
-#[derive(Debug, Default)]
-struct InFlight {
-    answers: BTreeMap<u64, oneshot::Sender<CallResult>>,
-    last_id: u64,
-}
-
-impl InFlight {
     /// Builds the next message from `first` and any other queued calls.
     fn message(
         &mut self,
-        first: QueuedCall,
+        first: Option<QueuedCall>,
         waiting: &mut mpsc::Receiver<QueuedCall>,
     ) -> v1::PipelineRequest {
-        let mut next = Some(first);
+        let now = Instant::now();
+        let mut next = first;
         let mut bytes = 0;
         let mut calls = Vec::new();
-        while let Some(QueuedCall { wrapped, timeout_ms, mark, answer }) = next {
+        while let Some(QueuedCall { wrapped, deadline, mark, answer }) = next {
             // Skip a call whose caller has given up.
             if !answer.is_closed() {
                 self.last_id += 1;
-                self.answers.insert(self.last_id, answer);
+                self.in_flight.insert(self.last_id, answer);
+                if let Some(unconfirmed) = &mut self.unconfirmed {
+                    unconfirmed.insert(self.last_id, wrapped.clone());
+                }
                 mark.set();
-                let request = Some(wrapped);
-                let call = v1::PipelinedCall { id: self.last_id, timeout_ms, request };
-                bytes += call.encoded_len();
+
+                // On the wire, 0 means that the call names no timeout.
+                let timeout = deadline.saturating_duration_since(now);
+                let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+                let call =
+                    v1::PipelinedCall { id: self.last_id, timeout_ms, request: Some(wrapped) };
+                bytes += call.encoded_len() + FRAMING_BYTES_MAX;
                 calls.push(call);
             }
             next = if bytes < MESSAGE_BYTES { waiting.try_recv().ok() } else { None };
         }
 
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
         v1::PipelineRequest { calls }
+    }
+
+    /// Delivers the answers of a response. Returns whether the coordinator is stopping.
+    fn receive(
+        &mut self,
+        response: Option<Result<v1::PipelineResponse, Status>>,
+    ) -> Result<bool, Status> {
+        let response = response.ok_or_else(broken)??;
+        self.unconfirmed = None;
+        for answer in response.answers {
+            self.complete(answer);
+        }
+        Ok(response.ending)
     }
 
     fn complete(&mut self, answer: v1::PipelinedAnswer) {
         // A response that no caller waits for is dropped.
-        let Some(caller) = self.answers.remove(&answer.id) else { return };
+        let Some(caller) = self.in_flight.remove(&answer.id) else { return };
 
         let result = match answer.answer {
             Some(Answer::Failure(failure)) => {
@@ -350,5 +449,12 @@ impl InFlight {
             None => CallResult::Failure(Status::internal("the coordinator's response is empty")),
         };
         drop(caller.send(result));
+    }
+
+    fn fail(self, failure: &Status) {
+        let mut unconfirmed = self.unconfirmed.unwrap_or_default();
+        for (id, caller) in self.in_flight {
+            drop(caller.send(CallResult::of_failure(failure, unconfirmed.remove(&id))));
+        }
     }
 }

@@ -5,23 +5,27 @@
 //!        ^ retried after a pause, if it failed
 //! ```
 //!
-//! A call that is waiting on a possibly dead endpoint also probes ([`wait_until_unresponsive`]).
+//! Once every endpoint has been probed, further probes use new connections, at growing intervals. A load balancer may pass
+//! those to another coordinator.
+//!
+//! A call that is waiting on a possibly dead connection also probes ([`Probe::await_response`]).
 //!
 //! The probe is an empty read at the call's consistency level. For a write, a response shows that
 //! the coordinator has a leader and a quorum. Probes have no side effects, so any number may be
 //! sent.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_platform::log;
 use quorate_proto::convert::Consistency;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{Carried, Operation as _};
 use crate::{
     call::{
-        endpoint_pool::{EndpointIndex, TriedEndpoints},
+        connection::Connection,
+        endpoint_pool::TriedEndpoints,
         sent_mark::{MarkingChannel, SentMark},
     },
     client::Client,
@@ -29,99 +33,143 @@ use crate::{
     keys::records::Count,
 };
 
-/// Finds a responsive endpoint, preferring `first`. Each endpoint gets `stagger` before the next
-/// one is probed as well.
-///
-/// # Errors
-/// Returns the most informative failure if no endpoint responds by the deadline.
-pub(super) async fn find(
-    client: &Client,
-    first: EndpointIndex,
-    read: Consistency,
-    stagger: Duration,
-    deadline: Instant,
-) -> Result<EndpointIndex, Error> {
-    let (pool, started) = (client.channels(), Instant::now());
-    let probe = |index, pause| probe(client, index, pause, read, deadline);
-    let mut probes = FuturesUnordered::from_iter([probe(first, Duration::ZERO)]);
-    let mut tried = TriedEndpoints::default();
-    tried.add(first);
-    let mut failure = None;
-    loop {
-        let more = tried.len() < pool.len();
+/// What a probe asks for, and until when.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Probe<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) read: Consistency,
+    pub(crate) deadline: Instant,
+}
+
+/// The end of one probe.
+struct Outcome {
+    connection: Arc<Connection>,
+    sent_at: Instant,
+    result: Result<(), Error>,
+}
+
+impl Probe<'_> {
+    /// Finds a responsive connection, preferring `first`.
+    ///
+    /// # Errors
+    /// Returns the most informative failure if none responds by the deadline.
+    pub(super) async fn find(self, first: Arc<Connection>) -> Result<Arc<Connection>, Error> {
+        let pool = self.client.channels();
+        let started = Instant::now();
+        let mut tried = TriedEndpoints::default();
+        tried.add(first.endpoint);
+        // The connections of the probes in flight.
+        let mut silent = vec![first.clone()];
+        let mut probes = FuturesUnordered::from_iter([self.after(Duration::ZERO, first)]);
+        let mut redial_after = self.client.config().round();
+        let mut redialed = TriedEndpoints::default();
+        let mut failure = None;
+
+        loop {
+            let wait = if tried.len() < pool.len() { pool.stagger() } else { redial_after };
+            let next = tokio::select! {
+                biased;
+                Some(Outcome { connection, sent_at, result }) = probes.next() => {
+                    let Err(error) = result else {
+                        pool.served(&connection);
+                        return Ok(connection);
+                    };
+                    log::debug!(%error, "endpoint is unreachable");
+                    let pause = pool.failed(&connection, sent_at, &error);
+                    let pause = pause.max(error.retry_after().unwrap_or_default());
+                    failure = Some(error.or_more_informative(failure));
+
+                    let again = pool.connection(connection.endpoint);
+                    silent.retain(|known| !Arc::ptr_eq(known, &connection));
+                    silent.push(again.clone());
+                    probes.push(self.after(pause, again));
+                    pool.pick(&mut tried)
+                }
+                () = sleep_until(self.deadline) => {
+                    let late = || pool.timed_out(Effect::None, started.elapsed());
+                    return Err(failure.unwrap_or_else(late));
+                }
+                () = sleep(wait) => match pool.pick(&mut tried) {
+                    Some(untried) => Some(untried),
+                    None => {
+                        redial_after = redial_after.saturating_mul(2);
+                        Some(pool.pick_again(&mut redialed))
+                    }
+                },
+            };
+
+            if let Some(index) = next {
+                let connection = pool.connection_except(index, &silent);
+                silent.push(connection.clone());
+                probes.push(self.after(Duration::ZERO, connection));
+            }
+        }
+    }
+
+    /// Waits for the response to a request on `connection`. Returns `None` at the deadline, or once that connection is
+    /// unresponsive while another one responds.
+    pub(crate) async fn await_response<T>(
+        self,
+        connection: &Arc<Connection>,
+        mut response: BoxFuture<'_, T>,
+    ) -> Option<T> {
+        let sent_at = Instant::now();
+        let probe_at = self.deadline.min(sent_at + self.client.channels().stagger());
+        if let Ok(response) = timeout_at(probe_at, &mut response).await {
+            return Some(response);
+        }
+
         tokio::select! {
             biased;
-            Some((index, answer)) = probes.next() => match answer {
-                Ok(()) => {
-                    pool.succeeded(index);
-                    return Ok(index);
-                }
-                Err(error) => {
-                    let pause = pool.failed(index).max(error.retry_after().unwrap_or_default());
-                    log::debug!(%error, "endpoint is unreachable");
-                    failure = Some(error.or_more_informative(failure));
-                    probes.push(probe(index, pause));
-                }
-            },
-            () = sleep(stagger), if more => {}
-            () = sleep_until(deadline) => {
-                let late = || pool.timed_out(Effect::None, started.elapsed());
-                return Err(failure.unwrap_or_else(late));
-            }
-        }
-        if let Some(next) = pool.pick(&mut tried) {
-            probes.push(probe(next, Duration::ZERO));
+            response = timeout_at(self.deadline, response) => response.ok(),
+            () = self.wait_until_unresponsive(connection, sent_at).boxed() => None,
         }
     }
-}
 
-/// Waits until the endpoint that was sent a call at `sent_at` is unresponsive while another one
-/// responds.
-pub(super) async fn wait_until_unresponsive(
-    client: &Client,
-    index: EndpointIndex,
-    sent_at: Instant,
-    read: Consistency,
-    stagger: Duration,
-    deadline: Instant,
-) {
-    let pool = client.channels();
-    loop {
-        // One waiting call probes on behalf of all calls to this endpoint.
-        let probe_lock = pool.probe_lock(index).await;
-        if pool.failed_since(index, sent_at) {
-            return;
-        }
-        if !pool.answered_within(index, stagger) {
-            match find(client, index, read, stagger, deadline).await {
-                Ok(answers) if answers == index => {}
-                Ok(_) => {
-                    pool.failed(index);
-                    return;
-                }
-                Err(_) => return std::future::pending().await,
+    /// Waits until the connection that was sent a call at `sent_at` is unresponsive while another one
+    /// responds.
+    async fn wait_until_unresponsive(self, connection: &Arc<Connection>, sent_at: Instant) {
+        let pool = self.client.channels();
+        loop {
+            // One waiting call probes on behalf of all calls on this connection.
+            let probe_lock = connection.probe_lock.lock().await;
+            if connection.failed_since(sent_at) {
+                return;
             }
+            if !connection.answered_within(pool.stagger()) {
+                match self.find(connection.clone()).await {
+                    Ok(responsive) if Arc::ptr_eq(&responsive, connection) => {}
+                    Ok(_) => return pool.was_silent(connection),
+                    Err(_) => return std::future::pending().await,
+                }
+            }
+            drop(probe_lock);
+            sleep(pool.stagger()).await;
         }
-        drop(probe_lock);
-        sleep(stagger).await;
     }
-}
 
-/// Probes an endpoint after `pause`. A non-retryable error counts as a response.
-async fn probe(
-    client: &Client,
-    index: EndpointIndex,
-    pause: Duration,
-    read: Consistency,
-    deadline: Instant,
-) -> (EndpointIndex, Result<(), Error>) {
-    sleep(pause).await;
-    let mut request =
-        tonic::Request::new(Count::nothing().request(Carried { read, context: None }));
-    request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-    let channel = MarkingChannel::new(client.channels().channel(index), SentMark::default());
-    let answer = Count::send(channel, client.config().message_bytes_max, request).await;
-    let error = answer.err().map(|status| Error::from_status(&status, Effect::None));
-    let error = error.filter(Error::is_retryable);
-    (index, error.map_or(Ok(()), |error| Err(error.at(client.channels().endpoint(index)))))
+    /// Sends one probe. Every release serves it.
+    pub(super) async fn send(self, connection: &Arc<Connection>) -> Result<(), Error> {
+        let message = Count::nothing().request(Carried { read: self.read, context: None });
+        let mut request = tonic::Request::new(message);
+        request.set_timeout(self.deadline.saturating_duration_since(Instant::now()));
+        let channel = MarkingChannel::new(connection.clone(), SentMark::default());
+        match Count::send(channel, self.client.config().message_bytes_max, request).await {
+            Ok(_) => Ok(()),
+            Err(status) => Err(Error::from_status(&status, Effect::None)),
+        }
+    }
+
+    /// Probes a connection after `pause`. A non-retryable error counts as a response.
+    async fn after(self, pause: Duration, connection: Arc<Connection>) -> Outcome {
+        sleep(pause).await;
+        let sent_at = Instant::now();
+        let result = match self.send(&connection).await {
+            Err(error) if error.is_retryable() => {
+                Err(error.at(self.client.channels().endpoint(connection.endpoint)))
+            }
+            _ => Ok(()),
+        };
+        Outcome { connection, sent_at, result }
+    }
 }

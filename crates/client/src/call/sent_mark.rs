@@ -11,17 +11,14 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tonic::{Status, body::Body, codegen::Service, transport};
+use tokio::time::Instant;
+use tonic::{Status, body::Body, codegen::Service};
 
-use crate::call::{
-    authorized::{AuthorizedChannel, ResponseFuture},
-    pipeline::{Pipeline, Pipelined},
-};
+use crate::call::{authorized::ResponseFuture, connection::Connection, pipeline::Pipelined};
 
 /// A flag that records whether a request was sent. Clones share the flag.
 #[derive(Debug, Clone, Default)]
@@ -41,21 +38,21 @@ impl SentMark {
 /// A channel that records whether its request was sent.
 #[derive(Debug, Clone)]
 pub struct MarkingChannel {
-    channel: AuthorizedChannel,
+    connection: Arc<Connection>,
     mark: SentMark,
-    /// The pipelining stream, and the timeout of this call.
-    pipeline: Option<(Arc<Pipeline>, Duration)>,
+    /// The deadline of this call, if it may be pipelined.
+    deadline: Option<Instant>,
 }
 
 impl MarkingChannel {
-    pub(crate) fn new(channel: AuthorizedChannel, mark: SentMark) -> Self {
-        Self { channel, mark, pipeline: None }
+    pub(crate) fn new(connection: Arc<Connection>, mark: SentMark) -> Self {
+        Self { connection, mark, deadline: None }
     }
 
-    /// Allows the call to be pipelined. The timeout is sent to the coordinator whether or not it
+    /// Allows the call to be pipelined. The deadline is sent to the coordinator whether or not it
     /// is.
-    pub(crate) fn with_pipeline(self, pipeline: Arc<Pipeline>, timeout: Duration) -> Self {
-        Self { pipeline: Some((pipeline, timeout)), ..self }
+    pub(crate) fn until(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
     }
 
     /// Sends a request on the pipelining stream.
@@ -66,9 +63,9 @@ impl MarkingChannel {
         &self,
         request: tonic::Request<M>,
     ) -> Result<Result<tonic::Response<M::Answer>, Status>, tonic::Request<M>> {
-        let Some((pipeline, timeout)) = &self.pipeline else { return Err(request) };
+        let Some(deadline) = self.deadline else { return Err(request) };
         let (metadata, extensions, message) = request.into_parts();
-        match pipeline.call(message, *timeout, self.mark.clone()).await {
+        match self.connection.pipeline.call(message, deadline, self.mark.clone()).await {
             Ok(answer) => Ok(answer.map(tonic::Response::new)),
             Err(message) => Err(tonic::Request::from_parts(metadata, extensions, message)),
         }
@@ -77,21 +74,22 @@ impl MarkingChannel {
 
 impl Service<http::Request<Body>> for MarkingChannel {
     type Response = http::Response<Body>;
-    type Error = transport::Error;
+    type Error = Status;
     type Future = ResponseFuture;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.channel.poll_ready(context)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> ResponseFuture {
-        if let Some((_, timeout)) = self.pipeline {
+        if let Some(deadline) = self.deadline {
             let mut timed = tonic::Request::new(());
-            timed.set_timeout(timeout);
+            timed.set_timeout(deadline.saturating_duration_since(Instant::now()));
             request.headers_mut().extend(timed.into_parts().0.into_headers());
         }
         let mark = self.mark.clone();
-        self.channel.call(request.map(|body| Body::new(MarkedBody { body, mark })))
+        let request = request.map(|body| Body::new(MarkedBody { body, mark }));
+        self.connection.channel.clone().call(request)
     }
 }
 

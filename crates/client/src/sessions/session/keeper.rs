@@ -5,44 +5,48 @@
 //!                           \-> error, timeout: another coordinator, immediately if one is untried
 //! ```
 //!
+//! While a response is late, the request is also sent over other connections, and the first response counts (hedging).
+//! Behind a load balancer, a new connection may lead to the same frozen coordinator, so a TTL must have room for many tries.
+//!
 //! All holders learn of a restore here, whatever their TTL. When any call or watch of the client meets another cluster, all
 //! sessions are renewed immediately. They end unless their own cluster still responds.
 //!
-//! Invariants: only one request is in flight at a time, so each response matches it. A session that
+//! Invariants: a stream has one request in flight at a time, so each response matches it. A session that
 //! its holder considers lost is no longer renewed. The task ends when no sessions remain.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::channel::mpsc;
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use quorate_core::{SessionId, mutation::InternalMutation};
 use quorate_platform::{log, task::inherit};
-use quorate_proto::{
-    ConvertError, Reason,
-    convert::Header,
-    v1::{self, session_service_client::SessionServiceClient},
-};
+use quorate_proto::{Reason, v1};
 use tokio::{
     sync::Notify,
     task::JoinHandle,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, sleep, sleep_until},
 };
-use tonic::Streaming;
 
 use super::{
     Link,
     lease::{Lease, SessionLoss},
+    stream::KeepAliveStream,
 };
 use crate::{
     call::{
-        endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
-        watermark::Identity,
+        connection::Connection,
+        endpoint_pool::{TriedEndpoints, delay},
     },
+    config::Backoff,
     error::{Effect, Error},
 };
 
 /// The number of keep-alives per TTL.
 const INTERVALS_PER_TTL: u32 = 3;
+/// A request is sent over at least this many connections before it times out.
+const CONNECTIONS_PER_REQUEST: u32 = 4;
+/// The minimum number of coordinators that are asked within the timeout of a request, while they refuse it.
+const TRIES_PER_TIMEOUT: u32 = 8;
 /// The maximum number of sessions in one request.
 const SESSIONS_MAX: usize = 1_000;
 /// The longest wait for one coordinator once a restored cluster has responded. That cluster may not know of a long TTL, and
@@ -129,7 +133,7 @@ impl Drop for Keeper {
 struct Task {
     link: Arc<Link>,
     kept: Arc<KeptSessions>,
-    stream: Option<Stream>,
+    stream: Option<KeepAliveStream>,
     tried: TriedEndpoints,
     responders: Responders,
     rounds: u32,
@@ -141,13 +145,6 @@ struct Responders {
     has_other_cluster: bool,
     /// A coordinator that refuses does not name its cluster.
     may_have_own_cluster: bool,
-}
-
-struct Stream {
-    index: EndpointIndex,
-    requests: mpsc::UnboundedSender<v1::KeepAliveRequest>,
-    /// `None` until the stream is open.
-    answers: Option<Streaming<v1::KeepAliveResponse>>,
 }
 
 /// The task's next action.
@@ -176,7 +173,7 @@ impl Task {
                     let (t0, now) = (sessions[0].now(), Instant::now());
                     match self.exchange(&sessions, response_timeout).await {
                         Ok(ended) => self.answered(&sessions, &ended, t0, now),
-                        Err(error) => self.failed(&error, response_timeout).await,
+                        Err(error) => self.failed(&error, now, response_timeout).await,
                     }
                 }
             }
@@ -224,57 +221,36 @@ impl Task {
     ) -> Result<Vec<SessionId>, Error> {
         let sessions = sessions.iter().map(|lease| lease.id().into()).collect();
         let request = v1::KeepAliveRequest { sessions };
-        let answer = timeout(response_timeout, self.answer(request)).await;
-        let answer = answer.map_err(|_| Error::timed_out(Effect::None, response_timeout))??;
-        let unreadable = |error: ConvertError| Error::unreadable(Effect::None, &error);
-        let header = Header::of(answer.header).map_err(unreadable)?;
-        let Header { cluster_id, restore_epoch, .. } = header;
-        // Check only the cluster identity. This is not a read, so its revision does not raise the
-        // watermark.
-        let same = self.link.watermark.check(Identity { cluster_id, restore_epoch });
-        same.map_err(|message| Error::wrong_cluster(Effect::None, message))?;
-        Ok(answer.ended.into_iter().map(Into::into).collect())
-    }
-
-    async fn answer(
-        &mut self,
-        request: v1::KeepAliveRequest,
-    ) -> Result<v1::KeepAliveResponse, Error> {
-        let status = |status| Error::from_status(&status, Effect::None);
-        let (requests, receiver) = mpsc::unbounded();
-        let (stream, receiver) = match self.stream.take() {
-            Some(stream) => (self.stream.insert(stream), None),
-            None => {
-                let index = self.pick();
-                let stream = Stream { index, requests, answers: None };
-                (self.stream.insert(stream), Some(receiver))
-            }
+        let link = self.link.clone();
+        let stream = match self.stream.take() {
+            Some(stream) => stream,
+            None => KeepAliveStream::new(self.pick()),
         };
-        // The queue holds at most one request, since the next is sent after the response. A send
-        // error can be ignored: reading a closed stream reports the cause.
-        let _ = stream.requests.unbounded_send(request);
-        if let Some(receiver) = receiver {
-            let channel = self.link.pool.channel(stream.index);
-            let opened = SessionServiceClient::new(channel).keep_alive(receiver).await;
-            stream.answers = Some(opened.map_err(status)?.into_inner());
-        }
-        let ended = || Error::deadline_exceeded("the coordinator ended the stream");
-        let answers = stream.answers.as_mut().ok_or_else(ended)?;
-        answers.message().await.map_err(status)?.ok_or_else(ended)
+        let stream = self.stream.insert(stream);
+
+        let pause = (response_timeout / CONNECTIONS_PER_REQUEST).max(link.pool.stagger());
+        let hedged = hedge(&link, stream.connection().clone(), &request, pause);
+        let (faster, ended) = tokio::select! {
+            biased;
+            ended = stream.renew(&link, request.clone()) => return ended,
+            () = sleep(response_timeout) => return Err(Error::timed_out(Effect::None, response_timeout)),
+            hedged = hedged => hedged,
+        };
+        self.stream = Some(faster);
+        Ok(ended)
     }
 
-    fn pick(&mut self) -> EndpointIndex {
+    fn pick(&mut self) -> Arc<Connection> {
         let pool = &self.link.pool;
-        pool.pick(&mut self.tried).unwrap_or_else(|| {
-            self.tried = TriedEndpoints::default();
+        if self.tried.len() >= pool.len() {
             self.responders = Responders::default();
-            pool.pick(&mut self.tried).expect("a pool is never empty")
-        })
+        }
+        pool.connection(pool.pick_again(&mut self.tried))
     }
 
     fn answered(&mut self, sent: &[Arc<Lease>], ended: &[SessionId], t0: Duration, now: Instant) {
         if let Some(stream) = &self.stream {
-            self.link.pool.succeeded(stream.index);
+            self.link.pool.served(stream.connection());
         }
         (self.tried, self.rounds) = (TriedEndpoints::default(), 0);
         self.responders = Responders::default();
@@ -294,7 +270,7 @@ impl Task {
     }
 
     /// Fails over to another coordinator, backing off only once all have been tried.
-    async fn failed(&mut self, error: &Error, response_timeout: Duration) {
+    async fn failed(&mut self, error: &Error, sent_at: Instant, response_timeout: Duration) {
         let is_denied =
             matches!(error.reason(), Some(Reason::PermissionDenied | Reason::Unauthenticated));
         if is_denied && self.rounds == 0 {
@@ -302,9 +278,10 @@ impl Task {
         }
         let pool = &self.link.pool;
         if let Some(stream) = self.stream.take() {
-            log::debug!(endpoint = %pool.endpoint(stream.index), %error, "keep-alive failed");
-            pool.failed(stream.index);
-            self.tried.add(stream.index);
+            let index = stream.connection().endpoint;
+            log::debug!(endpoint = %pool.endpoint(index), %error, "keep-alive failed");
+            pool.failed(stream.connection(), sent_at, error);
+            self.tried.add(index);
             match error.reason() {
                 Some(Reason::WrongCluster) => self.responders.has_other_cluster = true,
                 Some(_) => self.responders.may_have_own_cluster = true,
@@ -319,9 +296,48 @@ impl Task {
                 let sessions = std::mem::take(&mut self.kept.table.lock().sessions);
                 sessions.values().for_each(|kept| kept.lease.end(SessionLoss::Ended));
             }
-            let wait = delay(self.link.config.backoff, self.rounds).min(response_timeout);
+            // A round with few endpoints has met few coordinators, so the next one comes sooner.
+            let endpoints = u32::try_from(pool.len()).unwrap_or(u32::MAX).min(TRIES_PER_TIMEOUT);
+            let wait_max = response_timeout * endpoints / TRIES_PER_TIMEOUT;
+            let wait = delay(self.link.config.backoff, self.rounds).min(wait_max);
             self.rounds = self.rounds.saturating_add(1);
             tokio::time::sleep(wait).await;
+        }
+    }
+}
+
+/// Sends `request` over one more connection after each `pause` at most: those of the other endpoints, and then new ones. Returns the
+/// first stream that responds, and the sessions that have ended. It never fails, since `slow` may still respond.
+async fn hedge(
+    link: &Link,
+    slow: Arc<Connection>,
+    request: &v1::KeepAliveRequest,
+    pause: Duration,
+) -> (KeepAliveStream, Vec<SessionId>) {
+    let mut tried = TriedEndpoints::default();
+    tried.add(slow.endpoint);
+    let mut asked = vec![slow];
+    let mut renewals = FuturesUnordered::new();
+    // Without jitter, the clients of a round-robin balancer would keep their order, and each meet the same coordinator again.
+    let jittered = || Instant::now() + delay(Backoff { min: pause, max: pause }, 0);
+    let mut next_at = jittered();
+    loop {
+        tokio::select! {
+            biased;
+            Some((stream, result)) = renewals.next() => match result {
+                Ok(ended) => return (stream, ended),
+                Err(error) => log::debug!(%error, "a hedged keep-alive failed"),
+            },
+            () = sleep_until(next_at) => {
+                next_at = jittered();
+                let connection = link.pool.connection_except(link.pool.pick_again(&mut tried), &asked);
+                asked.push(connection.clone());
+                let mut stream = KeepAliveStream::new(connection);
+                renewals.push(async move {
+                    let result = stream.renew(link, request.clone()).await;
+                    (stream, result)
+                });
+            }
         }
     }
 }

@@ -14,6 +14,7 @@ mod holding;
 mod keeper;
 mod lease;
 mod remote;
+mod stream;
 mod waiting;
 
 use std::{
@@ -24,6 +25,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use quorate_core::SessionId;
 
 pub use self::{
@@ -38,7 +40,7 @@ pub(crate) use self::{
     waiting::Retries,
 };
 use crate::{
-    call::{Call, endpoint_pool::EndpointPool, watermark::Watermark},
+    call::{Call, endpoint_pool::EndpointPool, log_limit::LogLimit, watermark::Watermark},
     client::Client,
     config::ClientConfig,
     error::{Error, ErrorKind},
@@ -59,6 +61,8 @@ pub(crate) struct Link {
     pub(crate) pool: EndpointPool,
     pub(crate) watermark: Watermark,
     pub(crate) embedding: Embedding,
+    /// Shared by all watches, which fail together.
+    pub(crate) watch_log: Mutex<LogLimit>,
 }
 
 /// Options for opening a session.

@@ -124,8 +124,8 @@ pub(crate) fn close_in_background(link: &Arc<Link>, id: SessionId) {
     let Some(runtime) = link.embedding.runtime() else { return };
     let link = link.clone();
     runtime.spawn(inherit(async move {
-        let Some(index) = link.pool.pick(&mut TriedEndpoints::default()) else { return };
-        let mut service = SessionServiceClient::new(link.pool.channel(index));
+        let connection = link.pool.connection(link.pool.pick_again(&mut TriedEndpoints::default()));
+        let mut service = SessionServiceClient::new(connection.channel.clone());
         let context = link.config.audit(None);
         let request = v1::CloseSessionRequest { session: Some(id.into()), context };
         let closed = timeout(link.config.attempt_timeout, service.close(request)).await;

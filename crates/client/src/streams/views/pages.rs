@@ -94,10 +94,8 @@ where
     match pages(&call, is_current).await {
         Err(error) if is_current && needs_snapshot(&error) => {}
         Err(error) if error.code() == Code::Unimplemented => {
-            let status = Status::unimplemented(
-                "this coordinator is of a release that cannot list a past revision",
-            );
-            return Err(Error::from_status(&status, Effect::None));
+            let message = "this coordinator is of a release that cannot list a past revision";
+            return Err(Error::unimplemented(message));
         }
         result => return result,
     }

@@ -31,20 +31,22 @@ use quorate_core::{
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError,
-    convert::{Header, ResumeToken, Start, WatchEvent, WatchSpec},
+    convert::{Consistency, Header, ResumeToken, Start, WatchEvent, WatchSpec},
     decoded, level, v1,
 };
 use tokio::{
     sync::watch,
-    time::{Instant, Sleep, sleep_until, timeout},
+    time::{Instant, Sleep, sleep_until, timeout_at},
 };
 use tonic::{Code, Request, Response, Status, Streaming, client::Grpc};
 
 use crate::{
     call::{
         authorized::AuthorizedChannel,
+        connection::WatchSlot,
         endpoint_pool::{EndpointIndex, TriedEndpoints, delay},
         in_flight::InFlight,
+        probe::Probe,
         watermark::Identity,
     },
     client::Client,
@@ -64,6 +66,9 @@ const PROGRESS_INTERVAL_DEFAULT: Duration = Duration::from_secs(1);
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 /// The number of missed progress notices after which a coordinator is abandoned.
 const SILENCE_INTERVALS: u32 = 4;
+
+/// How long a watch that never gives up reconnects before it logs the cause.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Options for a watch. The default watches everything from now on.
 #[derive(Debug, Clone, Default)]
@@ -175,7 +180,8 @@ pub struct Watch {
 
 #[derive(Debug)]
 struct Connection {
-    index: EndpointIndex,
+    slot: WatchSlot,
+    opened_at: Instant,
     messages: Streaming<decoded::Response>,
     silence: Silence,
 }
@@ -298,9 +304,9 @@ impl Watch {
             Some(Ok(Some(message))) => message,
         };
 
-        let index = connection.index;
         self.process(message)?;
-        self.client.channels().succeeded(index);
+        let connection = self.connection.as_ref().expect("connected above");
+        self.client.channels().succeeded(connection.slot.connection());
         self.attempts = Attempts::new();
         Ok(())
     }
@@ -308,11 +314,7 @@ impl Watch {
     async fn connect(&mut self) -> Result<(), Error> {
         let start = || {
             let pool = self.client.channels();
-            let index =
-                self.only.or_else(|| pool.pick(&mut self.attempts.tried)).unwrap_or_else(|| {
-                    self.attempts.tried = TriedEndpoints::default();
-                    pool.pick(&mut self.attempts.tried).expect("a pool is never empty")
-                });
+            let index = self.only.unwrap_or_else(|| pool.pick_again(&mut self.attempts.tried));
             let spec = WatchSpec {
                 start: self.cursor.start(),
                 filter: self.options.filter.clone(),
@@ -321,7 +323,7 @@ impl Watch {
                 progress_interval: self.options.progress_interval,
                 message_bytes_max: self.client.config().message_bytes_max,
             };
-            Connection::open(self.client.clone(), index, spec)
+            Connection::open(self.client.clone(), index, spec, self.only.is_none())
         };
 
         self.connection = Some(self.connecting.resume_or(start).await?);
@@ -373,11 +375,12 @@ impl Watch {
         let was_connected = self.connection.is_some();
 
         let error = match self.connection.take() {
-            Some(Connection { index, .. }) => {
+            Some(Connection { slot, opened_at, .. }) => {
+                let index = slot.connection().endpoint;
                 self.cursor.lost();
                 self.attempts.tried.add(index);
                 if error.is_retryable() {
-                    pool.failed(index);
+                    pool.failed(slot.connection(), opened_at, &error);
                 }
                 error.at(pool.endpoint(index))
             }
@@ -391,15 +394,26 @@ impl Watch {
         }
 
         let now = Instant::now();
-        let out_of_contact = now.duration_since(self.attempts.since);
-        let has_tried_all = self.only.is_some() || self.attempts.tried.len() >= pool.len();
-        // The silence of one coordinator says nothing about the others.
-        let is_failover = was_connected && !has_tried_all && self.attempts.rounds == 0;
-        if !is_failover && self.options.give_up_after.is_some_and(|limit| out_of_contact >= limit) {
+        // The silence of one connection says nothing about the other coordinators, which may be behind the same address.
+        let is_failover = was_connected && self.only.is_none() && self.attempts.rounds == 0;
+        if is_failover {
             self.attempts.since = now;
-            return Err(error);
+        }
+        let out_of_contact = now.duration_since(self.attempts.since);
+        match self.options.give_up_after {
+            Some(limit) if out_of_contact >= limit && !is_failover => {
+                self.attempts.since = now;
+                return Err(error);
+            }
+            None if out_of_contact >= WARN_AFTER
+                && self.client.link().watch_log.lock().is_due() =>
+            {
+                log::warn!(%error, ?out_of_contact, "a watch cannot reconnect; retrying");
+            }
+            _ => {}
         }
 
+        let has_tried_all = self.only.is_some() || self.attempts.tried.len() >= pool.len();
         let mut wait = Duration::ZERO;
         if has_tried_all {
             wait = delay(self.client.config().backoff, self.attempts.rounds);
@@ -448,29 +462,44 @@ impl Stream for Watch {
 }
 
 impl Connection {
-    async fn open(client: Client, index: EndpointIndex, spec: WatchSpec) -> Result<Self, Error> {
+    async fn open(
+        client: Client,
+        index: EndpointIndex,
+        spec: WatchSpec,
+        may_fail_over: bool,
+    ) -> Result<Self, Error> {
         let pool = client.channels();
         let config = client.config();
-        let mut request = Request::new(v1::WatchRequest::from(spec));
-        level::tell(request.metadata_mut());
+        let message = v1::WatchRequest::from(spec);
+        loop {
+            let mut request = Request::new(message.clone());
+            level::tell(request.metadata_mut());
+            let slot = pool.watch_slot(index);
+            let opened_at = Instant::now();
 
-        let opened = open(pool.channel(index), request, config.message_bytes_max);
-        let error = match timeout(config.attempt_timeout, opened).await {
-            Ok(Ok(response)) => {
-                return Ok(Self {
-                    index,
-                    messages: response.into_inner(),
-                    silence: Silence::default(),
-                });
+            let opened = open(slot.connection().channel.clone(), request, config.message_bytes_max);
+            let deadline = opened_at + config.attempt_timeout;
+            let probe = Probe { client: &client, read: Consistency::Linearizable, deadline };
+            let opened = match may_fail_over {
+                true => probe.await_response(slot.connection(), opened.boxed()).await,
+                false => timeout_at(deadline, opened).await.ok(),
+            };
+            let error = match opened {
+                // Its stream is needed for calls, or for the watches that are queued behind it.
+                Some(Ok(_)) if pool.is_crowded(&slot) => continue,
+                Some(Ok(response)) => {
+                    let messages = response.into_inner();
+                    return Ok(Self { slot, opened_at, messages, silence: Silence::default() });
+                }
+                Some(Err(status)) => Error::from_status(&status, Effect::None),
+                None => Error::timed_out(Effect::None, opened_at.elapsed()),
+            };
+
+            if error.is_retryable() {
+                pool.failed(slot.connection(), opened_at, &error);
             }
-            Ok(Err(status)) => Error::from_status(&status, Effect::None),
-            Err(_) => Error::timed_out(Effect::None, config.attempt_timeout),
-        };
-
-        if error.is_retryable() {
-            pool.failed(index);
+            return Err(error.at(pool.endpoint(index)));
         }
-        Err(error.at(pool.endpoint(index)))
     }
 }
 

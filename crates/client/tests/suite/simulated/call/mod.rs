@@ -1,6 +1,8 @@
 //! Reads, writes and administrative calls, through each coordinator.
 
 mod cancellation;
+mod one_address;
+mod proxies;
 mod sockets;
 
 use futures::TryStreamExt as _;
