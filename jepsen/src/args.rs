@@ -107,6 +107,10 @@ pub(crate) struct RunArgs {
     /// The class `cpu` implies it, except with --python.
     #[arg(long)]
     pub(crate) tls: bool,
+    /// Give all clients only the address of a TCP load balancer without health checks. Six more
+    /// clients hold locks, and must not lose them while they can reach a member with a quorum.
+    #[arg(long)]
+    pub(crate) one_address: bool,
     /// Run the workers of the workload `messages` in Python: the interpreter, with the package
     /// `quorate` installed.
     #[arg(long, value_name = "PATH", conflicts_with = "tls")]
@@ -334,10 +338,18 @@ impl RunArgs {
 
     /// The binary under test.
     pub(crate) fn binary(&self) -> anyhow::Result<PathBuf> {
-        let (name, flag, given) = match self.workload {
-            Workload::Shards => ("example_carts", "--service", &self.service),
-            _ => ("quorate", "--quorate", &self.quorate),
-        };
+        match self.workload {
+            Workload::Shards => Self::find("example_carts", "--service", self.service.as_ref()),
+            _ => self.command(),
+        }
+    }
+
+    /// The `quorate` command under test.
+    pub(crate) fn command(&self) -> anyhow::Result<PathBuf> {
+        Self::find("quorate", "--quorate", self.quorate.as_ref())
+    }
+
+    fn find(name: &str, flag: &str, given: Option<&PathBuf>) -> anyhow::Result<PathBuf> {
         let own = std::env::current_exe().context("find the program itself")?;
         let beside = own.parent().map(|dir| dir.join(name));
         let candidates: Vec<PathBuf> = match given {

@@ -62,7 +62,7 @@ mod tests {
     fn every_option_survives_a_shell() {
         let lines = [
             "--workload set --nemesis kill,pause --time 2m --nodes 3 --quorate 'a b' --service s --rate 9 --clients 2 --reads local \
-             --op-timeout-ms 70 --tls --policies --edn --keep-data --min-ops 1 --min-faults 2 --min-leader-changes 3",
+             --op-timeout-ms 70 --tls --one-address --policies --edn --keep-data --min-ops 1 --min-faults 2 --min-leader-changes 3",
             "--python p",
             r#"--workers 4 --shards 2 --setup '$x' --client "it's" --check 'a | b' --max-unserved 9s -- node '{port}' '' --seed 1"#,
             "--embedded -- x",

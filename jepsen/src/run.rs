@@ -32,7 +32,7 @@ use crate::{
         schedule::Schedule,
         world::World,
     },
-    net::{Port, dns::NameServer, endpoint, namespace, nft::Firewall, secured},
+    net::{Port, balancer, dns::NameServer, endpoint, namespace, nft::Firewall, secured},
     program::{self, UserProgram},
     progress::Progress,
     repeat, report,
@@ -40,6 +40,7 @@ use crate::{
         Load, Patience, Workload,
         bench::{Bench, Habit},
         client::{Api, Client},
+        holders::Holders,
         probe::Probes,
         register::Registers,
     },
@@ -69,6 +70,9 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
     if args.has_tls() {
         secured::secure(&store)?;
     }
+    if args.one_address {
+        balancer::enable();
+    }
     let recorder = Recorder::create(&store.join("history.jsonl"))?;
     recorder.add(What::Start(Start {
         workload: args.name().to_owned(),
@@ -84,6 +88,7 @@ pub(crate) async fn run(args: &RunArgs, stop: CancellationToken) -> anyhow::Resu
                 unserved_ms_max: program.max_unserved,
             },
         ),
+        one_address: args.one_address,
     }));
     let _machine = machine::watch(&store, recorder.clone())?;
     let mut run = Run::prepare(args, seed, &binary, &store, recorder).await?;
@@ -124,6 +129,7 @@ struct Run {
     recorder: Recorder,
     registers: Arc<Registers>,
     load: Box<dyn Load>,
+    holders: Option<Holders>,
     nemesis: Nemesis,
     /// The faults while the copies of a service first start.
     bootstrap: Option<Vec<Round>>,
@@ -166,8 +172,14 @@ impl Run {
             )?),
             None => args.workload.load(&registers, &bench),
         };
+        let mut holders = None;
+        if let Some(address) = balancer::address().map(str::to_owned) {
+            holders =
+                Some(Holders { binary: args.command()?, address, recorder: recorder.clone() });
+        }
         nemesis.world.cluster.start_missing()?;
         Ok(Self {
+            holders,
             nodes,
             length: args.length(),
             load,
@@ -206,6 +218,9 @@ impl Run {
             };
             prepared?;
             self.load.start(&mut clients, &clients_stop);
+        }
+        if let Some(holders) = &self.holders {
+            holders.start(&mut clients, &clients_stop);
         }
         if !self.is_embedded {
             // Not for a service: it chooses its own voters, so the liveness check knows no majority.
@@ -372,6 +387,7 @@ async fn make_nemesis(
         tuning: Tuning { raft: needs.raft, serves_etcd: args.workload.api() == Api::Etcd },
     };
     namespace::build(&plan.hosts()).await.context("build the hosts")?;
+    balancer::start(&hosts).await.context("start the load balancer")?;
     let firewall = Firewall::install().await.context("install the filter")?;
     let mut names = None;
     if classes.contains(&FaultClass::Dns) {

@@ -24,6 +24,7 @@ pub(crate) mod progress;
 pub(crate) mod register;
 #[cfg(test)]
 pub(crate) mod sample;
+mod sessions;
 pub(crate) mod set;
 pub(crate) mod shards;
 pub(crate) mod shrink;
@@ -100,6 +101,8 @@ pub(crate) enum Check {
     Program,
     /// A connected majority serves writes and reads.
     Liveness,
+    /// No session is lost while its holder can reach a member with a quorum.
+    Sessions,
     /// The faults met work, and work followed them.
     Coverage,
     /// The machine was fast enough for the deadlines.
@@ -190,8 +193,9 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
             if live.work.iter().any(|windows| windows.done == 0) {
                 coverage.limits.push("the liveness of coordinators was not checked: no majority stayed connected for 10 s of the faults");
             }
-            findings.extend(found.findings.into_iter().chain(live.findings));
-            for Work { name, done, needed } in found.work.into_iter().chain(live.work) {
+            let held = sessions::check(lines);
+            findings.extend(found.findings.into_iter().chain(live.findings).chain(held.findings));
+            for Work { name, done, needed } in [found.work, live.work, held.work].concat() {
                 counts.work.insert(name, done);
                 if done < needed {
                     let message = format!("{name}: {done}, at least {needed} needed");
@@ -352,6 +356,7 @@ impl fmt::Display for Check {
             Self::Shards => "shards",
             Self::Program => "program",
             Self::Liveness => "liveness",
+            Self::Sessions => "sessions",
             Self::Coverage => "coverage",
             Self::Machine => "machine",
         })

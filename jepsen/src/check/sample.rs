@@ -41,6 +41,7 @@ impl History {
             minimum: Minimum { ops, faults, leader_changes },
             command: String::new(),
             copies: None,
+            one_address: false,
         }));
         history
     }

@@ -10,7 +10,7 @@ use tokio::process::Command;
 
 use crate::{
     history::shards::SEEDS,
-    net::{Host, Port, endpoint, tool},
+    net::{Host, Port, balancer, endpoint, tool},
 };
 
 /// How the copies of a program are started.
@@ -76,9 +76,14 @@ impl Launch {
         command
     }
 
+    fn known_endpoints(&self) -> String {
+        balancer::address()
+            .map_or_else(|| endpoints(&self.coordinators, Port::Client), str::to_owned)
+    }
+
     fn facts(&self) -> Vec<(&'static str, String)> {
         vec![
-            ("endpoints", endpoints(&self.coordinators, Port::Client)),
+            ("endpoints", self.known_endpoints()),
             ("workers", endpoints(&self.hosts, Port::Service)),
             ("shared", self.shared.display().to_string()),
             ("log", self.log.display().to_string()),
@@ -99,7 +104,7 @@ impl Launch {
         command.envs(
             facts.iter().map(|(name, value)| (format!("JEPSEN_{}", name.to_uppercase()), value)),
         );
-        command.env("QUORATE_ENDPOINTS", endpoints(&self.coordinators, Port::Client));
+        command.env("QUORATE_ENDPOINTS", self.known_endpoints());
         let path = tool::search_path();
         if let Ok(path) =
             std::env::join_paths(self.tools.iter().cloned().chain(std::env::split_paths(&path)))

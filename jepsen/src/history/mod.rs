@@ -108,6 +108,8 @@ pub(crate) enum What {
     Once(OnceEvent),
     /// A holder of a lock has stopped to act.
     Holding(Holding),
+    /// A process that only holds a lock has got it, or has lost its session.
+    Holder(HolderEvent),
     /// An effect guarded by a lock begins or ends.
     Effect(EffectEvent),
     /// Something happens to workers and what they own.
@@ -187,6 +189,18 @@ pub(crate) struct Start {
     /// The copies of the user's program, if one is tested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) copies: Option<Copies>,
+    /// Whether clients know only the address of a load balancer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) one_address: bool,
+}
+
+/// A process that only holds a lock has got it, or has lost its session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HolderEvent {
+    /// Its number.
+    pub(crate) holder: u64,
+    /// Whether it holds the lock from now on.
+    pub(crate) holds: bool,
 }
 
 /// What a run must have reached to mean something.
@@ -471,6 +485,7 @@ impl What {
             | Self::Healed
             | Self::Observed(_)
             | Self::Starved { .. }
+            | Self::Holder(_)
             | Self::Interrupted => return None,
         })
     }

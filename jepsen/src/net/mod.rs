@@ -3,6 +3,7 @@
 //! Owns addresses and the set of cut ways. Every coordinator is a host of its own; all clients
 //! together are one more. Must not know why a way is cut.
 
+pub(crate) mod balancer;
 pub(crate) mod bandwidth;
 pub(crate) mod delay;
 pub(crate) mod dns;

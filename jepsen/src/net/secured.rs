@@ -44,7 +44,8 @@ pub(crate) fn secure(dir: &Path) -> anyhow::Result<()> {
     };
     write("ca", authority.issued())?;
     for host in (1..=HOSTS_MAX).map(MemberId) {
-        let addresses = [Host::Node(host).address().to_string(), dns::name(host)];
+        let balancer = Host::Clients.address().to_string();
+        let addresses = [Host::Node(host).address().to_string(), dns::name(host), balancer];
         write(&name(host), authority.sign(Purpose::Member, &name(host), &addresses, PERIOD)?)?;
     }
     write(CLIENTS, authority.sign(Purpose::Client, CLIENTS, &[], PERIOD)?)?;
@@ -73,6 +74,16 @@ fn name(host: MemberId) -> String {
 /// For the client library.
 pub(crate) fn security() -> Security {
     SECURED.get().map(|secured| secured.security.clone()).unwrap_or_default()
+}
+
+/// For the `quorate` command.
+pub(crate) fn options() -> Vec<String> {
+    let Some(Secured { dir, .. }) = SECURED.get() else { return Vec::new() };
+    vec![
+        format!("--ca={dir}/ca.pem"),
+        format!("--cert={dir}/{CLIENTS}.pem"),
+        format!("--key={dir}/{CLIENTS}.key"),
+    ]
 }
 
 fn connector() -> anyhow::Result<Connector> {

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     history::{Event, Process, Stage, Stamp, Step, Value, What, record::Recorder},
-    net::{Port, dns, endpoint, secured},
+    net::{Port, balancer, dns, secured},
 };
 
 /// How long a connection may take to come about.
@@ -131,14 +131,17 @@ impl Bench {
         self.habits.first().map_or(Api::Native, |habit| habit.api)
     }
 
-    /// A connection to a coordinator.
+    /// A connection to a coordinator, or to any behind a load balancer.
     pub(crate) async fn connect(&self, node: MemberId) -> anyhow::Result<Channel> {
-        timeout(CONNECT_WITHIN, secured::connect(&endpoint(node, Port::Client))).await?
+        timeout(CONNECT_WITHIN, secured::connect(&balancer::entry(node))).await?
     }
 
-    /// The client library, with all coordinators.
+    /// The client library, with all coordinators or their load balancer.
     pub(crate) fn library(&self) -> Result<quorate_client::Client, quorate_client::Error> {
-        let endpoints = self.nodes.iter().map(|node| dns::address(*node, Port::Client));
+        let endpoints = match balancer::address() {
+            Some(address) => vec![address.to_owned()],
+            None => self.nodes.iter().map(|node| dns::address(*node, Port::Client)).collect(),
+        };
         let config = ClientConfig::new(endpoints).with_first(FirstEndpoint::Random);
         let config = config.with_timeout(LIBRARY_TIMEOUT).with_label("jepsen");
         quorate_client::Client::secured(config, secured::security())

@@ -21,7 +21,7 @@ use tonic_types::StatusExt;
 use super::{bench::Habit, etcd};
 use crate::{
     history::{Answer, Call, KeyId, Seen, Stamp, Step, Value},
-    net::{Port, endpoint, secured},
+    net::{Port, balancer, endpoint, secured},
 };
 
 /// How long a connection may take to come about.
@@ -63,9 +63,10 @@ impl Client {
         Self { node, address, reads, answer_within, api: Api::Native, channel: None }
     }
 
-    /// One with a habit. Only its calls on registers and its writes of keys can use etcd's API.
+    /// One with a habit, which connects through the load balancer if there is one. Only its calls on registers and its writes of keys can use etcd's API.
     pub(crate) fn of(habit: &Habit) -> Self {
-        Self { api: habit.api, ..Self::new(habit.node, habit.reads, habit.answer_within) }
+        let address = balancer::entry(habit.node);
+        Self { api: habit.api, address, ..Self::new(habit.node, habit.reads, habit.answer_within) }
     }
 
     /// One that does not wait long for an answer.

@@ -13,6 +13,7 @@ pub(crate) mod client;
 pub(crate) mod connection;
 mod etcd;
 pub(crate) mod facts;
+pub(crate) mod holders;
 pub(crate) mod kv;
 pub(crate) mod leases;
 mod lock;

@@ -78,7 +78,7 @@ impl Probes {
         let (reads, api) = (Reads::Linearizable, Api::Native);
         let habit = Habit { node, seed, period: PERIOD, reads, answer_within: TIMEOUT, api };
         let mut actor = Actor::new(&self.bench, &habit, Some(node));
-        let mut client = Client::of(&habit);
+        let mut client = Client::impatient(node, TIMEOUT);
         while !stop.is_cancelled() {
             let step = self.call(&mut client, actor.process, effect).await;
             actor.rest(&self.bench, step.stage(), &stop).await;
