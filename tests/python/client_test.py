@@ -8,9 +8,11 @@ Needs requirements.txt. Ends with exit code 0 when all calls did what the interf
 """
 
 import argparse
+import contextlib
 import importlib
 import json
 import pathlib
+import socket
 import subprocess
 import sys
 import tempfile
@@ -18,7 +20,7 @@ import time
 import unittest
 
 import grpc
-from google.protobuf import descriptor_pool, message_factory
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_tools import protoc
@@ -27,7 +29,9 @@ HERE = pathlib.Path(__file__).resolve().parent
 PROTO = HERE.parent.parent / "proto"
 DEADLINE_S = 10
 READY_WITHIN_S = 60
+SERVICE_CONFIG = PROTO.parent / "config/balancers/grpc-service-config.json"
 ENDPOINTS: list[str] = []
+BINARY: list[str] = []
 
 
 def generate(folder: str) -> None:
@@ -86,6 +90,32 @@ def error_info(error: grpc.RpcError):
         if detail.Unpack(info):
             return info
     raise AssertionError("no ErrorInfo in the error's details") from error
+
+
+@contextlib.contextmanager
+def member_without_a_quorum():
+    """Runs one of three coordinators, and yields its client address."""
+    with contextlib.ExitStack() as stack:
+        addresses = []
+        for _ in range(7):
+            # A socket that does not listen reserves its port, and lets the coordinator bind it too.
+            reserved = stack.enter_context(socket.socket())
+            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            reserved.bind(("127.0.0.1", 0))
+            addresses.append(f"127.0.0.1:{reserved.getsockname()[1]}")
+        members = ", ".join(f'{{ id = {n + 1}, client = "{addresses[n]}", peer = "{addresses[n + 3]}" }}' for n in range(3))
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (folder / "node.toml").write_text(
+            f'[node]\nid = 1\ndata_dir = "{folder}/data"\n'
+            f'[listen]\nclient = "{addresses[0]}"\npeer = "{addresses[3]}"\nmetrics = "{addresses[6]}"\n'
+            f'[cluster]\nname = "lonely"\ninitial_members = [{members}]\n'
+        )
+        command = [*BINARY, "serve", "--config", folder / "node.toml"]
+        member = stack.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+        stack.callback(member.kill)
+        with grpc.insecure_channel(addresses[0]) as channel:
+            grpc.channel_ready_future(channel).result(READY_WITHIN_S)
+        yield addresses[0]
 
 
 class Client:
@@ -186,8 +216,38 @@ class FromProtoFiles(Client, unittest.TestCase):
     def test_the_first_client_of_the_manual(self):
         program = (PROTO.parent / "docs/start/grpc.md").read_text().split("```python\n")[1].split("```")[0]
         printed = []
-        exec(program.replace("127.0.0.1:7101", ENDPOINTS[0]), {"print": printed.append})
+        program = program.replace("127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103", ",".join(ENDPOINTS))
+        exec(program.replace('"config/', f'"{PROTO.parent}/config/'), {"print": printed.append})
         self.assertEqual(printed, [b"paid"])
+
+    def test_the_service_config_retries_the_calls_without_side_effects_and_no_others(self):
+        expected = set()
+        for path in PROTO.glob("quorate/v1/*.proto"):
+            for service in importlib.import_module(f"quorate.v1.{path.stem}_pb2").DESCRIPTOR.services_by_name.values():
+                for method in service.methods:
+                    if method.GetOptions().idempotency_level == descriptor_pb2.MethodOptions.NO_SIDE_EFFECTS:
+                        expected.add((service.full_name, method.name))
+        [retried] = json.loads(SERVICE_CONFIG.read_text())["methodConfig"]
+        self.assertEqual({(name["service"], name["method"]) for name in retried["name"]}, expected)
+
+    def test_the_service_config_avoids_a_member_without_a_quorum(self):
+        if not BINARY:
+            self.skipTest("it needs --binary")
+
+        def failed_writes(target, options):
+            failed = 0
+            with grpc.insecure_channel(target, options) as channel:
+                for _ in range(9):
+                    try:
+                        self.put(Stubs(channel), "balanced", b"1")
+                    except grpc.RpcError:
+                        failed += 1
+            return failed
+
+        with member_without_a_quorum() as address:
+            target = "ipv4:" + ",".join([address, *ENDPOINTS])
+            self.assertEqual(failed_writes(f"ipv4:{address}", []), 9)
+            self.assertEqual(failed_writes(target, [("grpc.service_config", SERVICE_CONFIG.read_text())]), 0)
 
 
 class ByReflection(Client, unittest.TestCase):
@@ -237,6 +297,7 @@ def main() -> int:
     arguments = parser.parse_args()
     if arguments.endpoints:
         return run(arguments.endpoints.split(","))
+    BINARY.append(arguments.binary)
     command = [arguments.binary, "--output", "json", "dev", "--base-port", "0"]
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as dev:
         try:

@@ -220,6 +220,12 @@ impl Cluster {
         self.member(id).peer
     }
 
+    /// The address at which a member serves metrics and probes.
+    #[must_use]
+    pub fn metrics_address(&self, id: MemberId) -> SocketAddr {
+        self.member(id).metrics
+    }
+
     /// All client addresses, as the `--endpoints` flag takes them.
     #[must_use]
     pub fn endpoints(&self) -> String {

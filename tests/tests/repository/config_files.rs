@@ -64,6 +64,8 @@ fn every_shipped_file_is_loaded() {
             // Used by that file, and tried by workers.rs.
         } else if name.starts_with("grafana") || name.starts_with("prometheus") {
             // Loaded by the tests in dashboards/.
+        } else if name.starts_with("balancers") {
+            // Run by cluster/balancers, and by tests/python.
         } else if name.starts_with("kubernetes") {
             // Validated and run by tests/kubernetes.
         } else if name.starts_with("systemd") || name.starts_with("container") {

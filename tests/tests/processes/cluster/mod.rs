@@ -2,6 +2,7 @@
 
 mod addresses;
 mod backup;
+mod balancers;
 mod crash;
 mod disk;
 mod membership;
