@@ -287,10 +287,11 @@ async fn run(opener: Opener, mut waiting: mpsc::Receiver<QueuedCall>) {
 impl CallResult {
     /// Returns what a stream's failure means for one call. `request` is given if the coordinator cannot have served it.
     fn of_failure(failure: &Status, request: Option<AnyRequest>) -> Self {
+        let is_unimplemented = failure.code() == Code::Unimplemented;
         match request {
-            Some(request) if failure.code() == Code::Unimplemented => Self::Unsupported(request),
-            // The refusal is about the whole stream, and the proxy may have passed this call on.
-            _ if is_too_large_for_proxy(failure) => {
+            Some(request) if is_unimplemented => Self::Unsupported(request),
+            // Of a unary RPC, these would say that it was not applied. But the stream may have delivered this call.
+            _ if is_unimplemented || is_too_large_for_proxy(failure) => {
                 Self::Failure(Status::unavailable(failure.message()))
             }
             _ => Self::Failure(failure.clone()),
