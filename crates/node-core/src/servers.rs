@@ -23,7 +23,7 @@ use quorate_grpc::{
             call_slots::CallSlots,
             connection_limit::{self, Budgets},
         },
-        cluster::startup::Startup,
+        cluster::startup::{Served, Startup},
         forming_routes,
         keys::direct::DirectStore,
         routes_with,
@@ -219,10 +219,10 @@ impl Servers {
                 let Ok(connection) = accepted else { continue };
 
                 // tonic sends GOAWAY only when a server stops, so each connection has a server of its own.
-                let (connection, go_away) = startup.adapt(connection, &serving);
+                let Served { connection, service, go_away } =
+                    startup.adapt(connection, service.clone(), &serving);
                 let one = stream::iter([io::Result::Ok(connection)]).chain(stream::pending());
-                let served =
-                    server.clone().serve_with_incoming_shutdown(service.clone(), one, go_away);
+                let served = server.clone().serve_with_incoming_shutdown(service, one, go_away);
                 connections.spawn(served.map(|result| {
                     if let Err(error) = result {
                         log::error!(%error, "serving a client failed");

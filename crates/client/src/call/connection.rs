@@ -31,6 +31,7 @@ pub(crate) struct Connection {
     pub(crate) pipeline: Pipeline,
     /// Held while probing this connection, so that only one call does.
     pub(crate) probe_lock: tokio::sync::Mutex<()>,
+    created_at: Instant,
     health: Mutex<Health>,
     watches: AtomicUsize,
 }
@@ -60,9 +61,14 @@ impl Connection {
             channel,
             pipeline,
             probe_lock: tokio::sync::Mutex::default(),
+            created_at: Instant::now(),
             health: Mutex::default(),
             watches: AtomicUsize::new(0),
         })
+    }
+
+    pub(super) fn age(&self) -> Duration {
+        self.created_at.elapsed()
     }
 
     /// Returns whether it responded recently enough to need no probe.

@@ -4,8 +4,9 @@
 //! a stream to end, which a watch never does. So watches get only a share of the streams, and the rest of them get
 //! connections of their own.
 //!
-//! Invariant: while connections keep failing, they are replaced with exponential backoff. In a long outage, a client opens about
-//! one connection per stagger, however many endpoints and calls it has.
+//! A new connection costs its coordinator a TLS handshake, and a coordinator that is short of CPU looks just like a broken
+//! connection. Invariant: the longer replacements do not help, the longer a connection is kept, until a slow handshake can
+//! finish.
 
 use std::{
     sync::{Arc, Weak},
@@ -13,6 +14,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorate_tls_core::internal::HANDSHAKE_MAX;
 use tokio::time::Instant;
 
 use crate::{
@@ -34,13 +36,30 @@ const SHARED_STREAMS_PER_WATCH: usize = 4;
 /// Likewise for a connection of watches only. A coordinator announces twice as many streams as it serves.
 const OVERFLOW_STREAMS_PER_WATCH: usize = 2;
 
+/// With this many endpoints, a failover goes to another endpoint. They are most likely the coordinators' own addresses, where
+/// a new connection would lead to the same one.
+const ENDPOINTS_OF_A_CLUSTER: usize = 3;
+/// How much longer a connection is kept than the one before it, while none responds. It allows a dozen tries in 3 s.
+const PATIENCE_GROWTH: f64 = 1.4;
+
+/// What has gone wrong on a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// Nothing that another connection would cure, such as a coordinator's limit.
+    Unrelated,
+    /// It has failed a request: it was lost, or its peer cannot serve.
+    Refused,
+    /// It has not responded.
+    Silent,
+}
+
 /// An endpoint and its connections.
 #[derive(Debug)]
 pub(super) struct EndpointState {
     pub(super) endpoint: Endpoint,
     factory: Factory,
     backoff: Backoff,
-    redial_backoff: Backoff,
+    has_alternatives: bool,
     table: Mutex<Table>,
 }
 
@@ -53,8 +72,8 @@ struct Table {
     overflow: Vec<Weak<Connection>>,
     /// Until when other endpoints are preferred.
     avoided: Penalty,
-    /// Until when no broken connection is replaced.
-    redial: Penalty,
+    /// The number of connections that were replaced since the last response.
+    replaced: i32,
 }
 
 /// Exponential backoff since the last response.
@@ -101,9 +120,8 @@ impl EndpointState {
 
         let shared = (0..config.connections_per_endpoint.get()).map(|_| factory.create()).collect();
         let table = Mutex::new(Table { shared, ..Table::default() });
-        let backoff = config.backoff;
-        let redial_backoff = Backoff { max: backoff.max.min(config.round()), ..backoff };
-        Ok(Self { endpoint, factory, backoff, redial_backoff, table })
+        let has_alternatives = config.endpoints.len() >= ENDPOINTS_OF_A_CLUSTER;
+        Ok(Self { endpoint, factory, backoff: config.backoff, has_alternatives, table })
     }
 
     /// Returns the connection for the next call.
@@ -111,16 +129,43 @@ impl EndpointState {
         self.table.lock().next_shared()
     }
 
-    /// Returns a connection for calls that is not among `silent`, and replaces one if necessary.
+    /// Returns the connection for the next call. If that is among `silent`, it is replaced first, unless it is too young.
     pub(super) fn connection_except(&self, silent: &[Arc<Connection>]) -> Arc<Connection> {
         let mut table = self.table.lock();
         let next = table.next_shared();
-        if !silent.iter().any(|known| Arc::ptr_eq(known, &next)) {
+        if self.has_alternatives || !silent.iter().any(|known| Arc::ptr_eq(known, &next)) {
             return next;
         }
-        let fresh = self.factory.create();
-        table.replace(&next, fresh.clone());
-        fresh
+        self.replace(&mut table, &next, Fault::Silent).unwrap_or(next)
+    }
+
+    /// Replaces a connection for calls, if it has had its chance.
+    fn replace(
+        &self,
+        table: &mut Table,
+        old: &Arc<Connection>,
+        fault: Fault,
+    ) -> Option<Arc<Connection>> {
+        let position = table.position(old)?;
+        if old.age() < self.patience(table.replaced, fault)? {
+            return None;
+        }
+        table.replaced = table.replaced.saturating_add(1);
+        table.shared[position] = self.factory.create();
+        Some(table.shared[position].clone())
+    }
+
+    /// Returns the age at which a connection is given up for `fault`, after `replaced` others. `None`: never.
+    fn patience(&self, replaced: i32, fault: Fault) -> Option<Duration> {
+        let most = match fault {
+            Fault::Unrelated => return None,
+            _ if self.has_alternatives => return Some(HANDSHAKE_MAX),
+            _ if replaced == 0 => return Some(Duration::ZERO),
+            Fault::Refused => self.backoff.max,
+            Fault::Silent => HANDSHAKE_MAX,
+        };
+        let grown = self.backoff.min.as_secs_f64() * PATIENCE_GROWTH.powi(replaced);
+        Some(Duration::try_from_secs_f64(grown).map_or(most, |grown| grown.min(most)))
     }
 
     /// Reserves a stream for a watch.
@@ -171,7 +216,7 @@ impl EndpointState {
         connection.note_response();
         let mut table = self.table.lock();
         table.avoided = Penalty::default();
-        table.redial = Penalty::default();
+        table.replaced = 0;
     }
 
     /// Takes a connection back that was replaced because it seemed silent, but has responded before its replacement.
@@ -186,15 +231,11 @@ impl EndpointState {
     }
 
     /// Records a failure, and replaces the connection if it is broken. Returns the endpoint's backoff delay.
-    pub(super) fn failed(&self, connection: &Arc<Connection>, is_broken: bool) -> Duration {
-        connection.note_failure(is_broken);
+    pub(super) fn failed(&self, connection: &Arc<Connection>, fault: Fault) -> Duration {
+        connection.note_failure(fault != Fault::Unrelated);
         let mut table = self.table.lock();
-        let now = Instant::now();
-        if is_broken && table.position(connection).is_some() && table.redial.left(now).is_zero() {
-            table.replace(connection, self.factory.create());
-            table.redial.extend(self.redial_backoff, now);
-        }
-        table.avoided.extend(self.backoff, now)
+        self.replace(&mut table, connection, fault);
+        table.avoided.extend(self.backoff, Instant::now())
     }
 }
 
@@ -206,11 +247,6 @@ impl Table {
 
     fn position(&self, connection: &Arc<Connection>) -> Option<usize> {
         self.shared.iter().position(|shared| Arc::ptr_eq(shared, connection))
-    }
-
-    fn replace(&mut self, old: &Arc<Connection>, new: Arc<Connection>) {
-        let position = self.position(old).expect("only a shared connection is replaced");
-        self.shared[position] = new;
     }
 }
 

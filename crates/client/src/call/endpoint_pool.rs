@@ -21,7 +21,7 @@ use crate::{
     access::security::Security,
     call::{
         connection::{Connection, WatchSlot},
-        endpoint::EndpointState,
+        endpoint::{EndpointState, Fault},
     },
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
     error::{Effect, Error},
@@ -113,7 +113,7 @@ impl EndpointPool {
         self.members[index.0].connection()
     }
 
-    /// Like `connection`, but never returns one of `silent`.
+    /// Like `connection`, but replaces one of `silent` if that is worth a try.
     pub(crate) fn connection_except(
         &self,
         index: EndpointIndex,
@@ -175,19 +175,21 @@ impl EndpointPool {
         sent_at: Instant,
         error: &Error,
     ) -> Duration {
-        let is_broken = match error.reason() {
+        let fault = match error.reason() {
+            Some(Reason::NoQuorum) => Fault::Refused,
             // A new connection would only add to the load of a coordinator that is at a limit.
-            Some(reason) => reason == Reason::NoQuorum,
+            Some(_) => Fault::Unrelated,
+            None if !error.is_timeout() => Fault::Refused,
             // A caller's short timeout says nothing about the connection, unless it keeps passing.
-            None if error.is_timeout() => connection.note_timeout(sent_at) >= self.stagger,
-            None => true,
+            None if connection.note_timeout(sent_at) < self.stagger => Fault::Unrelated,
+            None => Fault::Silent,
         };
-        self.member(connection).failed(connection, is_broken)
+        self.member(connection).failed(connection, fault)
     }
 
     /// Records that a connection was silent while another responded.
     pub(crate) fn was_silent(&self, connection: &Arc<Connection>) {
-        self.member(connection).failed(connection, true);
+        self.member(connection).failed(connection, Fault::Silent);
     }
 
     /// Returns the error of a call that timed out, which names the endpoints that could not even be dialed.

@@ -44,6 +44,7 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// and keep-alives. h2 also derives from it how many small unread frames close the connection.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
+/// By this prefix, a coordinator knows a client that reconnects by itself.
 const AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
 type Driver = Mutex<Connection<TokioIo<Stream>, Body, TokioExecutor>>;

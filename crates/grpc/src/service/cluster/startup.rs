@@ -17,7 +17,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
-use http::{Request, Response, Version};
+use http::{Request, Response, Version, header::USER_AGENT};
 use quorate_control::coordinator::{Coordinator, HasStore as _};
 use quorate_platform::task::inherit;
 use quorate_replica::{config::Limits, outcome::Freshness, store::Store, transport::content_type};
@@ -28,7 +28,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{body::Body, service::Routes};
-use tower::{Service, service_fn};
+use tower::{Service, service_fn, util::MapRequest};
 
 use super::forming::suspended_routes;
 use crate::{
@@ -45,7 +45,7 @@ const WAITING_MAX: usize = 4_096;
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// After this long they are let in regardless.
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
-/// How long a member without a quorum keeps a new connection. It bounds how often a client reconnects while no member has one.
+/// How long a member without a quorum takes calls on a connection after the first. It bounds how often a client reconnects while no member has one.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -57,6 +57,16 @@ pub struct Startup {
     joined: CancellationToken,
     ready: CancellationToken,
     waiting: Semaphore,
+}
+
+/// What the server of one client connection needs.
+pub struct Served<S, T> {
+    /// The connection.
+    pub connection: Coalescing<AdaptedConnection<S>>,
+    /// The service for its calls.
+    pub service: T,
+    /// Resolves when the connection has closed, or is to take no new calls.
+    pub go_away: BoxFuture<'static, ()>,
 }
 
 struct Services {
@@ -111,26 +121,39 @@ impl Startup {
         self.joined.cancelled().await;
     }
 
-    /// Adapts a new connection to h2, and to the clients of other gRPC libraries. Also returns a future that resolves when
-    /// the connection is to take no new calls: at `stop`, once it has closed, or while this member has no quorum. Its client
-    /// then reconnects, so a load balancer or the client's library can pick another member. Open calls continue.
-    pub fn adapt<S: AsyncWrite + Unpin>(
+    /// Adapts a new connection to h2, and to the clients of other gRPC libraries.
+    ///
+    /// It takes no new calls from `stop` on, or while this member has no quorum. Its client then reconnects, so a load
+    /// balancer or the client's library can pick another member. Open calls continue.
+    #[expect(clippy::type_complexity, reason = "the type of a closure has no name")]
+    pub fn adapt<S: AsyncWrite + Unpin, T>(
         self: &Arc<Self>,
         connection: S,
+        service: T,
         stop: &CancellationToken,
-    ) -> (Coalescing<AdaptedConnection<S>>, BoxFuture<'static, ()>) {
+    ) -> Served<S, MapRequest<T, impl FnMut(Request<Body>) -> Request<Body> + Clone + use<S, T>>>
+    {
         let ready = self.serves_etcd.then(|| self.ready.clone().cancelled_owned().boxed());
         let ended = stop.child_token();
         let adapted = AdaptedConnection::new(connection, ready, ended.clone().drop_guard());
-        let go_away = ended.run_until_cancelled_owned(self.clone().lacks_quorum());
-        (Coalescing::new(adapted), go_away.map(drop).boxed())
+
+        // Our client knows better when a new connection is worth its handshake.
+        let is_foreign = CancellationToken::new();
+        let lacks_quorum = self.clone().lacks_quorum(is_foreign.clone());
+        let service = MapRequest::new(service, move |request: Request<Body>| {
+            let agent = request.headers().get(USER_AGENT);
+            if !agent.is_some_and(|agent| agent.as_bytes().starts_with(b"quorate/")) {
+                is_foreign.cancel();
+            }
+            request
+        });
+
+        let go_away = ended.run_until_cancelled_owned(lacks_quorum).map(drop).boxed();
+        Served { connection: Coalescing::new(adapted), service, go_away }
     }
 
-    async fn lacks_quorum(self: Arc<Self>) {
-        // A delayed handshake must not end in a closed connection, which etcd's clients would take for a failure.
-        if self.serves_etcd {
-            self.ready.cancelled().await;
-        }
+    async fn lacks_quorum(self: Arc<Self>, is_foreign: CancellationToken) {
+        is_foreign.cancelled().await;
         sleep(RECONNECT_AFTER).await;
 
         if let Some(services) = self.services.get() {

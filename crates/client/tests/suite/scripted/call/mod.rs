@@ -2,6 +2,7 @@
 
 mod failover;
 mod freshness;
+mod redials;
 mod retries;
 mod sockets;
 mod typed;
