@@ -1,8 +1,8 @@
 //! The client's endpoints, and the order in which calls try them.
 //!
 //! The endpoint that responded last is tried first. A failed one is avoided with exponential backoff. If its connection
-//! was silent, was lost or led to a coordinator without a quorum, the next attempt there uses a new connection. So a client
-//! with one endpoint, such as a load balancer, fails over too.
+//! was silent, was lost or led to a coordinator without a quorum, it is replaced once it is old enough (see `endpoint`). So a
+//! client with one endpoint, such as a load balancer, fails over too.
 
 use std::{
     sync::{

@@ -5,8 +5,8 @@
 //!        ^ retried after a pause, if it failed
 //! ```
 //!
-//! Once every endpoint has been probed, further probes use new connections, at growing intervals. A load balancer may pass
-//! those to another coordinator.
+//! Once every endpoint has been probed, further probes follow at growing intervals. With fewer than three endpoints they use
+//! new connections, which a load balancer may pass to another coordinator.
 //!
 //! A call that is waiting on a possibly dead connection also probes ([`Probe::await_response`]).
 //!

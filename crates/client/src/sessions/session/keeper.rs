@@ -306,7 +306,7 @@ impl Task {
     }
 }
 
-/// Sends `request` over one more connection after each `pause` at most: those of the other endpoints, and then new ones. Returns the
+/// Sends `request` over one more connection after each `pause` at most: those of the other endpoints, and then maybe new ones. Returns the
 /// first stream that responds, and the sessions that have ended. It never fails, since `slow` may still respond.
 async fn hedge(
     link: &Link,
