@@ -7,7 +7,7 @@ pub use crate::{
     allocations::{leases, pools},
     dataflow::{definition, network_file, scale},
     keys::{expiry, records, transaction},
-    registry::{balance, network, ownership, plan, policies, reshape, workers},
+    registry::{balance, network, ownership, plan, policies, reshape, shard_sets, workers},
     streams::{views, watch},
 };
 

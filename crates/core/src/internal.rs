@@ -88,8 +88,9 @@ pub const KINDS: [crate::Kind; crate::store::kind::KINDS.len()] = crate::store::
 
 /// What owners report about their partitions.
 pub mod status {
+    pub use crate::base::level::WITH_HEARTBEATS;
     pub use crate::registry::status::{
-        Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, of_partition,
+        Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, is_release_known, of_partition,
     };
 }
 
@@ -110,12 +111,19 @@ pub mod link {
     };
 }
 
-/// Standbys, and shard sets that grow.
+/// How shard sets are stored.
+pub mod shard_set {
+    pub use crate::registry::shard_set::{
+        RESIZABLE_LABEL, SHARDS_MAX, ShardSet, WorkerOptions, has_options, initial_count, lineage,
+        options_of, process_id, shard_number, shard_set_label, worker_name,
+    };
+}
+
+/// Standbys.
 pub mod replicas {
     pub use crate::registry::apply::ownership::last_copy;
     pub use crate::registry::standbys::{
         ReplicaStep, STANDBYS_MAX, is_replicated, keeps_standbys, of_partition, promotable,
-        resize::{RESIZABLE_LABEL, SHARDS_MAX, lineage, process_id, shard_number},
         standby, standbys_of,
     };
 }
@@ -127,7 +135,7 @@ pub mod gaps {
 
 /// What a restored or recovered cluster asks of a state.
 pub mod restore {
-    pub use crate::base::level::WITH_SWITCHES;
+    pub use crate::base::{id::RESTORE_EPOCH_MAX, level::WITH_SWITCHES};
     pub use crate::cluster::restore::{
         leases::{
             Lease, UNKNOWN_TTL_MS, Waits, has_bound_keys, holders_ttl_ms, restored_with_keys,
@@ -173,10 +181,7 @@ pub mod policy {
     pub use crate::{
         dataflow::definition::ownership::{HOLD_MS_MAX, ownership_options},
         registry::{
-            labels::{
-                NETWORK_VALUE, names_networks, network_label, serves, service_labels,
-                shard_set_label,
-            },
+            labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
             policy::{
                 FAILED_SESSIONS_MAX, Handoff, Lifetime, Loads, Motion, PROBATION_CRASHES,
                 PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,

@@ -84,6 +84,7 @@ pub use connections::connection::{
 pub use connections::link::{Link, LinkEnd, LinkId, LinkReport, LinkState};
 pub use dataflow::throughput::{EdgeThroughput, ProcessThroughput, Throughput};
 pub use registry::described::DescribedPartitions;
+pub use registry::shard_set::ShardSetOptions;
 pub use registry::standbys::{Replicas, Standby};
 pub use registry::status::{OwnerState, PartitionStatus};
 pub use store::apply::{Applied, Stamp, apply, apply_request};

@@ -8,12 +8,13 @@ use std::{error::Error, fs, path::PathBuf};
 use prost::Message;
 
 /// Files whose messages can gain fields, because other crates cannot write them as struct literals.
-const EXTENSIBLE: [&str; 20] = [
+const EXTENSIBLE: [&str; 22] = [
     "quorate/v1/deadline.proto",
     "quorate/v1/definition.proto",
     "quorate/v1/disk.proto",
     "quorate/v1/eviction.proto",
     "quorate/v1/expiry.proto",
+    "quorate/v1/heartbeat.proto",
     "quorate/v1/holder.proto",
     "quorate/v1/lineage.proto",
     "quorate/v1/list.proto",
@@ -25,6 +26,7 @@ const EXTENSIBLE: [&str; 20] = [
     "quorate/v1/roster.proto",
     "quorate/v1/seed.proto",
     "quorate/v1/sender.proto",
+    "quorate/v1/shard_set.proto",
     "quorate/v1/timeline.proto",
     "quorate/v1/token.proto",
     "quorate/v1/export.proto",
@@ -75,6 +77,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "ReplicationResponse",
         "Route",
         "Standby",
+        "TokenGuard",
         "UnitNames",
     ] {
         builder = builder.message_attribute(format!(".quorate.v1.{message}"), "#[non_exhaustive]");

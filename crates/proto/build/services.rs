@@ -3,10 +3,17 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 6] = [
+const ADDED: [(&str, &str); 13] = [
     ("ClusterService", "Replication"),
     ("ConnectionService", "ListPaths"),
+    ("PartitionService", "CreateShardSet"),
+    ("PartitionService", "DeleteShardSet"),
+    ("PartitionService", "GetShardSet"),
+    ("PartitionService", "Heartbeat"),
     ("PartitionService", "ListRoutes"),
+    ("PartitionService", "ListShardSets"),
+    ("PartitionService", "ResizeShardSet"),
+    ("PartitionService", "UpdateShardSet"),
     ("PoolService", "CreateIfAbsent"),
     ("ResourceService", "ListGrants"),
     ("StoreService", "Timeline"),

@@ -27,6 +27,9 @@ pub use quorate_client::{
     reshape::{Merge, PlanMerge, PlanSplit, Split},
     scale::{PlanScale, ScaleNetwork},
     sessions::{EndSession, ListSessions},
+    shard_sets::{
+        CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, ResizeShardSet, UpdateShardSet,
+    },
     snapshot::{OpenedSnapshot, SaveSnapshot},
     workers::{
         DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,

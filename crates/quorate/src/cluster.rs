@@ -20,6 +20,7 @@ pub use quorate_client::{
     policies::Hold,
     quotas::{AccountUsage, Quota},
     scale::ScaleOutcome,
+    shard_sets::{ChangedShardSet, ShardSetOptions, ShardSetSummary},
 };
 pub use quorate_core::{
     Account, AccountName, Action, Alert, AlertContent, AlertId, Allocation, AllocationGrant,

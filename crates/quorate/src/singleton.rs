@@ -140,7 +140,8 @@ impl Singleton {
 }
 
 impl SingletonContext {
-    /// Returns the fencing token of this run: every later run, on any copy, has a higher one.
+    /// Returns the epoch of this run: every later run, on any copy, has a higher one.
+    /// Its [`token`](Epoch::token) is the fencing token.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.leadership.epoch()

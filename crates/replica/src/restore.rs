@@ -31,6 +31,7 @@ use futures::future::BoxFuture;
 use quorate_core::{
     ClusterId, Command, Identity, Kind, MemberId, RestoreEpoch, Revision, Stamp, State,
     Transaction, apply,
+    internal::restore::RESTORE_EPOCH_MAX,
     internal::{
         etcd::with_raised_revision,
         restore::{has_bound_keys, restored_with_keys},
@@ -344,6 +345,11 @@ fn identity(source: &Source, choice: Choice) -> Result<(Identity, bool), Restore
         return Err(RestoreFailure::Configuration(format!(
             "the restore epoch must be at least {smallest}: the backup's is {}",
             before.restore_epoch
+        )));
+    }
+    if restore_epoch > RESTORE_EPOCH_MAX {
+        return Err(RestoreFailure::Configuration(format!(
+            "the restore epoch must be at most {RESTORE_EPOCH_MAX}, or fencing tokens would overflow"
         )));
     }
     let fingerprint = |numbering, keeps| fingerprint(state, restore_epoch, numbering, keeps);

@@ -75,6 +75,7 @@ lists! {
     Alerts(ListAlertsRequest) -> ListAlertsResponse { alerts }
     Access(ListAccessRequest) -> ListAccessResponse { roles, accounts }
     Quotas(ListQuotasRequest) -> ListQuotasResponse { quotas }
+    ShardSets(ListShardSetsRequest) -> ListShardSetsResponse { shard_sets }
 }
 
 /// A list whose own RPC returns a limited part, and continues after a key.

@@ -123,6 +123,12 @@ impl TransactionBuilder {
         self
     }
 
+    /// Like [`guard_partition`](Self::guard_partition), with the epoch's [token](Epoch::token). It needs feature level 12.
+    pub fn guard_token(mut self, id: PartitionId, token: i64) -> Self {
+        self.transaction.guards.push(Guard::Token { id, token });
+        self
+    }
+
     /// Reads records, including the effects of the transaction's earlier operations.
     pub fn get(self, range: impl IntoRange) -> Self {
         self.step(Step::Get { range: range.into_range(), limit: 0 })

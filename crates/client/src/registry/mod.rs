@@ -8,5 +8,6 @@ pub mod ownership;
 pub mod plan;
 pub mod policies;
 pub mod reshape;
+pub mod shard_sets;
 pub(crate) mod standbys;
 pub mod workers;

@@ -76,7 +76,7 @@ to standard error. It must flush each reply. By the "type" of the line:
   prepare    warm up, then reply {"type":"ready","partition":"carts/7"}
              if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared
-  gained     serve the partition, and fence your writes with its "epoch"
+  gained     serve the partition, and fence writes to other systems with its "token"
   leaving    finish and save, then reply {"type":"released","partition":"carts/7","epoch":"0.74"}
   lost       stop immediately, then reply as to leaving
   overdue    the save takes too long: reply to its leaving now, with failed

@@ -227,7 +227,9 @@ impl PolicyCommand {
             Self::Ready(id, session) => {
                 (vec![Need::of(Right::Write, Key::partition(id))], vec![*session])
             }
-            Self::Resize(set, _) => (vec![Need::of(Right::Admin, Key::network(set))], vec![]),
+            Self::Resize(set, _) | Self::Configure(set, _) => {
+                (vec![Need::of(Right::Admin, Key::network(set))], vec![])
+            }
             Self::Declare(session, _) | Self::Crashed(session) => (vec![], vec![*session]),
             Self::Report(session, reports) => {
                 let needs =
@@ -294,7 +296,9 @@ impl Transaction {
         let conditions = preconditions.iter().map(|it| Need::read(it.target.clone()));
         let guards = guards.iter().filter_map(|guard| match guard {
             Guard::Session(_) => None,
-            Guard::Partition { id, epoch: _ } => Some(Need::of(Right::Read, Key::partition(id))),
+            Guard::Partition { id, epoch: _ } | Guard::Token { id, token: _ } => {
+                Some(Need::of(Right::Read, Key::partition(id)))
+            }
         });
         operations.chain(conditions).chain(guards).collect()
     }
@@ -306,7 +310,7 @@ impl Transaction {
         };
         let guards = self.guards.iter().filter_map(|guard| match guard {
             Guard::Session(id) => Some(*id),
-            Guard::Partition { .. } => None,
+            Guard::Partition { .. } | Guard::Token { .. } => None,
         });
         self.success.iter().chain(&self.failure).filter_map(bound).chain(guards).collect()
     }

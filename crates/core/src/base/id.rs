@@ -158,8 +158,18 @@ impl fmt::Display for StateHash {
     }
 }
 
-/// An ownership epoch, used as a fencing token. It increases with every grant and whenever an owned
-/// partition gains or loses processes, also across restores, and is never reused.
+/// How much a fencing token grows with each unit of the restore epoch, which is a Unix time in seconds.
+///
+/// It is as large as it can be while tokens stay below 2^53, until the year 2255. JavaScript, Lua and `jq` round larger
+/// integers, so two owners would get equal tokens there.
+const TOKENS_PER_RESTORE_EPOCH: u64 = 1_000_000;
+
+/// The highest restore epoch. It leaves half of the range of a token to revisions.
+#[doc(hidden)]
+pub const RESTORE_EPOCH_MAX: RestoreEpoch = RestoreEpoch((1 << 62) / TOKENS_PER_RESTORE_EPOCH);
+
+/// An ownership epoch. It increases with every grant and whenever an owned partition gains or loses
+/// processes, also across restores, and is never reused. [`Epoch::token`] is the same as one integer.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -176,6 +186,25 @@ impl Epoch {
     pub fn parse(text: &str) -> Option<Self> {
         let SessionId { restore, revision } = SessionId::parse(text)?;
         Some(Self { restore, revision })
+    }
+
+    /// Returns the fencing token: an integer that is higher for every later owner. Send it with each write to another
+    /// system, and have that system refuse a token lower than one it has seen.
+    ///
+    /// It is the revision, plus a million times the restore epoch. So it also grows across a restore, unless that goes back
+    /// by more than a million revisions for each second since the restore before it.
+    ///
+    /// ```
+    /// use quorate_core::Epoch;
+    ///
+    /// let token = |epoch| Epoch::parse(epoch).unwrap().token();
+    /// assert_eq!([token("0.9"), token("0.12")], [9, 12]);
+    /// assert_eq!(token("1799067305.10"), 1_799_067_305_000_010);
+    /// ```
+    #[must_use]
+    pub fn token(self) -> i64 {
+        let first = self.restore.0.saturating_mul(TOKENS_PER_RESTORE_EPOCH);
+        i64::try_from(first.saturating_add(self.revision.0)).unwrap_or(i64::MAX)
     }
 }
 

@@ -6,12 +6,11 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use crate::{
     base::{level::WITH_POLICIES, name::Name},
-    registry::component::COMPONENT_LABEL,
+    registry::{component::COMPONENT_LABEL, shard_set},
     store::{record::Worker, state::State},
 };
 
 const NETWORK_LABEL: &str = "quorate.serves:";
-const SHARD_SET_LABEL: &str = "shards:";
 /// The value of a label that declares a network.
 pub const NETWORK_VALUE: &str = "yes";
 
@@ -21,17 +20,11 @@ pub fn network_label(network: &Name) -> String {
     format!("{NETWORK_LABEL}{network}")
 }
 
-/// Returns the name of the label that a shard set requires of its workers.
-#[must_use]
-pub fn shard_set_label(set: &Name) -> String {
-    format!("{SHARD_SET_LABEL}{set}")
-}
-
 /// Returns the labels that say what a worker runs: its components, networks and shard set. The
 /// workers of one service agree on them.
 #[must_use]
 pub fn service_labels(worker: &Worker) -> Vec<&str> {
-    let prefixes = [COMPONENT_LABEL, NETWORK_LABEL, SHARD_SET_LABEL];
+    let prefixes = [COMPONENT_LABEL, NETWORK_LABEL, shard_set::LABEL_PREFIX];
     let names = worker.labels.keys().map(String::as_str);
     names.filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix))).collect()
 }

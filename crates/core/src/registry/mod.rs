@@ -27,7 +27,7 @@
 //! This folder must not know how a placement is computed or what a process does. The leader decides
 //! outside the state machine, and apply checks each decision again against the current state.
 //!
-//! `status` is what an owner reports about loading and serving. `policy` remembers crashes, pins,
+//! `shard_set` stores a set of shards as a network. `status` is what an owner reports about loading and serving. `policy` remembers crashes, pins,
 //! cordons and moves in progress. `plan` holds the planners' decisions as plain data. `constraint`,
 //! `component` and `labels` restrict placement. `described` keeps the partitioning that the author
 //! asked for, and `unsettled` indexes the records that need the leader's attention.
@@ -41,6 +41,7 @@ pub(crate) mod labels;
 pub mod network;
 pub mod plan;
 pub(crate) mod policy;
+pub(crate) mod shard_set;
 pub(crate) mod standbys;
 pub(crate) mod status;
 pub(crate) mod unsettled;

@@ -17,12 +17,16 @@ use serde::{Deserialize, Serialize};
 use crate::{
     base::{
         extensible::{Since, extensible},
-        id::Epoch,
+        id::{Epoch, Revision},
         key::{Key, PartitionId},
         level::{WITH_REPLICAS, WITH_REPORTS},
         name::Name,
     },
-    store::state::State,
+    store::{
+        mutation::InternalMutation,
+        record::{Partition, PartitionState},
+        state::State,
+    },
 };
 
 /// The maximum length of a reported error, in bytes.
@@ -98,6 +102,9 @@ pub enum Report {
     Standby(Epoch, bool),
     /// It owns the partition in this epoch, and the standby with this name or address has fallen behind.
     Lagging(Epoch, String),
+    /// It has stopped, as the partition's record asked it to at this revision. If the record has changed since, the request may
+    /// have been withdrawn, and the worker may serve again. So the report then counts for nothing.
+    Released(Epoch, Revision),
 }
 
 impl Report {
@@ -105,12 +112,20 @@ impl Report {
     #[must_use]
     pub fn error(&self) -> &str {
         match self {
-            Self::Serving(_) | Self::Standby(..) | Self::Lagging(..) => "",
+            Self::Serving(_) | Self::Standby(..) | Self::Lagging(..) | Self::Released(..) => "",
             Self::Failed(_, error) | Self::SaveFailed(_, error) | Self::PreloadFailed(error) => {
                 error
             }
         }
     }
+}
+
+/// Returns whether the owner of a partition is asked to release it, and knew that request at revision `seen`. `modified` is
+/// the revision of the partition's record.
+#[must_use]
+pub fn is_release_known(partition: &Partition, modified: Revision, seen: Revision) -> bool {
+    let is_asked = matches!(partition.state, PartitionState::Releasing | PartitionState::Deleted);
+    is_asked && (modified <= seen || InternalMutation::LateReportReleases.is_planted())
 }
 
 /// Makes any text a valid error: one line without control characters, of at most [`ERROR_BYTES_MAX`].

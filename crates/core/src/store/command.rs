@@ -417,6 +417,13 @@ pub enum Guard {
         /// The epoch of the sender's grant.
         epoch: Epoch,
     },
+    /// Like `Partition`, with the epoch's [token](Epoch::token). It needs feature level 12.
+    Token {
+        /// The partition.
+        id: PartitionId,
+        /// The fencing token of the sender's grant.
+        token: i64,
+    },
 }
 
 /// A condition on the records in a range.

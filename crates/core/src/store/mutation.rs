@@ -132,6 +132,8 @@ pub enum InternalMutation {
     ResumesUnconfirmed,
     /// The scheduler admits every operation.
     BypassesGate,
+    /// A report releases a partition although the request that it answers was withdrawn. The test of heartbeats plants this.
+    LateReportReleases,
 }
 
 impl InternalMutation {

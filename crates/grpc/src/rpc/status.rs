@@ -20,6 +20,11 @@ pub fn write(unanswered: &Unanswered) -> Status {
     details(unanswered).into()
 }
 
+/// Returns whether a status has this reason in its details.
+pub(crate) fn has_reason(status: &Status, reason: Reason) -> bool {
+    ErrorDetails::from_status(status).is_some_and(|details| details.reason == Some(reason))
+}
+
 /// Returns the status for a failure to plan. Nothing was applied.
 pub(crate) fn plan(no_plan: NoPlan) -> Status {
     let details = |reason| ErrorDetails::new(reason, no_plan.to_string());

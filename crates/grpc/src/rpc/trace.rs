@@ -21,6 +21,8 @@ pub(crate) enum Stage {
     Memory,
     /// Everything else: reading the state, planning, building the response.
     Work,
+    /// A change that the caller has asked to wait for. This time does not make a call slow.
+    Wait,
 }
 
 /// A handle to a call's record. The default records nothing.
@@ -36,7 +38,7 @@ pub(crate) struct Record {
     pub(crate) response_bytes: Option<usize>,
     pub(crate) is_scan: bool,
     /// By stage.
-    pub(crate) spent: [Duration; 6],
+    pub(crate) spent: [Duration; 7],
     current: (Stage, Instant),
 }
 

@@ -41,8 +41,8 @@ use super::{
     dataflow::senders::Senders,
     keys::{direct::DirectStore, export::Exports, store::Store},
     registry::{
-        holders::Holders, load_reports::LoadReports, network::Networks, ownership::Policies,
-        partitions::Partitions, standbys::Replicas, workers::Workers,
+        heartbeat::Heartbeats, holders::Holders, load_reports::LoadReports, network::Networks,
+        ownership::Policies, partitions::Partitions, standbys::Replicas, workers::Workers,
     },
     sessions::{Sessions, evictions::Evictions},
     streams::lists::Lists,
@@ -99,7 +99,8 @@ pub fn routes_with(
     let networks = Networks { reader: reader.clone(), writer: writer.clone() };
     let loads = LoadReports::start(coordinator.clone(), tasks, shutdown.clone());
     let workers = Workers { reader: reader.clone(), writer: writer.clone(), loads };
-    let partitions = Partitions { reader: reader.clone(), writer: writer.clone() };
+    let heartbeats = Heartbeats::new(sessions.clone(), watches.clone());
+    let partitions = Partitions { reader: reader.clone(), writer: writer.clone(), heartbeats };
     let snapshots = Snapshots::new(context, reader.clone());
     let exports = Exports::new(context, reader.clone());
     let access = Access { reader: reader.clone(), writer: writer.clone() };

@@ -93,7 +93,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         TypedRecord::Setting(_, value) => value.into(),
         TypedRecord::Network(_, network) => network_value(network),
         TypedRecord::Partition(id, partition) => {
-            id.map_or(Value::Null, |id| json!(PartitionRow::new(&id, partition)))
+            id.map_or(Value::Null, |id| partition::value(&id, partition))
         }
         TypedRecord::Connection(id, connection) => {
             id.map_or(Value::Null, |id| json!(ConnectionRow::new(&id, connection)))

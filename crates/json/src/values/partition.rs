@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Partition, PartitionId};
+use quorate_core::{Epoch, Partition, PartitionId};
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use super::amounts;
 
@@ -59,6 +60,13 @@ impl PartitionRow {
             apart: partition.apart.iter().map(ToString::to_string).collect(),
         }
     }
+}
+
+/// Converts a partition's record to JSON.
+pub(super) fn value(id: &PartitionId, partition: &Partition) -> Value {
+    let mut value = json!(PartitionRow::new(id, partition));
+    value["token"] = json!(partition.epoch.map(Epoch::token));
+    value
 }
 
 #[cfg(test)]

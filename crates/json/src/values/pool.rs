@@ -159,6 +159,7 @@ impl AllocationRow {
 pub(super) fn allocation_value(id: &AllocationId, allocation: &Allocation) -> Value {
     let mut value = json!(AllocationRow::new(id, allocation));
     value["waiting_since_ms"] = allocation.waiting_since_ms.into();
+    value["token"] = json!(allocation.grant().map(|grant| grant.epoch.token()));
     value
 }
 

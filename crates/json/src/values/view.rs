@@ -1,6 +1,9 @@
 //! The JSON form of the rows of views, which is the same in lists and in change streams.
 
-use quorate_core::view::{Grant, Path, Route};
+use quorate_core::{
+    Epoch,
+    view::{Grant, Path, Route},
+};
 use serde_json::{Value, json};
 
 use super::{pool::allocation_value, replicas::standby};
@@ -12,6 +15,7 @@ pub(crate) fn route(route: &Route) -> Value {
         "state": route.state.as_str(),
         "owner": route.owner,
         "epoch": route.epoch.map(|it| it.to_string()),
+        "token": route.epoch.map(Epoch::token),
         "standbys": route.standbys.iter().map(standby).collect::<Vec<_>>(),
         "moving_to": route.moving_to,
         "error": unless_empty(&route.error),

@@ -20,6 +20,7 @@ pub mod record;
 mod replicas;
 pub mod reshaping;
 pub mod scaling;
+mod shard_set;
 pub mod throughput;
 pub mod transaction;
 mod view;

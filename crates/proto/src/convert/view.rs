@@ -1,7 +1,7 @@
 //! Conversions of the rows of views.
 
 use quorate_core::{
-    Key,
+    Epoch, Key,
     internal::view::{bare_grant, endpoint, pending_path, unowned_route},
     view::{Endpoint, Grant, Path, Route, RouteState},
 };
@@ -22,6 +22,7 @@ impl From<&Route> for v1::Route {
             state: route.state.number(),
             owner: route.owner.as_ref().map(endpoint_message),
             epoch: route.epoch.map(Into::into),
+            token: route.epoch.map_or(0, Epoch::token),
             standbys: route.standbys.iter().map(standby_message).collect(),
             moving_to: name_or_empty(route.moving_to.as_ref()),
             error: route.error.clone(),

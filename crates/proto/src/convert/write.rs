@@ -123,6 +123,9 @@ impl From<Guard> for v1::Guard {
                 partition: id.to_string(),
                 epoch: Some(epoch.into()),
             }),
+            Guard::Token { id, token } => {
+                G::Token(v1::TokenGuard { partition: id.to_string(), token })
+            }
         };
         Self { guard: Some(guard) }
     }
@@ -134,11 +137,18 @@ impl TryFrom<v1::Guard> for Guard {
     fn try_from(guard: v1::Guard) -> Result<Self, ConvertError> {
         use v1::guard::Guard as G;
         match guard.guard {
-            None => Err(ConvertError::new("", "one of session and partition must be set")),
+            None => Err(ConvertError::new("", "one of session, partition and token must be set")),
             Some(G::Session(id)) => Ok(Self::Session(id.into())),
             Some(G::Partition(guard)) => Ok(Self::Partition {
                 id: partition_id(&guard.partition, "partition.partition")?,
                 epoch: required_epoch(guard.epoch, "partition.epoch")?,
+            }),
+            Some(G::Token(guard)) if guard.token == 0 => {
+                Err(ConvertError::new("token.token", "required"))
+            }
+            Some(G::Token(guard)) => Ok(Self::Token {
+                id: partition_id(&guard.partition, "token.partition")?,
+                token: guard.token,
             }),
         }
     }

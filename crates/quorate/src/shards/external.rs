@@ -12,7 +12,7 @@ use quorate_core::{
 
 use super::{
     ShardSet,
-    definition::{Definition, numbers},
+    definition::{self, Definition, count_in, define, includes, numbers},
     map::{changes_count, destination},
 };
 use crate::{Error, background::LogLimit, mirror::LiveMirror};
@@ -22,8 +22,8 @@ use crate::{Error, background::LogLimit, mirror::LiveMirror};
 /// # Errors
 /// Fails if it is invalid or has an unrelated count, or if the cluster is unavailable.
 pub async fn counts(set: &ShardSet) -> Result<Option<(u32, u32)>, Error> {
-    let found = Definition::new(&set.name, set.count)?.find(&set.client, &set.copy).await?;
-    Ok(found.map(|(definition, present)| (definition.count, present)))
+    let found = definition::find(&set.client, &define(&set.name, set.count)?, &set.copy).await?;
+    Ok(found.map(|found| (found.initial_count, found.count)))
 }
 
 /// Creates and configures the set. Returns the worker that serves it at `address`, the count that the set was created
@@ -36,22 +36,23 @@ pub async fn enroll(
     address: &str,
     standbys: Option<u32>,
 ) -> Result<((Name, WorkerProfile), u32, OwnershipOptions), Error> {
-    let (ShardSet { name, count, client, copy, .. }, wanted) =
-        (set, Definition::new(&set.name, set.count)?);
-    wanted.worker(address, copy)?;
-    let (definition, present) = wanted.create(client, copy).await?;
-    if definition.is_resized && !copy.is_resizable {
+    let ShardSet { name, count, client, copy, .. } = set;
+    let wanted = define(name, *count)?;
+    definition::worker(&wanted, address, copy)?;
+    let found = definition::create(client, &wanted, copy).await?;
+    let present = found.count;
+    if found.is_resized && !copy.is_resizable {
         return Err(Error::Invalid(format!(
             "shard set {name} was resized to {present} shards, so each copy needs the option `resizable`"
         )));
     } else if *count > present {
         tracing::warn!(
             set = name,
-            "serving {present} shards until the set is resized: quorate network resize {name} {count}"
+            "serving {present} shards until the set is resized: quorate shards resize {name} {count}"
         );
     }
-    let options = definition.configure(client, &set.ownership, standbys).await?;
-    Ok((definition.worker(address, copy)?, definition.count, options))
+    let options = definition::configure(client, &found.name, &set.ownership, standbys).await?;
+    Ok((definition::worker(&found, address, copy)?, found.initial_count, options))
 }
 
 /// Returns the number of the shard that a partition with these processes holds.
@@ -97,10 +98,10 @@ impl OwnerMap {
         network: &Name,
         shards: Option<u32>,
     ) -> Result<Self, Error> {
-        let set = shards.map(|count| Definition::new(network.as_str(), count)).transpose()?;
+        let set = shards.map(|count| define(network.as_str(), count)).transpose()?;
         let routes = LiveMirror::open(client, view_filter(Kind::Route, Some(network))).await?;
         Ok(Self {
-            count: set.as_ref().map(|it| it.count_in(&routes)),
+            count: set.as_ref().map(|it| count_in(it, &routes)),
             dirty: routes.keys().cloned().collect(),
             set,
             routes,
@@ -113,7 +114,7 @@ impl OwnerMap {
     pub async fn changed(&mut self) {
         let followed = self.routes.next().await.map(|changed| {
             if changes_count(&self.routes, &changed) {
-                self.count = self.set.as_ref().map(|it| it.count_in(&self.routes));
+                self.count = self.set.as_ref().map(|it| count_in(it, &self.routes));
             }
             self.dirty.extend(changed.into_iter().map(|(key, _)| key));
         });
@@ -154,7 +155,7 @@ impl OwnerMap {
     fn owner(&self, key: &Key) -> Option<PartitionOwner> {
         let route = Route::of(self.routes.get(key)?)?;
         let is_split = route.served_by == route.partition;
-        self.set.as_ref().is_none_or(|set| set.includes(route)).then(|| PartitionOwner {
+        self.set.as_ref().is_none_or(|set| includes(set, route)).then(|| PartitionOwner {
             partition: route.partition.clone(),
             shard: self.set.as_ref().and(route.shards.first().copied()),
             worker: destination(route).map(|it| (it.worker.clone(), it.address.clone())),

@@ -292,7 +292,7 @@ impl<'a> Hosting<'a> {
         let mut warm = incoming.map(|it| it.preloaded).unwrap_or_default().into_iter();
         let mut followed = self.followed.remove(id);
         let shard = |number| {
-            let keys = Keys::new(number, shard_counts(&partition), owner.definition.count);
+            let keys = Keys::new(number, shard_counts(&partition), owner.definition.initial_count);
             Shard::new(keys, partition.clone(), self.client.clone(), owner.inbox.clone())
         };
         let shards: Vec<Shard> = numbers(partition.processes()).map(shard).collect();
@@ -355,7 +355,7 @@ impl<'a> Hosting<'a> {
             return;
         };
         let standby = Standby::new(
-            Keys::new(number, incoming_counts(partition), owner.definition.count),
+            Keys::new(number, incoming_counts(partition), owner.definition.initial_count),
             address,
         );
         let ((returned, state), own) = (oneshot::channel(), standby.clone());

@@ -11,7 +11,10 @@ use quorate_core::{
     view::{Endpoint, Route, RouteState},
 };
 
-use super::{definition::Definition, table::Table};
+use super::{
+    definition::{Definition, count_in, includes},
+    table::Table,
+};
 use crate::{
     background::LogLimit,
     mirror::{Changed, LiveMirror},
@@ -80,7 +83,7 @@ impl Map {
             shards.extend(previous.shards.iter().map(|number| (*number, None)));
         }
         let current = changed.iter().filter_map(|(key, _)| Route::of(self.routes.get(key)?));
-        for route in current.filter(|it| self.definition.includes(it)) {
+        for route in current.filter(|it| includes(&self.definition, it)) {
             shards.extend(route.shards.iter().map(|number| (*number, Some(route))));
         }
 
@@ -94,7 +97,7 @@ impl Map {
         }
         // Last, so that new shards already lead to their parents.
         if changes_count(&self.routes, changed) {
-            self.table.set_count(self.definition.count_in(&self.routes));
+            self.table.set_count(count_in(&self.definition, &self.routes));
         }
     }
 

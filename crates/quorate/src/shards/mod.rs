@@ -45,7 +45,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::{
     callbacks::StateKeeper,
-    definition::{CopyOptions, Definition},
+    definition::{CopyOptions, Definition, define},
     events::Events,
     owner::Owner,
     served::ServedSet,
@@ -153,7 +153,7 @@ impl ShardSet {
     /// # Errors
     /// Fails with [`Error::Call`] unless all running copies are [resizable](ShardSet::resizable).
     pub async fn resize(self) -> Result<(), Error> {
-        let Definition { name: set, count, .. } = Definition::new(&self.name, self.count)?;
+        let Definition { name: set, count, .. } = define(&self.name, self.count)?;
         let report = |progress: &str| tracing::info!(%set, progress, "resizing");
         Ok(resize(&self.client.raw, &set, count, report).await?)
     }
@@ -230,7 +230,7 @@ impl ShardSet {
         }
         let ((worker, profile), count, options) =
             external::enroll(self, address, self.standbys).await?;
-        let definition = Definition::new(&self.name, count)?;
+        let definition = define(&self.name, count)?;
         let pause_key = served::pause_key(&definition.name);
         if background.node.get().is_some() {
             pause::resume(&self.client, &pause_key).await?;
@@ -295,10 +295,9 @@ impl ShardSet {
     /// # Errors
     /// Fails with [`Error::Invalid`] if the set exists with an unrelated count, or with [`Error::Call`].
     pub async fn router(self) -> Result<Router, Error> {
-        let definition = Definition::new(&self.name, self.count)?;
-        let definition =
-            definition.find(&self.client, &self.copy).await?.map_or(definition, |(found, _)| found);
-        Router::open(&self.client, &definition, None).await
+        let definition = define(&self.name, self.count)?;
+        let found = definition::find(&self.client, &definition, &self.copy).await?;
+        Router::open(&self.client, &found.unwrap_or(definition), None).await
     }
 }
 

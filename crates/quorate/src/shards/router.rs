@@ -47,7 +47,8 @@ impl Router {
         definition: &Definition,
         own: Option<Name>,
     ) -> Result<Self, Error> {
-        let (definition, table) = (definition.clone(), Arc::new(Table::new(definition.count)));
+        let (definition, table) =
+            (definition.clone(), Arc::new(Table::new(definition.initial_count)));
         let map = Map::open(&client.raw, definition.clone(), own, table.clone()).await?;
         let _map = AbortOnDropHandle::new(client.background.follow(map.run()));
         let timeout = client.session_ttl + client.config().timeout;

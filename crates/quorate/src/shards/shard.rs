@@ -163,8 +163,8 @@ impl Shard {
         self.0.state.keys.count()
     }
 
-    /// Returns the fencing token of this ownership: every later owner of the shard has a higher
-    /// one. Pass it to an external system that rejects lower ones.
+    /// Returns the epoch of this ownership: every later owner of the shard has a higher
+    /// one. Pass its [`token`](Epoch::token) to an external system that rejects lower ones.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.state.partition.epoch()

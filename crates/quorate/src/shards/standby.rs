@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::internal::{replicas::lineage, shard_of};
+use quorate_core::internal::{shard_of, shard_set::lineage};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

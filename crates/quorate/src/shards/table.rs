@@ -12,7 +12,7 @@ use std::{
 };
 
 use parking_lot::{Mutex, RwLock};
-use quorate_core::internal::replicas::SHARDS_MAX;
+use quorate_core::internal::shard_set::SHARDS_MAX;
 use tokio::{
     sync::{Notify, futures::Notified},
     time::Instant,

@@ -54,7 +54,8 @@ export function explainPartition(partition, access, process, observed, route) {
     el("h2", {}, `Partition ${partition.id}`),
     facts({
       State: partition.state, Status: route?.state, "Last error": route?.error,
-      Worker: partition.owner, Address: route?.owner?.address, Epoch: partition.epoch, Resources: pairs(partition.demand),
+      Worker: partition.owner, Address: route?.owner?.address, Epoch: partition.epoch, Token: partition.token,
+      Resources: pairs(partition.demand),
       "Observed load": observed !== undefined && percent(observed),
       "Required labels": pairs(partition.requires), "Anti-affinity": partition.apart.join(" "),
       Processes: partition.processes.join(", "),

@@ -79,6 +79,7 @@ impl GuardedCommand {
             ("QUORATE_PROCESS", context.name.process.to_string()),
             ("QUORATE_PARTITION", partition.id().to_string()),
             ("QUORATE_EPOCH", partition.epoch().to_string()),
+            ("QUORATE_FENCING_TOKEN", partition.epoch().token().to_string()),
         ];
         environment
             .extend(context.units.iter().map(|(name, value)| (name.as_str(), value.clone())));

@@ -119,7 +119,7 @@ impl Output {
         self.answer.get_or_insert_with(|| data.into());
     }
 
-    /// Returns the epoch of the process's partition: a fencing token for external systems. Each
+    /// Returns the epoch of the process's partition. Its [`token`](Epoch::token) fences writes to external systems: each
     /// later owner of the message's key has a higher one.
     #[must_use]
     pub fn epoch(&self) -> Epoch {

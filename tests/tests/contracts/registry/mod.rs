@@ -1,5 +1,7 @@
 //! The partition registry: workers, ownership and placement.
 
+mod heartbeats;
 mod ownership;
 mod shaping;
+mod shard_sets;
 mod workers;

@@ -70,7 +70,8 @@ impl PoolGrant {
         &self.id
     }
 
-    /// Returns the fencing token. It is higher than that of every earlier holder of the same resources.
+    /// Returns the epoch, which is higher than that of every earlier holder of the same resources.
+    /// Its [`token`](Epoch::token) is the fencing token.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.epoch

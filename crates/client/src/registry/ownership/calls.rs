@@ -75,6 +75,9 @@ impl Operation for ReportPartitions {
                 Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
                 Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
                 Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
+                Report::Released(..) => {
+                    unreachable!("the library releases with `PartitionService.Release`")
+                }
             };
             let mut message = v1::PartitionReport::default();
             (message.partition, message.error) = (id.to_string(), report.error().to_owned());

@@ -68,7 +68,7 @@ impl OwnedPartition {
     }
 
     /// Returns the fencing epoch, which increases with every grant and every change to the set of
-    /// processes. Pass it to external systems, or fence writes to the store with it
+    /// processes. Pass its [`token`](Epoch::token) to external systems, or fence writes to the store with it
     /// ([`guard_partition`](crate::TransactionBuilder::guard_partition)).
     #[must_use]
     pub fn epoch(&self) -> Epoch {

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
     Name,
-    internal::{policy::WARM_UP_LABEL, replicas::RESIZABLE_LABEL, status::Abilities},
+    internal::{policy::WARM_UP_LABEL, shard_set::RESIZABLE_LABEL, status::Abilities},
 };
 use quorate_platform::log;
 use quorate_proto::Reason;

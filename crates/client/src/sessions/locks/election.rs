@@ -70,7 +70,7 @@ impl Session {
 }
 
 impl Leadership {
-    /// Returns the fencing token, which increases with every new leader.
+    /// Returns the epoch, which increases with every new leader. Its [`token`](Epoch::token) is the fencing token.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.epoch()

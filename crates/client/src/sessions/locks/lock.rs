@@ -87,7 +87,7 @@ async fn within(entry: QueueEntry, limit: Duration) -> Result<HeldEntry, LockErr
 }
 
 impl Lock {
-    /// Returns the fencing token, which increases with every new holder.
+    /// Returns the epoch, which increases with every new holder. Its [`token`](Epoch::token) is the fencing token.
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         self.0.epoch()

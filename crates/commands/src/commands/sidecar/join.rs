@@ -7,7 +7,7 @@ use quorate_client::{
     Client, ErrorKind, WorkerProfile,
     internal::{HolderOptions, RunLock},
 };
-use quorate_core::internal::policy::shard_set_label;
+use quorate_core::internal::shard_set;
 use quorate_platform::log;
 use tokio::{runtime::Handle, time::sleep};
 
@@ -31,9 +31,9 @@ pub(super) async fn check(client: &Client, args: &Args) -> Result<Option<(u32, u
         }
         None => match client.get_network(network).await {
             Ok(found) => {
-                let first = found.value.network.value.spec.processes.first();
-                if let Some(count) = first.and_then(|it| it.requires.get(&shard_set_label(network)))
+                if let Some(set) = shard_set::ShardSet::of(network, &found.value.network.value.spec)
                 {
+                    let count = set.initial_count;
                     let message = format!("{network} is a shard set: add --shards {count}");
                     return Err(Error::Invalid(message));
                 }

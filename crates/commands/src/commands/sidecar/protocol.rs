@@ -7,7 +7,7 @@ use quorate_client::{
     IncomingPartition,
     internal::{following, incoming_counts},
 };
-use quorate_core::{Epoch, Name, PartitionId, PlacedProcess, internal::replicas::lineage};
+use quorate_core::{Epoch, Name, PartitionId, PlacedProcess, internal::shard_set::lineage};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -64,6 +64,8 @@ pub(super) struct Subject {
     partition: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<i64>,
     #[serde(flatten)]
     content: Content,
     #[serde(flatten)]
@@ -131,6 +133,7 @@ impl Mode {
         Subject {
             partition: id.to_string(),
             epoch: epoch.map(|it| it.to_string()),
+            token: epoch.map(Epoch::token),
             content,
             keys,
             following: None,

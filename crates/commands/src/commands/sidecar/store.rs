@@ -1,4 +1,4 @@
-//! Runs the program's `get` and `transaction` lines, fenced by the epoch that they name.
+//! Runs the program's `get` and `transaction` lines, fenced by the epoch or token that they name.
 //!
 //! Invariant: every request gets one `result`, even if it is invalid or refused.
 
@@ -96,13 +96,24 @@ impl Store {
         fields: &mut Map<String, Value>,
         lifecycle: Option<&Lifecycle>,
     ) -> Result<OwnedPartition, Failed> {
-        let [partition, epoch, ..] =
-            ["partition", "epoch", "shard", "shards", "lineage", "processes"]
+        let [partition, epoch, token, ..] =
+            ["partition", "epoch", "token", "shard", "shards", "lineage", "processes"]
                 .map(|it| fields.remove(it).unwrap_or_default());
         let invalid = |message: String| Failed::refused(Reason::InvalidField, &message);
         let id =
             partition_id(&self.network, partition.as_str().unwrap_or_default()).map_err(invalid)?;
-        let epoch = parse_epoch(epoch.as_str().unwrap_or_default()).map_err(invalid)?;
+        let epoch = match token.as_i64() {
+            Some(token) if epoch.is_null() => {
+                let held = lifecycle.and_then(|it| it.epoch_of(&id));
+                held.filter(|epoch| epoch.token() == token).ok_or_else(|| {
+                    Failed::refused(
+                        Reason::StaleEpoch,
+                        &format!("{id} is not yours with token {token}"),
+                    )
+                })?
+            }
+            _ => parse_epoch(epoch.as_str().unwrap_or_default()).map_err(invalid)?,
+        };
         // A deleted partition is held in the epoch that the program knows, but has a later one.
         let held = lifecycle.and_then(|it| it.held(&id, epoch)).filter(|it| it.epoch() == epoch);
         held.cloned().ok_or_else(|| Failed::stale(&id, epoch))

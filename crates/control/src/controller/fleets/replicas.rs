@@ -9,8 +9,9 @@ use quorate_core::{
     fixtures::{chain, name},
     internal::{
         define_network,
-        policy::{self, PolicyCommand, is_stopping, shard_set_label},
-        replicas::{RESIZABLE_LABEL, of_partition, process_id, promotable, standbys_of},
+        policy::{self, PolicyCommand, is_stopping},
+        replicas::{of_partition, promotable, standbys_of},
+        shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
         status::Report,
     },
     plan::Basis,

@@ -9,8 +9,8 @@ use quorate_core::{
     State, StateHash, Term, Transaction, apply, component,
     fixtures::{chain, empty_state, name},
     internal::{
-        policy::{PolicyCommand, shard_set_label},
-        replicas::{RESIZABLE_LABEL, process_id},
+        policy::PolicyCommand,
+        shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
         status::{Abilities, Report},
     },
 };

@@ -204,7 +204,10 @@ pub fn check_process_bytes(state: &State, bytes: u64) -> Result<(), Rejection> {
 
 fn is_fenced(command: &Command) -> bool {
     let Some(transaction) = transaction_of(command) else { return false };
-    transaction.guards.iter().any(|guard| matches!(guard, Guard::Partition { .. }))
+    transaction
+        .guards
+        .iter()
+        .any(|guard| matches!(guard, Guard::Partition { .. } | Guard::Token { .. }))
 }
 
 pub(super) fn store_reserve(bytes_max: u64) -> u64 {
@@ -243,7 +246,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::Etcd(_)
         | Command::Expiry(ExpiryCommand::Write(..))
         | Command::SetAccess(_) => true,
-        Command::Policy(PolicyCommand::Resize(..)) => true,
+        Command::Policy(PolicyCommand::Resize(..) | PolicyCommand::Configure(..)) => true,
         Command::DeleteNetwork { .. }
         | Command::CloseSession { .. }
         | Command::ExpireSession { .. }

@@ -100,7 +100,9 @@ pub const LEVELS: &[(Level, &str)] = &[
         Level(12),
         "a cluster that continues after a rival takes a higher restore epoch; writes of data are counted; \
          capacity and named units pass from a shrinking grant to a growing one in one command; a pool can be created \
-         if it is absent; a granted unit that its pool no longer lists takes none of the capacity",
+         if it is absent; a granted unit that its pool no longer lists takes none of the capacity; \
+         workers can own shards through heartbeats; a transaction can be fenced by a token; the options of a shard set \
+         change in one command",
     ),
 ];
 
@@ -193,6 +195,10 @@ pub(crate) const WITH_PASSED_UNITS: Level = Level(12);
 pub(crate) const WITH_POOL_IF_ABSENT: Level = Level(12);
 /// From this level, a granted unit that its pool no longer lists does not count against the pool's capacity.
 pub(crate) const WITH_REMOVED_UNITS: Level = Level(12);
+/// From this level, a report can release a partition, a token can fence a transaction, and a command changes the options of a
+/// shard set.
+#[doc(hidden)]
+pub const WITH_HEARTBEATS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -4,8 +4,8 @@
 
 use super::{
     Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_JOBS, WITH_LEASES, WITH_LINKS,
-    WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES,
+    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_HEARTBEATS, WITH_JOBS, WITH_LEASES,
+    WITH_LINKS, WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES,
     WITH_THROUGHPUT,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
     },
     connections::connection::{ConnectionAction, ConnectionObservation},
     keys::expiry::ExpiryCommand,
-    registry::{plan::Basis, policy::PolicyCommand},
+    registry::{plan::Basis, policy::PolicyCommand, status::Report},
     store::command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
 };
 
@@ -129,9 +129,25 @@ impl PolicyCommand {
             | Self::Enforce(_) => WITH_POLICIES,
             Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
             Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
-            Self::Declare(..) | Self::Report(..) | Self::Stop { .. } | Self::Crashed(_) => {
-                WITH_REPORTS
+            Self::Declare(..) | Self::Stop { .. } | Self::Crashed(_) => WITH_REPORTS,
+            Self::Report(_, reports) => {
+                newest(reports.iter().map(|(_, report)| report.since())).max(WITH_REPORTS)
             }
+            Self::Configure(..) => WITH_HEARTBEATS,
+        }
+    }
+}
+
+impl Report {
+    fn since(&self) -> Level {
+        match self {
+            Self::Serving(_)
+            | Self::Failed(..)
+            | Self::SaveFailed(..)
+            | Self::PreloadFailed(_)
+            | Self::Standby(..)
+            | Self::Lagging(..) => WITH_REPORTS,
+            Self::Released(..) => WITH_HEARTBEATS,
         }
     }
 }
@@ -177,6 +193,7 @@ impl Guard {
     fn since(&self) -> Level {
         match self {
             Self::Session(_) | Self::Partition { .. } => RELEASED,
+            Self::Token { .. } => WITH_HEARTBEATS,
         }
     }
 }

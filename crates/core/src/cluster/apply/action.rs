@@ -77,6 +77,7 @@ fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(No
             }
         },
         _ if changes.is_empty() && effects.policies.is_empty() => return None,
+        Command::Policy(PolicyCommand::Configure(..)) => of_entries(changes)?,
         Command::Policy(command) => of_policy(command)?,
         Command::PutPool { name, .. } => (pool_event(state, name), Action::on([name])),
         Command::Pool(

@@ -20,7 +20,12 @@ use crate::{
         deployment::{deploy_prefix, lock_key, pause_key, pool_of},
     },
     keys::reserved::NETWORKS,
-    registry::{apply::network, described::DescribedPartitions, network::options_key},
+    registry::{
+        apply::network,
+        described::DescribedPartitions,
+        network::options_key,
+        shard_set::{ShardSet, ShardSetOptions},
+    },
     store::{
         apply::draft::Draft,
         command::{ApplyNetwork, Command, Origin},
@@ -66,16 +71,47 @@ pub fn changes_options(
 
 pub(crate) fn define(draft: &mut Draft<'_>, command: &DefineNetwork) -> Result<Reply, Rejection> {
     let DefineNetwork { network, described, options } = command;
-    let (state, name) = (draft.state(), &network.name);
-    let entry = entry(state, name, &network.spec, options)?;
-    let options_changed = stored(state, name) != entry.as_ref();
+    let options_changed = put_options(draft, &network.name, &network.spec, options)?;
+    let (outcome, generation) = network::store(draft, network, described.as_ref())?;
+    Ok(Reply::DefineNetwork { outcome, generation, options_changed })
+}
+
+/// Changes some ownership options of a shard set, and keeps the others.
+pub(crate) fn configure(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    change: &ShardSetOptions,
+) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    ShardSet::find(state, name)?;
+    let network: &Network = state.value(&Key::network(name)).expect("a set is a network");
+
+    // Options that cannot be decoded count as the defaults, here as everywhere.
+    let known = state.value::<Entry>(&key(name));
+    let mut options =
+        known.and_then(|entry| NetworkOptions::decode(&entry.value).ok()).unwrap_or_default();
+    options.ownership = change.applied_to(&options.ownership);
+
+    let has_changed = put_options(draft, name, &network.spec, &options)?;
+    Ok(Reply::Changed { changed: has_changed.into() })
+}
+
+/// Stores a network's options. Returns whether they have changed.
+fn put_options(
+    draft: &mut Draft<'_>,
+    name: &Name,
+    spec: &NetworkSpec,
+    options: &NetworkOptions,
+) -> Result<bool, Rejection> {
+    let entry = entry(draft.state(), name, spec, options)?;
+    if stored(draft.state(), name) == entry.as_ref() {
+        return Ok(false);
+    }
     match entry {
-        _ if !options_changed => {}
         Some(entry) => draft.put(&key(name), entry),
         None => draft.delete(&key(name)),
     }
-    let (outcome, generation) = network::store(draft, network, described.as_ref())?;
-    Ok(Reply::DefineNetwork { outcome, generation, options_changed })
+    Ok(true)
 }
 
 pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {

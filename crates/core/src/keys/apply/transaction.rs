@@ -30,8 +30,9 @@ pub(crate) fn run(
     for guard in &transaction.guards {
         match guard {
             Guard::Session(id) => session::require(draft, *id)?,
-            Guard::Partition { .. } if planted(Mutation::NoFencing) => {}
+            Guard::Partition { .. } | Guard::Token { .. } if planted(Mutation::NoFencing) => {}
             Guard::Partition { id, epoch } => ownership::guard(draft, id, *epoch)?,
+            Guard::Token { id, token } => ownership::guard_token(draft, id, *token)?,
         }
     }
 

@@ -210,11 +210,7 @@ pub(crate) fn release(
 
 /// Checks that the partition is owned in this epoch.
 pub(crate) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result<(), Rejection> {
-    // An unowned partition keeps the epoch of its last owner, which must not pass the fence.
-    let current = match partition(draft, &Key::partition(id)) {
-        Some(partition) if partition.owner.is_some() => partition.epoch,
-        _ => None,
-    };
+    let current = current_epoch(draft, id);
     if current == Some(epoch) {
         return Ok(());
     }
@@ -222,6 +218,25 @@ pub(crate) fn guard(draft: &Draft<'_>, id: &PartitionId, epoch: Epoch) -> Result
     let now = current.map_or("has no owner".to_owned(), |now| format!("is owned in epoch {now}"));
     let message = format!("partition {id} {now}, not in epoch {epoch}");
     Err(Rejection::new(Reason::StaleEpoch, message))
+}
+
+/// Checks that the partition is owned in the epoch that has this token.
+pub(crate) fn guard_token(
+    draft: &Draft<'_>,
+    id: &PartitionId,
+    token: i64,
+) -> Result<(), Rejection> {
+    let message = match current_epoch(draft, id).map(Epoch::token) {
+        Some(current) if current == token => return Ok(()),
+        Some(current) => format!("partition {id} is owned with token {current}, not {token}"),
+        None => format!("partition {id} has no owner, so token {token} is stale"),
+    };
+    Err(Rejection::new(Reason::StaleEpoch, message))
+}
+
+fn current_epoch(draft: &Draft<'_>, id: &PartitionId) -> Option<Epoch> {
+    // An unowned partition keeps the epoch of its last owner, which must not pass the fence.
+    partition(draft, &Key::partition(id)).filter(|found| found.owner.is_some())?.epoch
 }
 
 /// Moves partitions: asks their owners to release them, or first their targets to warm up. Moves without a basis are

@@ -17,7 +17,7 @@ use crate::{
         level::WITH_REPLICAS,
         name::Name,
     },
-    dataflow::definition::ownership::ownership_options,
+    dataflow::{apply::definition, definition::ownership::ownership_options},
     registry::{
         labels::serves,
         plan::{Basis, counts_on},
@@ -99,6 +99,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
             Ok(Reply::Changed { changed })
         }
         PolicyCommand::Resize(set, count) => resize::resize(draft, set, *count),
+        PolicyCommand::Configure(set, change) => definition::configure(draft, set, change),
         PolicyCommand::Report(session, reports) => status::report(draft, *session, reports),
         PolicyCommand::Stop { worker, session, warms_up } => {
             worker::stop(draft, worker, *session, *warms_up)

@@ -17,17 +17,14 @@ use crate::{
         name::Name,
     },
     registry::{
-        labels::shard_set_label,
         policy::{DeletedSet, Purpose},
-        standbys::{
-            Replicas, of_partition,
-            resize::{RESIZABLE_LABEL, SHARDS_MAX, process_id},
-        },
+        shard_set::{RESIZABLE_LABEL, SHARDS_MAX, ShardSet, grown, process_id},
+        standbys::{Replicas, of_partition},
     },
     store::{
         apply::draft::Draft,
         command::ApplyNetwork,
-        record::{Network, NetworkSpec, Partition, PartitionState, Process, Worker, WorkerState},
+        record::{Network, Partition, PartitionState, Process, Worker, WorkerState},
         rejection::{Reason, Rejection},
         reply::Reply,
         size,
@@ -41,7 +38,10 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
     let Some(Network { spec, .. }) = state.value(&key) else {
         return Err(Rejection::new(Reason::NotFound, format!("no shard set {name}")));
     };
-    let model = model(state, name, spec)?;
+    let set = ShardSet::of(name, spec);
+    let set = set.ok_or_else(|| refusal(name, "it is a network of another kind"))?;
+    check_partitions(state, name)?;
+    let model = &spec.processes[0];
     let before = spec.policy.partitions;
     if count == before {
         return Ok(Reply::Changed { changed: 0 });
@@ -58,7 +58,7 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
             &format!("it is still growing to {before} shards, and {id} has yet to split"),
         ));
     }
-    check_copies(state, name, model, count)?;
+    check_copies(state, &set, model, count)?;
     if state.level() >= WITH_SHARES {
         check_process_bytes(state, size::process(model) * u64::from(count))?;
     }
@@ -85,16 +85,6 @@ pub(crate) fn resize(draft: &mut Draft<'_>, name: &Name, count: u32) -> Result<R
     Ok(Reply::Changed { changed: count - before })
 }
 
-/// Describes a set with another count. It requires copies that follow a resize.
-fn grown(name: &Name, spec: &NetworkSpec, count: u32) -> ApplyNetwork {
-    let mut model = spec.processes[0].clone();
-    model.requires.insert(RESIZABLE_LABEL.0.to_owned(), RESIZABLE_LABEL.1.to_owned());
-    let mut spec = spec.clone();
-    spec.processes = (0..count).map(|it| Process { id: process_id(it), ..model.clone() }).collect();
-    spec.policy.partitions = count;
-    ApplyNetwork { name: name.clone(), spec, assignment: (0..count).collect(), basis: None }
-}
-
 /// Remembers the resizes of a set that is being deleted. Its saved state outlives it, and is named after them.
 pub(crate) fn remember_counts(draft: &mut Draft<'_>, name: &Name) {
     let first = standbys::get(draft, &PartitionId { network: name.clone(), index: 0 });
@@ -110,7 +100,7 @@ pub(crate) fn restore(draft: &mut Draft<'_>, network: &ApplyNetwork) -> Option<A
     let mut counts = draft.policy(&DeletedSet(name));
     draft.forget(&DeletedSet(name));
 
-    spec.processes.first()?.requires.get(&shard_set_label(name))?;
+    ShardSet::of(name, spec)?;
     let wanted = spec.policy.partitions;
     let last = *counts.last()?;
     if wanted > last && wanted <= SHARDS_MAX && wanted.is_multiple_of(last) {
@@ -158,11 +148,8 @@ fn shard_counts<'a>(state: &'a State, name: &Name) -> Option<&'a [u32]> {
     Some(first.shard_counts.as_slice()).filter(|it| !it.is_empty())
 }
 
-/// Returns the process of a set's first shard, if every shard is the partition of its number.
-fn model<'a>(state: &State, name: &Name, spec: &'a NetworkSpec) -> Result<&'a Process, Rejection> {
-    let first =
-        spec.processes.first().filter(|it| it.requires.contains_key(&shard_set_label(name)));
-    let first = first.ok_or_else(|| refusal(name, "it is a network of another kind"))?;
+/// Checks that every shard is the partition of its number.
+fn check_partitions(state: &State, name: &Name) -> Result<(), Rejection> {
     let is_odd = |(id, it): &(PartitionId, &Partition)| {
         it.state == PartitionState::Deleted
             || !it.processes.iter().map(|it| &it.id).eq([&process_id(id.index)])
@@ -171,15 +158,20 @@ fn model<'a>(state: &State, name: &Name, spec: &'a NetworkSpec) -> Result<&'a Pr
         Some((id, _)) => {
             Err(refusal(name, &format!("partition {id} was merged, split or deleted")))
         }
-        None => Ok(first),
+        None => Ok(()),
     }
 }
 
 /// Checks that the running copies follow a resize, and have room for its shards.
-fn check_copies(state: &State, name: &Name, model: &Process, count: u32) -> Result<(), Rejection> {
-    let (label, mut room) = (shard_set_label(name), 0_u64);
-    let is_copy =
-        |it: &Worker| it.session.is_some() && it.labels.get(&label) == model.requires.get(&label);
+fn check_copies(
+    state: &State,
+    set: &ShardSet,
+    model: &Process,
+    count: u32,
+) -> Result<(), Rejection> {
+    let name = &set.name;
+    let mut room = 0_u64;
+    let is_copy = |worker: &Worker| worker.session.is_some() && set.is_served_by(worker);
     for (worker, copy) in
         state.all::<Worker>().filter(|(_, it)| is_copy(it) && state.counts_for(it, name))
     {

@@ -12,14 +12,17 @@ use super::{
 };
 use crate::{
     base::{
-        id::{Epoch, SessionId},
+        id::{Epoch, Revision, SessionId},
         key::{Key, PartitionId},
         level::WITH_POSTPONED_MOVES,
         name::Name,
     },
     registry::{
         policy::is_stopping,
-        status::{Abilities, ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report},
+        status::{
+            Abilities, ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report,
+            is_release_known,
+        },
     },
     sessions::apply::{eviction::is_evicted, session},
     store::{
@@ -77,7 +80,7 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
     let Some(owner) = &found.owner else { return false };
-    if found.state == PartitionState::Deleted {
+    if found.state == PartitionState::Deleted && !matches!(report, Report::Released(..)) {
         return false;
     }
 
@@ -96,6 +99,7 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
         Report::Standby(..) => false,
         Report::Lagging(_, who) => standbys::lagging(draft, id, who),
         Report::Serving(_) => serving(draft, id, owner),
+        Report::Released(_, seen) => released(draft, id, &found, *seen),
         Report::Failed(_, error) => failed(draft, id, owner, error),
         Report::SaveFailed(_, error) => save_failed(draft, id, &found, owner, error),
         Report::PreloadFailed(error) => {
@@ -116,6 +120,7 @@ fn claimed_epoch(report: &Report) -> Option<Epoch> {
     match report {
         Report::Lagging(epoch, _)
         | Report::Serving(epoch)
+        | Report::Released(epoch, _)
         | Report::Failed(epoch, _)
         | Report::SaveFailed(epoch, _) => Some(*epoch),
         Report::Standby(..) | Report::PreloadFailed(_) => None,
@@ -145,6 +150,21 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     forget_error(draft, id);
     handoff::end_if_served(draft, id);
     true
+}
+
+fn released(
+    draft: &mut Draft<'_>,
+    id: &PartitionId,
+    partition: &Partition,
+    seen: Revision,
+) -> bool {
+    let key = Key::partition(id);
+    let is_known =
+        draft.get(&key).is_some_and(|record| is_release_known(partition, record.modified, seen));
+    if is_known {
+        ownership::relinquish(draft, &key, Ending::Released);
+    }
+    is_known
 }
 
 fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -> bool {

@@ -31,6 +31,7 @@ use crate::{
     },
     dataflow::definition::OwnershipOptions,
     registry::{
+        shard_set::ShardSetOptions,
         standbys::{ReplicaStep, is_replicated, may_hand_over},
         status::{Abilities, Report},
     },
@@ -92,6 +93,8 @@ pub enum PolicyCommand {
     Admit(Vec<(PartitionId, Option<Name>)>),
     /// Cancels the optional moves of these partitions, if they still wait for the gate.
     Cancel(Vec<PartitionId>),
+    /// Changes some options of a shard set.
+    Configure(Name, ShardSetOptions),
 }
 
 /// A step that a partition's policies have made due.

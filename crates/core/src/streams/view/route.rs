@@ -10,8 +10,8 @@ use crate::{
         name::Name,
     },
     registry::{
-        labels::shard_set_label,
-        standbys::{Replicas, Standby, resize::shard_number},
+        shard_set::{initial_count, shard_number},
+        standbys::{Replicas, Standby},
         status::{OwnerState, PartitionStatus},
     },
     store::{
@@ -133,8 +133,9 @@ pub(super) fn with_children(source: &dyn Source, id: &PartitionId) -> Vec<Partit
 
 impl Route {
     fn set_shards(&mut self, partition: &Partition, replicas: &Replicas) {
-        let label = partition.requires.get(&shard_set_label(&self.partition.network));
-        let Some(initial) = label.and_then(|it| it.parse().ok()) else { return };
+        let Some(initial) = initial_count(&self.partition.network, &partition.requires) else {
+            return;
+        };
         let resized = replicas.splits_into.or(replicas.shard_counts.last().copied());
 
         self.shards = partition.processes.iter().filter_map(|it| shard_number(&it.id)).collect();

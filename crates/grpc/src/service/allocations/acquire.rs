@@ -188,6 +188,7 @@ impl Stream {
             let status =
                 status_of(&view.state, id).map(v1::AllocationStatus::from).unwrap_or_default();
             (response.epoch, response.session) = (Some(grant.epoch.into()), Some(session.into()));
+            response.token = grant.epoch.token();
             (response.units, response.cause, self.unused) = (status.units, status.cause, None);
         } else if self.explain_at <= Instant::now() {
             // The holder keeps its place even if the planner is too busy to explain it.

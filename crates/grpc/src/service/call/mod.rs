@@ -174,7 +174,7 @@ where
             let response = layer.serve(inner, request, uri.path(), &mut timed).await;
             let response = name_limit(response, uri.path(), &layer.limits);
             timed.code = code(&response);
-            layer.metrics.answered(uri.path(), timed.code, timed.began.elapsed());
+            layer.metrics.answered(uri.path(), timed.code, timed.took());
             Ok(response)
         }
         .boxed()

@@ -65,12 +65,20 @@ pub(crate) fn is_blocking(path: &str) -> bool {
 }
 
 impl Timed<'_> {
+    /// Returns how long the call has taken, without the time that its caller has asked it to wait.
+    pub(crate) fn took(&self) -> Duration {
+        let mut waited = Duration::ZERO;
+        self.trace.enter(Stage::Work);
+        self.trace.with(|record| waited = record.spent[Stage::Wait as usize]);
+        self.began.elapsed().saturating_sub(waited)
+    }
+
     fn write(&self, record: &Record, took: Duration) {
         let is_very_slow = took / 10 >= self.log.threshold;
         let budget = &self.log.budgets[usize::from(record.is_scan)][usize::from(is_very_slow)];
         let Some(left_out) = budget.lock().take_of(1, Instant::now().into_std()) else { return };
         let millis = |time: Duration| u64::try_from(time.as_millis()).ok().filter(|it| *it > 0);
-        let [receive_ms, quorum_ms, queue_ms, commit_ms, memory_ms, work_ms] =
+        let [receive_ms, quorum_ms, queue_ms, commit_ms, memory_ms, work_ms, _] =
             record.spent.map(millis);
         log::warn!(
             call = self.path.get(..TEXT_MAX).unwrap_or(self.path),
@@ -89,7 +97,7 @@ impl Timed<'_> {
 
 impl Drop for Timed<'_> {
     fn drop(&mut self) {
-        let took = self.began.elapsed();
+        let took = self.took();
         self.trace.with(|it| {
             self.log.callers.add(
                 &self.identity,
@@ -98,7 +106,6 @@ impl Drop for Timed<'_> {
             )
         });
         if took >= self.log.threshold && !self.log.threshold.is_zero() && !is_blocking(self.path) {
-            self.trace.enter(Stage::Work);
             self.trace.with(|record| self.write(record, took));
         }
     }

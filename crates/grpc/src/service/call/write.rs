@@ -11,6 +11,7 @@ use quorate_core::{
         etcd::{EtcdCommand, Op},
         expiry::{Ttls, transaction_of},
     },
+    level::too_low,
 };
 use quorate_platform::log;
 use quorate_proto::{
@@ -160,6 +161,20 @@ impl Writer {
         let until = now + LEVEL_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
         let mut applied = self.coordinator.applied();
         while !is_reached() && matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) {}
+    }
+
+    /// Fails unless the cluster has feature level `needed`, for a call whose later commands will need it.
+    pub(crate) async fn require_level(&self, needed: Level, sender: &Sender) -> Result<(), Status> {
+        self.wait_for_level(needed, sender.caller.deadline).await;
+        if self.coordinator.view().state.level() >= needed {
+            return Ok(());
+        }
+
+        // The local state may be stale, so recheck against the latest.
+        match self.newest(sender).await?.state.level() {
+            level if level < needed => Err(ErrorDetails::from(too_low(needed, level)).into()),
+            _ => Ok(()),
+        }
     }
 
     /// Authorizes a command and returns its origin. Apply checks again, so no command is applied

@@ -1,4 +1,4 @@
-//! `PartitionService`: the partitions of networks and their placement.
+//! `PartitionService`: shard sets, the partitions of networks, and their placement.
 
 use quorate_control::{controller::balancer::MovePlan, coordinator::HasStore, planner::PLANS_MAX};
 use quorate_core::{
@@ -18,6 +18,7 @@ use quorate_replica::header;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
+    heartbeat::Heartbeats,
     placement::PlacementQuery,
     split_merge::{merge, split},
 };
@@ -33,10 +34,60 @@ use crate::service::{
 pub(crate) struct Partitions {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
+    pub(crate) heartbeats: Heartbeats,
 }
 
 #[async_trait]
 impl PartitionService for Partitions {
+    async fn heartbeat(
+        &self,
+        request: Request<v1::HeartbeatRequest>,
+    ) -> Result<Response<v1::HeartbeatResponse>, Status> {
+        self.heartbeats.serve(request).await.map(Response::new)
+    }
+
+    async fn create_shard_set(
+        &self,
+        request: Request<v1::CreateShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        self.create_set(request).await.map(Response::new)
+    }
+
+    async fn get_shard_set(
+        &self,
+        request: Request<v1::GetShardSetRequest>,
+    ) -> Result<Response<v1::GetShardSetResponse>, Status> {
+        self.get_set(request).await.map(Response::new)
+    }
+
+    async fn list_shard_sets(
+        &self,
+        request: Request<v1::ListShardSetsRequest>,
+    ) -> Result<Response<v1::ListShardSetsResponse>, Status> {
+        lists::whole(&self.reader, request.get_ref().read, request).await
+    }
+
+    async fn update_shard_set(
+        &self,
+        request: Request<v1::UpdateShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        self.update_set(request).await.map(Response::new)
+    }
+
+    async fn resize_shard_set(
+        &self,
+        request: Request<v1::ResizeShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        self.resize_set(request).await.map(Response::new)
+    }
+
+    async fn delete_shard_set(
+        &self,
+        request: Request<v1::DeleteShardSetRequest>,
+    ) -> Result<Response<v1::ChangeShardSetResponse>, Status> {
+        self.delete_set(request).await.map(Response::new)
+    }
+
     async fn list_routes(
         &self,
         request: Request<v1::ListRoutesRequest>,

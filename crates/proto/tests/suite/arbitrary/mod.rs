@@ -199,6 +199,7 @@ fn guard() -> impl Strategy<Value = Guard> {
     prop_oneof![
         session().prop_map(Guard::Session),
         (id, epoch).prop_map(|(id, epoch)| Guard::Partition { id, epoch }),
+        (partition_id(), 1..i64::MAX).prop_map(|(id, token)| Guard::Token { id, token }),
     ]
 }
 

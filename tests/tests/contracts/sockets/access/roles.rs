@@ -8,7 +8,7 @@ use quorate_client::{ClientConfig, SessionOptions, WorkerProfile};
 use quorate_core::{
     Pool, Tenant,
     fixtures::{name, resources},
-    internal::policy::shard_set_label,
+    internal::shard_set::shard_set_label,
 };
 use quorate_node::config::SecurityMode;
 use quorate_testkit::{

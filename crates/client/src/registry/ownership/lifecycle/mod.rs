@@ -202,6 +202,12 @@ impl Lifecycle {
         self.entries.get(id).filter(|it| it.epoch == epoch).map(|it| &it.partition)
     }
 
+    /// Returns the epoch in which the host holds a partition.
+    #[must_use]
+    pub fn epoch_of(&self, id: &PartitionId) -> Option<Epoch> {
+        self.entries.get(id).map(|entry| entry.epoch)
+    }
+
     /// Returns whether the host has loaded a partition that it holds.
     #[must_use]
     pub fn is_loaded(&self, id: &PartitionId) -> bool {

@@ -14,6 +14,7 @@ mod etcd;
 mod eviction;
 mod expiry;
 mod gate;
+mod heartbeats;
 mod last_write;
 mod leases;
 mod level_9;
@@ -461,6 +462,7 @@ fn stored_bytes_stay_the_same() {
     leases::add(&mut golden);
     links::add(&mut golden);
     replicas::add(&mut golden);
+    heartbeats::add(&mut golden);
     last_write::add(&mut golden);
     actions::add(&mut golden);
     gate::add(&mut golden);

@@ -198,7 +198,7 @@ impl ListService for Lists {
         }
         let (options, page) = parse!(
             Range Networks Partitions Connections Workers Sessions Pools Allocations Holds Cordons
-            Loads Alerts Access Quotas
+            Loads Alerts Access Quotas ShardSets
         );
         self.serve(Arc::new(page), options, &caller).await.map(Response::new)
     }

@@ -1,4 +1,4 @@
-//! The lists of networks, partitions and connections, and of the partitions' holds and loads.
+//! The lists of networks, shard sets, partitions and connections, and of the partitions' holds and loads.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use quorate_control::network::summary;
 use quorate_core::{
     ConnectionId, Key, KeyRange, Kind, Name, Need, Network, Partition, PartitionId,
     RecordValue as _, Resources, State,
-    internal::{Visible, range_need},
+    internal::{Visible, range_need, shard_set::ShardSet},
 };
 use quorate_plan::internal::{DescribedHold, describe_holds};
 use quorate_proto::{
@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     observed::observed,
-    service::{connections, registry::partitions::range},
+    service::{
+        connections,
+        registry::{partitions::range, shard_sets},
+    },
 };
 
 impl List for v1::ListNetworksRequest {
@@ -41,6 +44,33 @@ impl List for v1::ListNetworksRequest {
             summary(state, &key.id::<Network>()?).as_ref().map(Into::into)
         });
         Ok(v1::ListNetworksResponse { header, networks })
+    }
+}
+
+impl List for v1::ListShardSetsRequest {
+    type Response = v1::ListShardSetsResponse;
+
+    fn need(&self) -> Result<Need, ConvertError> {
+        Ok(range_need(KeyRange::all(Kind::Network)))
+    }
+
+    /// A set's counts come from all its partitions.
+    fn range(&self) -> Result<KeyRange, ConvertError> {
+        Ok(KeyRange::all(Kind::Partition))
+    }
+
+    fn scans(&self) -> bool {
+        true
+    }
+
+    fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
+        let mut response = Self::Response::default();
+        response.header = header;
+        response.shard_sets = pager.records(state, &KeyRange::all(Kind::Network), |key, found| {
+            let set = ShardSet::of(&key.id::<Network>()?, &Network::of(&found.value)?.spec)?;
+            Some(shard_sets::summary(state, &set))
+        });
+        Ok(response)
     }
 }
 

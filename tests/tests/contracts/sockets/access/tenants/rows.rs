@@ -1,7 +1,7 @@
 //! The requests that aim at `payroll`, and who may make each. `payroll` finally sends its own in this order, so
 //! those that destroy something come last.
 
-use quorate_core::{Kind, internal::KINDS};
+use quorate_core::{Epoch, Kind, internal::KINDS};
 use serde_json::{Value, json};
 
 use self::Access::{Accounts, Filtered, Operators, Owner, Public};
@@ -58,6 +58,7 @@ pub(super) fn all(world: &World) -> Vec<Row> {
         of_leases(world),
         of_pools(world),
         of_plans(),
+        of_shard_sets(),
     ];
     let last = [of_networks(world), of_workers(world)];
     let rows = kinds.chain(parts.into_iter().chain(last).flatten());
@@ -71,7 +72,7 @@ fn paged(row: &Row) -> Option<Row> {
         (_, "list-routes" | "list-grants" | "list-paths") => return None,
         ("access", _) => "access".to_owned(),
         (service, "list") => format!("{service}s"),
-        (_, method) => method.trim_start_matches("list-").to_owned(),
+        (_, method) => method.trim_start_matches("list-").replace('-', "_"),
     };
     Some(Row { method: "list/page", request: json!({ list: row.request }), access: row.access })
 }
@@ -163,6 +164,7 @@ fn of_views() -> Vec<Row> {
 fn of_store(world: &World) -> Vec<Row> {
     let (session, epoch) = (&world.payroll.session, &world.epoch);
     let key = json!({ "selector": "payroll/key" });
+    let token = Epoch::parse(epoch).unwrap().token();
     rows! {
         Owner "store/range" { "selector": "payroll/key" }
         Owner "store/range" { "selector": { "prefix": "networks/payroll/" }, "count_only": true }
@@ -173,6 +175,7 @@ fn of_store(world: &World) -> Vec<Row> {
         Owner "store/transaction" { "preconditions": [{ "target": "payroll/key", "exists": true }] }
         Owner "store/transaction" { "guards": [{ "session": session }] }
         Owner "store/transaction" { "guards": [{ "partition": { "partition": "payroll/0", "epoch": epoch } }] }
+        Owner "store/transaction" { "guards": [{ "token": { "partition": "payroll/0", "token": token } }] }
         Accounts "store/transaction" {}
         Owner "expiry/get" { "key": "payroll/key" }
         Owner "expiry/put" { "key": "payroll/brief", "ttl_ms": 3_600_000 }
@@ -248,6 +251,22 @@ fn of_plans() -> Vec<Row> {
         Accounts "worker/what-if-lost" { "name": "wb" }
         Accounts "replica/preview-loss" { "workers": ["wb"] }
         Operators "replica/resize" { "name": "payroll", "count": 8 }
+    }
+}
+
+fn of_shard_sets() -> Vec<Row> {
+    let set = "payroll-set";
+    rows! {
+        Owner "partition/create-shard-set" { "name": set, "count": 2 }
+        Accounts "partition/list-shard-sets" {}
+        Owner "partition/get-shard-set" { "name": set }
+        Owner "partition/update-shard-set" { "name": set, "options": { "standbys": 1 } }
+        Owner "partition/resize-shard-set" { "name": set, "count": 2 }
+        Owner "partition/resize-shard-set" { "name": set, "count": 2, "dry_run": true }
+        Owner "partition/heartbeat" { "set": set, "name": "a" }
+        Owner "partition/heartbeat" { "set": set, "name": "a", "leaving": true }
+        Operators "partition/heartbeat" { "set": set, "name": "b" }
+        Owner "partition/delete-shard-set" { "name": set }
     }
 }
 

@@ -60,6 +60,7 @@ pub(super) async fn allow(admin: &Client, tenant: &str, worker: &str, pool: &str
         format!("admin networks:{tenant}*"),
         format!("admin pools:{tenant}"),
         format!("admin workers:{worker}"),
+        format!("write workers:{tenant}-set.a"),
         format!("write pools:{pool}"),
         "read workers".to_owned(),
         "write keys:shared/*".to_owned(),
@@ -91,6 +92,7 @@ impl Caller {
             ("store/put", json!({ "key": format!("{name}/key"), "value": content })),
             ("store/put", json!({ "key": format!("networks/{name}/state/k"), "value": content })),
             ("resource/put-pool", json!({ "name": name, "pool": pool })),
+            ("partition/create-shard-set", json!({ "name": format!("{name}-set"), "count": 2 })),
             ("network/apply", json!({ "name": name, "spec": spec(content) })),
             ("network/apply", json!({ "name": format!("{name}-unplaced"), "spec": unplaced })),
         ] {

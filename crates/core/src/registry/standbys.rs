@@ -6,8 +6,6 @@
 //! Invariant: a record names the partition's owner, target and processes as of the same revision, and only standbys whose
 //! sessions are alive. So a worker's stream has all that it needs, in order.
 
-pub(crate) mod resize;
-
 use serde::{Deserialize, Serialize};
 
 use crate::{

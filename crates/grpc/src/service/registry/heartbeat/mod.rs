@@ -1,0 +1,396 @@
+//! `PartitionService.Heartbeat`: one unary call with which a worker owns the shards of a set.
+//!
+//! ```text
+//! no cursor:  open a session --------------------------------------------------------------> respond
+//! cursor:     renew the session -> apply the reports -> register, or leave -> wait for news -> respond
+//! ```
+//!
+//! The first call only opens a session, and its cursor names that. If its response is lost, an empty session expires. Every other
+//! step is idempotent within a session, and impossible after it. So a request may be repeated or arrive late, and two processes
+//! that have the same name never share a session. A coordinator keeps nothing between calls.
+//!
+//! Invariants:
+//!
+//! - A response lists shards only if this call has renewed the session.
+//! - It is computed from a state that is at least as new as the cursor and the call's own writes. That is enough, since an ownership
+//!   ends only with the owner's report or session.
+//! - A release counts only if the partition has not changed since the worker's cursor, which apply checks.
+
+mod cursor;
+mod request;
+mod shards;
+
+use std::time::Duration;
+
+use quorate_control::coordinator::{Coordinator, HasStore as _};
+use quorate_core::{
+    Command, Reason, Rejection, Reply, SessionId, State, Worker,
+    internal::{
+        LABEL_BYTES_MAX,
+        policy::{PolicyCommand, is_stopping},
+        shard_set::ShardSet,
+        status::{Abilities, REPORTS_MAX, WITH_HEARTBEATS},
+        watch::Topic,
+    },
+};
+use quorate_proto::{ErrorDetails, convert::Header, v1};
+use quorate_replica::{header, outcome::Freshness, watch::index::Interest};
+use tokio::time::{Instant, sleep_until};
+use tonic::{Request, Status};
+
+use self::{cursor::Cursor, request::Heartbeat, shards::Owned};
+use crate::{
+    rpc::{status::has_reason, trace::Stage},
+    service::{
+        call::write::{Sender, wrong_reply},
+        sessions::Sessions,
+    },
+    watch::{Ticks, Watches, WatchesExt as _},
+};
+
+/// An idle worker gets this many responses in one TTL. That leaves it the time to try two more coordinators.
+const RESPONSES_PER_TTL: u64 = 5;
+/// The share of the TTL for which a worker may act. The rest is for the drift of clocks, and for work in flight.
+const VALID_PERCENT: u64 = 90;
+/// Idle workers are renewed together at this interval, since each round of renewals costs a round trip to a quorum.
+const RENEWAL_INTERVAL_MS: u64 = 100;
+
+/// Serves heartbeats.
+pub(crate) struct Heartbeats {
+    sessions: Sessions,
+    watches: Watches,
+    /// The origin of the intervals of renewals.
+    started: Instant,
+}
+
+/// A call of a worker that has a session.
+struct Call<'a> {
+    service: &'a Heartbeats,
+    request: &'a Heartbeat,
+    sender: &'a Sender,
+    cursor: Cursor,
+    /// When it responds although nothing has changed.
+    wait_until: Instant,
+    ticks: Ticks,
+    _interest: Interest,
+    /// The worker's shards, as of `header`. No state is kept during a wait, since apply would then have to copy it.
+    owned: Owned,
+    header: Header,
+}
+
+impl Heartbeats {
+    pub(crate) fn new(sessions: Sessions, watches: Watches) -> Self {
+        Self { sessions, watches, started: Instant::now() }
+    }
+
+    pub(super) async fn serve(
+        &self,
+        request: Request<v1::HeartbeatRequest>,
+    ) -> Result<v1::HeartbeatResponse, Status> {
+        let (request, caller) = self.sessions.writer.open(request);
+        let request = Heartbeat::parse(request)?;
+        let sender = Sender::new(None, &(), caller)?;
+
+        let own_cluster = self.coordinator().cluster_id();
+        let Some(cursor) = request.cursor.filter(|cursor| cursor.cluster == own_cluster) else {
+            if request.cursor.is_none() && !request.is_leaving {
+                return self.open_session(&request, &sender).await;
+            }
+            let needs = request.needs();
+            self.sessions.reader.view_at(Freshness::Local, &sender.caller, &needs).await?;
+            return Ok(self.ended(&request));
+        };
+
+        match Call::new(self, &request, &sender, cursor).run().await {
+            Err(status) if has_reason(&status, quorate_proto::Reason::SessionExpired) => {
+                Ok(self.ended(&request))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Serves a worker's first call. Whatever would keep it from registering is refused here, so that its retries leave no sessions.
+    async fn open_session(
+        &self,
+        request: &Heartbeat,
+        sender: &Sender,
+    ) -> Result<v1::HeartbeatResponse, Status> {
+        let writer = &self.sessions.writer;
+        writer.require_level(WITH_HEARTBEATS, sender).await?;
+        let (view, _) = writer.basis(sender, &request.needs()).await?;
+        find_set(&view.state, request).map_err(ErrorDetails::from)?;
+        drop(view);
+
+        // A worker's name is ASCII, so any length is a boundary.
+        let mut label = format!("worker {}", request.worker);
+        label.truncate(LABEL_BYTES_MAX);
+        let open = Command::OpenSession { ttl_ms: request.ttl_ms, label };
+        let (header, reply) = writer.commit(open, sender).await?;
+        let Reply::OpenSession { id, .. } = reply else { return Err(wrong_reply(&reply)) };
+        Ok(self.respond(request, id, header, Owned::default()))
+    }
+
+    fn respond(
+        &self,
+        request: &Heartbeat,
+        session: SessionId,
+        header: Header,
+        owned: Owned,
+    ) -> v1::HeartbeatResponse {
+        let cursor = Cursor {
+            cluster: self.coordinator().cluster_id(),
+            session,
+            revision: header.revision,
+            shards: owned.digest,
+            sent_ms: self.coordinator().now_ms(),
+        };
+        let mut response = v1::HeartbeatResponse::default();
+        response.header = Some(header.into());
+        response.cursor = cursor.text(request.digest);
+        response.valid_for_ms = request.ttl_ms.saturating_mul(VALID_PERCENT) / 100;
+        response.shards = owned.shards;
+        response
+    }
+
+    /// Returns the response to a worker without a session. It lists no shards, and its empty cursor starts the next session.
+    fn ended(&self, request: &Heartbeat) -> v1::HeartbeatResponse {
+        let mut response = v1::HeartbeatResponse::default();
+        response.header = Some(self.header().into());
+        response.left = request.is_leaving;
+        response.expired = !request.is_leaving;
+        response
+    }
+
+    /// Returns when the next idle workers are renewed.
+    fn next_renewal(&self) -> Instant {
+        let elapsed_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(0);
+        self.started + Duration::from_millis(elapsed_ms.next_multiple_of(RENEWAL_INTERVAL_MS))
+    }
+
+    fn header(&self) -> Header {
+        header::of_view(self.coordinator().member_id(), &self.coordinator().view())
+    }
+
+    fn coordinator(&self) -> &Coordinator {
+        self.sessions.reader.coordinator()
+    }
+}
+
+impl<'a> Call<'a> {
+    fn new(
+        service: &'a Heartbeats,
+        request: &'a Heartbeat,
+        sender: &'a Sender,
+        cursor: Cursor,
+    ) -> Self {
+        // The wait counts from the last response. So a worker that has lost time on another coordinator is renewed immediately.
+        let interval_ms = request.ttl_ms / RESPONSES_PER_TTL;
+        let passed_ms = service.coordinator().now_ms().saturating_sub(cursor.sent_ms);
+        let wait = Duration::from_millis(interval_ms.saturating_sub(passed_ms));
+        let now = Instant::now();
+        let wait_max = sender.caller.deadline.saturating_duration_since(now) * 2 / 3;
+
+        // Subscribe before the first read, so that no change is missed.
+        let ticks = service.watches.ticks();
+        Self {
+            service,
+            request,
+            sender,
+            cursor,
+            wait_until: now + wait.min(wait_max),
+            _interest: ticks.subscribe(Topic::Subject(request.worker.to_string()), 0),
+            ticks,
+            owned: Owned::default(),
+            header: service.header(),
+        }
+    }
+
+    /// Fails with `SESSION_EXPIRED` if the session has ended, also by the worker's leave.
+    async fn run(mut self) -> Result<v1::HeartbeatResponse, Status> {
+        self.refresh(Freshness::AtLeast(self.cursor.revision)).await?;
+        let is_idle = self.request.reports.is_empty()
+            && !self.request.is_leaving
+            && self.is_registered_for_set();
+        if is_idle {
+            self.wait_for_news(self.service.next_renewal().min(self.wait_until)).await?;
+        }
+        self.renew().await?;
+
+        // A request that releases the last shards of a deleted set must get its response.
+        let must_register = self.owned.shards.is_empty() && !self.is_registered_for_set();
+        let skipped = self.report().await?;
+        if self.request.is_leaving {
+            self.leave().await?;
+        } else if must_register {
+            self.register().await?;
+        }
+
+        self.wait_for_news(self.wait_until).await?;
+        let Self { service, request, cursor, header, owned, .. } = self;
+        let mut response = service.respond(request, cursor.session, header, owned);
+        response.skipped = skipped;
+        Ok(response)
+    }
+
+    async fn renew(&self) -> Result<(), Status> {
+        let identity = &self.sender.caller.identity;
+        self.sender.caller.trace.enter(Stage::Quorum);
+        let ended = self.service.sessions.renew(vec![self.cursor.session], identity).await?;
+        self.sender.caller.trace.enter(Stage::Work);
+        if ended.is_empty() { Ok(()) } else { Err(self.expired()) }
+    }
+
+    /// Applies the reports. Returns why some were skipped.
+    async fn report(&mut self) -> Result<Vec<String>, Status> {
+        let reports = self.with_state(|state| shards::reports(state, self.request, &self.cursor));
+        for chunk in reports.news.chunks(REPORTS_MAX) {
+            let report = PolicyCommand::Report(self.cursor.session, chunk.to_vec());
+            self.commit(Command::Policy(report)).await?;
+        }
+        Ok(reports.skipped)
+    }
+
+    /// Registers the worker, or registers it again if its set was replaced by one with another count.
+    async fn register(&mut self) -> Result<(), Status> {
+        let Heartbeat { address, options, reports_serving, .. } = self.request;
+        let session = self.cursor.session;
+        self.refresh(Freshness::Linearizable).await?;
+
+        // After a crash, the previous run holds the name until its session expires. Refusals stay out of the log.
+        while let Some(holder) = self.other_holder() {
+            if !self.wait_for_change(self.wait_until).await? {
+                return Err(self.name_is_taken(holder));
+            }
+        }
+        let registration = self.with_state(|state| {
+            find_set(state, self.request)?.registration(address, options, session)
+        });
+        let registration = registration.map_err(ErrorDetails::from)?;
+
+        if *reports_serving {
+            let declare = PolicyCommand::Declare(session, Abilities::new(true, false));
+            self.commit(Command::Policy(declare)).await?;
+        }
+        self.commit(Command::RegisterWorker(registration)).await
+    }
+
+    /// Asks the worker to release its shards, and ends its session once it has none.
+    async fn leave(&mut self) -> Result<(), Status> {
+        let name = self.request.worker.clone();
+        let session = self.cursor.session;
+        if !self.owned.shards.is_empty() {
+            let has_announced = self.with_state(|state| {
+                state.worker(&name).is_some_and(|worker| is_stopping(state, worker))
+            });
+            if !has_announced {
+                let stop = PolicyCommand::Stop { worker: name, session, warms_up: false };
+                self.commit(Command::Policy(stop)).await?;
+            }
+            return Ok(());
+        }
+
+        // The worker has never seen a shard that is granted from now on, so it cannot be using that.
+        if self.with_state(|state| shards::is_registered(state, self.request, session)) {
+            match self.commit(Command::LeaveWorker { name, session: Some(session) }).await {
+                // An earlier attempt has removed it.
+                Err(status) if has_reason(&status, quorate_proto::Reason::NotFound) => {}
+                outcome => outcome?,
+            }
+        }
+        self.commit(Command::CloseSession { id: session }).await
+    }
+
+    /// Waits until the worker's shards differ from those of its last response.
+    async fn wait_for_news(&mut self, until: Instant) -> Result<(), Status> {
+        while self.owned.digest == self.cursor.shards && self.wait_for_change(until).await? {}
+        Ok(())
+    }
+
+    /// Waits for a change that may concern the worker, and returns false if there is none in time. Fails if this coordinator
+    /// stops or falls behind, so that the worker turns to another.
+    async fn wait_for_change(&mut self, until: Instant) -> Result<bool, Status> {
+        self.sender.caller.trace.enter(Stage::Wait);
+        let has_changed = tokio::select! {
+            biased;
+            () = sleep_until(until) => false,
+            () = self.ticks.changed() => true,
+        };
+        self.sender.caller.trace.enter(Stage::Work);
+
+        if has_changed {
+            self.refresh(Freshness::Local).await?;
+        }
+        Ok(has_changed)
+    }
+
+    async fn commit(&mut self, command: Command) -> Result<(), Status> {
+        let (header, _) = self.service.sessions.writer.commit(command, self.sender).await?;
+        self.refresh(Freshness::AtLeast(header.revision)).await
+    }
+
+    /// Reads the worker's shards. Fails if its session has ended, or if it has lost a permission.
+    async fn refresh(&mut self, freshness: Freshness) -> Result<(), Status> {
+        self.ticks.take()?;
+        let reader = &self.service.sessions.reader;
+        let view = reader.view_at(freshness, &self.sender.caller, &self.request.needs()).await?;
+        if !view.state.is_alive(self.cursor.session) {
+            return Err(self.expired());
+        }
+        self.owned = shards::owned(&view.state, self.request, self.cursor.session);
+        self.header = header::of_view(reader.coordinator().member_id(), &view);
+        Ok(())
+    }
+
+    /// Returns whether the set exists, and can grant shards to the worker as it is registered.
+    fn is_registered_for_set(&self) -> bool {
+        self.with_state(|state| {
+            let is_own = |worker: &Worker| worker.session == Some(self.cursor.session);
+            match (find_set(state, self.request), state.worker(&self.request.worker)) {
+                (Ok(set), Some(worker)) => is_own(worker) && set.is_served_by(worker),
+                _ => false,
+            }
+        })
+    }
+
+    /// Returns the session that holds the worker's name, if that is another.
+    fn other_holder(&self) -> Option<SessionId> {
+        let holder = self.with_state(|state| state.worker(&self.request.worker)?.session);
+        holder.filter(|session| *session != self.cursor.session)
+    }
+
+    fn with_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        read(&self.service.coordinator().view().state)
+    }
+
+    fn name_is_taken(&self, holder: SessionId) -> Status {
+        let message = format!(
+            "worker {} is registered by session {holder}. If that is an earlier run of this worker, keep sending heartbeats \
+             until it expires. If it is another worker, use another name",
+            self.request.worker
+        );
+        let details = ErrorDetails::new(quorate_proto::Reason::AlreadyExists, message);
+        details.with_field("name", "must be unique among the running workers of the set").into()
+    }
+
+    fn expired(&self) -> Status {
+        let message = format!("session {} has ended", self.cursor.session);
+        ErrorDetails::new(quorate_proto::Reason::SessionExpired, message).into()
+    }
+}
+
+/// Returns the worker's set, if the worker can serve it.
+fn find_set(state: &State, request: &Heartbeat) -> Result<ShardSet, Rejection> {
+    let name = &request.set;
+    let set = ShardSet::find(state, name).map_err(|mut rejection| {
+        if rejection.reason == Reason::NotFound {
+            rejection.message += &format!("; `quorate shards create {name} COUNT` creates it");
+        }
+        Rejection { field: "set".into(), ..rejection }
+    })?;
+    if set.is_resized && !request.options.is_resizable {
+        let message = format!("shard set {name} was resized, so its workers must be `resizable`");
+        let rejection = Rejection::new(Reason::PreconditionFailed, message);
+        return Err(Rejection { field: "resizable".into(), ..rejection });
+    }
+    Ok(set)
+}

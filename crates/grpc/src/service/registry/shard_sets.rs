@@ -1,0 +1,238 @@
+//! The calls of `PartitionService` that manage shard sets. `quorate_core` knows how a set is stored.
+
+use quorate_core::{
+    Command, Filter, KeyRange, Kind, Name, Reason, RecordValue as _, Rejection, Reply, Right,
+    ShardSetOptions, Stamp, State, apply,
+    internal::{
+        policy::PolicyCommand,
+        shard_set::{ShardSet, has_options, options_of},
+        view::{Rows, View},
+    },
+    view::{Route, RouteState},
+};
+use quorate_platform::task::run_blocking;
+use quorate_proto::{
+    ErrorDetails,
+    convert::{self, Header},
+    v1,
+};
+use quorate_replica::{outcome::Freshness, overload::cost::READ_MAX};
+use tonic::{Request, Status};
+
+use super::{network::of_network, partitions::Partitions};
+use crate::{
+    rpc::status::has_reason,
+    service::call::{served_body::panicked, write::Sender},
+};
+
+type Changed = Result<v1::ChangeShardSetResponse, Status>;
+
+impl Partitions {
+    pub(super) async fn get_set(
+        &self,
+        request: Request<v1::GetShardSetRequest>,
+    ) -> Result<v1::GetShardSetResponse, Status> {
+        let (request, caller) = self.reader.open(request);
+        let name = convert::name(&request.name, "name")?;
+        let needs = [of_network(Right::Read, &name)];
+        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+
+        let mut response = v1::GetShardSetResponse::default();
+        response.header = Some(header.into());
+        response.shard_set = Some(summarize(view.state.clone(), name).await?);
+        Ok(response)
+    }
+
+    pub(super) async fn create_set(&self, request: Request<v1::CreateShardSetRequest>) -> Changed {
+        let (request, caller) = self.writer.open(request);
+        let wanted = ShardSet::new(&request.name, request.count).map_err(ErrorDetails::from)?;
+        let options = ShardSetOptions::from(request.options.unwrap_or_default());
+        let asked = (&wanted.name, wanted.count, &options);
+        let sender = Sender::new(request.context, &asked, caller)?;
+
+        loop {
+            let needs = [of_network(Right::Admin, &wanted.name)];
+            let (view, header) = self.writer.basis(&sender, &needs).await?;
+            // A retry gets the outcome of its first attempt, from the log.
+            let is_retry = sender.kept(&view.state).is_some();
+            if !is_retry && exists(&view.state, &wanted, &options).map_err(ErrorDetails::from)? {
+                return Ok(changed(
+                    header,
+                    summarize(view.state.clone(), wanted.name).await?,
+                    false,
+                ));
+            }
+            drop(view);
+
+            match self.writer.commit(wanted.create(&options), &sender).await {
+                Ok((header, _)) => return self.after(header, wanted.name, true, &sender).await,
+                // Somebody else has just taken the name.
+                Err(status) if has_reason(&status, quorate_proto::Reason::StalePlan) => {}
+                Err(status) => return Err(in_request_terms(status)),
+            }
+        }
+    }
+
+    pub(super) async fn update_set(&self, request: Request<v1::UpdateShardSetRequest>) -> Changed {
+        let (request, caller) = self.writer.open(request);
+        let name = convert::name(&request.name, "name")?;
+        let options = request.options.unwrap_or_default().into();
+        let command = Command::Policy(PolicyCommand::Configure(name.clone(), options));
+        let sender = Sender::new(request.context, &command, caller)?;
+
+        let (header, reply) =
+            self.writer.commit(command, &sender).await.map_err(in_request_terms)?;
+        self.after(header, name, has_changed(&reply), &sender).await
+    }
+
+    pub(super) async fn resize_set(&self, request: Request<v1::ResizeShardSetRequest>) -> Changed {
+        let (request, caller) = self.writer.open(request);
+        let name = convert::name(&request.name, "name")?;
+        let command = Command::Policy(PolicyCommand::Resize(name.clone(), request.count));
+        let sender = Sender::new(request.context, &command, caller)?;
+        if !request.dry_run {
+            let (header, reply) = self.writer.commit(command, &sender).await?;
+            return self.after(header, name, has_changed(&reply), &sender).await;
+        }
+
+        // The command runs on a copy of the state, so a dry run is refused exactly when the resize would be.
+        let needs = [of_network(Right::Admin, &name)];
+        let (_, header) = self.writer.basis(&sender, &needs).await?;
+        let (view, turn) = self.reader.acquire_permit(READ_MAX, &sender.caller, &needs).await?;
+        let mut state = view.state.clone();
+        let preview = move || {
+            let _turn = turn;
+            let now = Stamp::at(state.time_ms());
+            let reply = apply(&mut state, now, &command).outcome.result?;
+            Ok(changed(
+                header,
+                summary(&state, &ShardSet::find(&state, &name)?),
+                has_changed(&reply),
+            ))
+        };
+        let previewed: Result<_, Rejection> =
+            run_blocking(preview).await.map_err(|_| panicked())?;
+        Ok(previewed.map_err(ErrorDetails::from)?)
+    }
+
+    pub(super) async fn delete_set(&self, request: Request<v1::DeleteShardSetRequest>) -> Changed {
+        let (request, caller) = self.writer.open(request);
+        let name = convert::name(&request.name, "name")?;
+        let sender = Sender::new(request.context, &("delete a shard set", &name), caller)?;
+        let (view, _) = self.writer.basis(&sender, &[of_network(Right::Admin, &name)]).await?;
+
+        // A retry finds the set gone, and gets the outcome of its first attempt.
+        let mut before = v1::ShardSet::default();
+        before.name = name.to_string();
+        if sender.kept(&view.state).is_none() {
+            before = summarize(view.state.clone(), name.clone()).await?;
+        }
+        drop(view);
+        if before.workers > 0 && !request.force {
+            let message = format!(
+                "shard set {name} has running workers ({}), which would lose what they have not saved",
+                before.workers
+            );
+            let details = ErrorDetails::new(quorate_proto::Reason::PreconditionFailed, message);
+            return Err(details.with_field("force", "must be set while workers run").into());
+        }
+
+        let (header, _) = self.writer.commit(Command::DeleteNetwork { name }, &sender).await?;
+        Ok(changed(header, before, true))
+    }
+
+    /// Describes a set after a write. The write has succeeded, so a failure to read the set only leaves the counts out.
+    async fn after(
+        &self,
+        header: Header,
+        name: Name,
+        has_changed: bool,
+        sender: &Sender,
+    ) -> Changed {
+        let mut set = v1::ShardSet::default();
+        set.name = name.to_string();
+        if let Ok(view) =
+            self.reader.read(Freshness::AtLeast(header.revision), &sender.caller).await
+            && let Ok(found) = summarize(view.state.clone(), name).await
+        {
+            set = found;
+        }
+        Ok(changed(header, set, has_changed))
+    }
+}
+
+/// Counts the shards of a set by the state of their routes.
+pub(crate) fn summary(state: &State, set: &ShardSet) -> v1::ShardSet {
+    let mut summary = v1::ShardSet::default();
+    summary.name = set.name.to_string();
+    summary.count = set.count;
+    summary.initial_count = set.initial_count;
+    summary.options = Some((&options_of(state, &set.name)).into());
+    summary.workers = u32::try_from(set.running_workers(state)).unwrap_or(u32::MAX);
+
+    let all = Filter::default();
+    let rows = Rows::new(state, &all, None);
+    let partitions = KeyRange::in_network(Kind::Partition, &set.name);
+    for (_, row) in rows.list(View::Routes, &partitions, state.revision()) {
+        let Some(route) = Route::of(&row.value) else { continue };
+        let counter = match route.state {
+            RouteState::Serving => &mut summary.serving,
+            RouteState::Loading => &mut summary.loading,
+            RouteState::Releasing => &mut summary.releasing,
+            RouteState::Failed => &mut summary.failed,
+            _ => &mut summary.unowned,
+        };
+        *counter += u32::try_from(route.shards.len()).unwrap_or(0);
+        summary.splitting += u32::from(route.is_splitting && route.served_by == route.partition);
+    }
+    summary
+}
+
+/// Like [`summary`], away from the threads that renew sessions.
+async fn summarize(state: State, name: Name) -> Result<v1::ShardSet, Status> {
+    let set = ShardSet::find(&state, &name).map_err(ErrorDetails::from)?;
+    run_blocking(move || summary(&state, &set)).await.map_err(|_| panicked())
+}
+
+/// Returns whether the set exists as requested, or has been resized since. Fails if it exists otherwise.
+fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result<bool, Rejection> {
+    let taken = |field: &str, message: String| Rejection {
+        field: field.to_owned(),
+        ..Rejection::new(Reason::AlreadyExists, message)
+    };
+    let found = match ShardSet::find(state, &wanted.name) {
+        Ok(found) => found,
+        Err(missing) if missing.reason == Reason::NotFound => return Ok(false),
+        Err(other_kind) => return Err(taken("name", other_kind.message)),
+    };
+
+    let ShardSet { name, count, .. } = &found;
+    if !wanted.count.is_multiple_of(found.initial_count) || !count.is_multiple_of(wanted.count) {
+        let message = format!("shard set {name} exists with {count} shards, not {}", wanted.count);
+        return Err(taken("count", message));
+    }
+    if !has_options(state, name, options) {
+        return Err(taken("options", format!("shard set {name} exists with other options")));
+    }
+    Ok(true)
+}
+
+fn changed(header: Header, set: v1::ShardSet, has_changed: bool) -> v1::ChangeShardSetResponse {
+    let mut response = v1::ChangeShardSetResponse::default();
+    response.header = Some(header.into());
+    response.shard_set = Some(set);
+    response.changed = has_changed;
+    response
+}
+
+fn has_changed(reply: &Reply) -> bool {
+    *reply != Reply::Changed { changed: 0 }
+}
+
+/// Names a rejected option as the request does. A network has it one level deeper.
+fn in_request_terms(status: Status) -> Status {
+    let Some(mut details) = ErrorDetails::from_status(&status) else { return status };
+    details.field = details.field.replace("options.ownership.", "options.");
+    details.message = details.message.replace("options.ownership.", "options.");
+    details.into()
+}

@@ -1,0 +1,274 @@
+//! `PartitionService.Heartbeat`, called with the JSON of the HTTP API. `quorate-testkit` has its test under faults.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Reason, shard_sets::ShardSetOptions};
+use quorate_core::{
+    Level, MemberId,
+    fixtures::{name, partition},
+};
+use quorate_testkit::{
+    SimCluster, SimOptions,
+    internal::{Channel, simulated, until},
+};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use crate::{
+    clients::assert_error,
+    raw::{must, send},
+};
+
+const METHOD: &str = "partition/heartbeat";
+
+/// A worker whose test decides what it sends.
+#[derive(Clone)]
+struct Worker {
+    channel: Channel,
+    request: Value,
+}
+
+impl Worker {
+    fn new(cluster: &SimCluster, member: u64, name: &str) -> Self {
+        Self {
+            channel: cluster.channel(MemberId(member)),
+            request: json!({ "set": "carts", "name": name }),
+        }
+    }
+
+    fn with(mut self, field: &str, value: Value) -> Self {
+        self.request[field] = value;
+        self
+    }
+
+    async fn beat(&mut self) -> Value {
+        self.report(json!([])).await
+    }
+
+    async fn report(&mut self, reports: Value) -> Value {
+        let response =
+            must(&self.channel, METHOD, self.clone().with("reports", reports).request).await;
+        self.request["cursor"] = response["cursor"].clone();
+        response
+    }
+
+    async fn refusal(&self) -> Status {
+        send(&self.channel, METHOD, &self.request).await.unwrap_err()
+    }
+
+    /// Sends heartbeats until it owns this many shards, and returns them.
+    async fn own(&mut self, count: usize) -> Vec<Value> {
+        until("the worker owns its shards", async || {
+            let shards = self.beat().await["shards"].as_array().unwrap().clone();
+            (shards.len() == count).then_some(shards)
+        })
+        .await
+    }
+}
+
+fn report(shard: &Value, event: &str) -> Value {
+    json!({ "partition": shard["partition"], "token": shard["token"], "type": event })
+}
+
+async fn cluster_with_set(shards: u32) -> (SimCluster, Client) {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    client.create_shard_set(&name("carts"), shards, ShardSetOptions::default()).await.unwrap();
+    (cluster, client)
+}
+
+#[tokio::test(crate = "simulated")]
+async fn an_idle_worker_waits_and_writes_nothing_but_learns_of_a_change_immediately() {
+    let (cluster, client) = cluster_with_set(2).await;
+    let mut worker = Worker::new(&cluster, 2, "a").with("reports_serving", json!(true));
+    let shards = worker.own(2).await;
+    assert_eq!(client.get_shard_set(&name("carts")).await.unwrap().value.loading, 2);
+    let serving: Value = shards.iter().map(|shard| report(shard, "serving")).collect();
+    assert_eq!(worker.report(serving.clone()).await["shards"][1]["loading"], false);
+
+    let log_index = || cluster.node(1).coordinator().view().index;
+    worker.beat().await;
+    let (before, began) = (log_index(), Instant::now());
+    for _ in 0..15 {
+        assert_eq!(worker.report(serving.clone()).await["valid_for_ms"], 9_000);
+    }
+    assert_eq!(log_index(), before);
+    assert!((29..=30).contains(&began.elapsed().as_secs()), "each call is held for 2 s");
+
+    let began = Instant::now();
+    let (response, moved) = tokio::join!(
+        worker.beat(),
+        client.move_partitions(vec![partition("carts/0")], None).into_future()
+    );
+    moved.unwrap();
+    assert_eq!(response["shards"][0]["release"], true);
+    assert!(began.elapsed() < Duration::from_millis(100), "{:?}", began.elapsed());
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_wrong_late_or_foreign_report_releases_nothing() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut owner = Worker::new(&cluster, 1, "a");
+    let shard = owner.own(1).await.remove(0);
+    let mut other = Worker::new(&cluster, 2, "b");
+    other.beat().await;
+    other.beat().await;
+    let move_to = async |worker: &str| {
+        client.move_partitions(vec![partition("carts/0")], Some(&name(worker))).await.unwrap();
+    };
+    let released = report(&shard, "released");
+
+    let unasked = owner.report(released.clone()).await;
+    assert!(unasked["skipped"][0].as_str().unwrap().contains("not to be released"), "{unasked}");
+
+    move_to("carts.b").await;
+    assert_eq!(owner.beat().await["shards"][0]["release"], true);
+    let mut late = owner.clone();
+    let mut wrong_token = released.clone();
+    wrong_token["token"] = json!(1);
+    owner.report(wrong_token).await;
+    other.report(json!([released, report(&shard, "failed")])).await;
+
+    // The request is withdrawn, the owner serves again, and is asked again. Then its first report arrives.
+    move_to("carts.a").await;
+    assert_eq!(owner.beat().await["shards"], json!([shard]));
+    move_to("carts.b").await;
+    late.report(released.clone()).await;
+    assert_eq!(owner.beat().await["shards"][0]["token"], shard["token"]);
+
+    assert_eq!(owner.report(released).await["shards"], json!([]));
+    let next = other.own(1).await.remove(0);
+    let write = |shard: &Value| {
+        let fenced = client
+            .transaction()
+            .guard_token(partition("carts/0"), shard["token"].as_i64().unwrap());
+        fenced.put("key", "value").commit()
+    };
+    assert_eq!(write(&shard).await.unwrap_err().reason(), Some(Reason::StaleEpoch));
+    write(&next).await.unwrap();
+}
+
+#[tokio::test(crate = "simulated")]
+async fn bad_input_is_refused_with_its_field_and_opens_no_session() {
+    let (cluster, _client) = cluster_with_set(2).await;
+    let sessions = || cluster.node(1).coordinator().view().state.sessions().len();
+    let before = sessions();
+    let released = |partition: &str, token: i64| json!([{ "partition": partition, "token": token, "type": "released" }]);
+    for (field, value, named) in [
+        ("set", json!(""), "set"),
+        ("name", json!(""), "name"),
+        ("name", json!("n".repeat(256)), "name"),
+        ("address", json!("0.0.0.0:80"), "address"),
+        ("zone", json!("a\nb"), "zone"),
+        ("ttl_ms", json!(1), "ttl_ms"),
+        ("cursor", json!("1-2-3"), "cursor"),
+        ("reports", released("0", 3), "reports[0].partition"),
+        ("reports", released("other/0", 3), "reports[0].partition"),
+        ("reports", released("carts/0", 0), "reports[0].token"),
+        ("reports", json!([{ "partition": "carts/0", "token": 3 }]), "reports[0].type"),
+    ] {
+        let refusal = Worker::new(&cluster, 1, "a").with(field, value).refusal().await;
+        assert_eq!(
+            assert_error(&refusal, Code::InvalidArgument, Reason::InvalidField).field,
+            named
+        );
+    }
+    let unknown = Worker::new(&cluster, 1, "a").with("set", json!("cart")).refusal().await;
+    assert_eq!(assert_error(&unknown, Code::NotFound, Reason::NotFound).field, "set");
+    assert_eq!(sessions(), before);
+
+    let mut worker = Worker::new(&cluster, 1, "a");
+    worker.own(2).await;
+    let renamed = worker.with("name", json!("b")).refusal().await;
+    assert_eq!(assert_error(&renamed, Code::InvalidArgument, Reason::InvalidField).field, "cursor");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_second_run_gets_the_name_once_the_first_has_expired_and_the_first_is_told() {
+    let (cluster, _client) = cluster_with_set(2).await;
+    let mut first = Worker::new(&cluster, 1, "a");
+    let old = first.own(2).await;
+    let mut second = Worker::new(&cluster, 2, "a");
+    second.beat().await;
+    for _ in 0..4 {
+        let refusal = second.refusal().await;
+        assert_eq!(
+            assert_error(&refusal, Code::AlreadyExists, Reason::AlreadyExists).field,
+            "name"
+        );
+        sleep(Duration::from_secs(2)).await;
+    }
+
+    sleep(Duration::from_secs(2)).await;
+    let new = second.own(2).await;
+    assert!(new[0]["token"].as_i64() > old[0]["token"].as_i64());
+    let told = first.beat().await;
+    assert_eq!(
+        (&told["expired"], &told["shards"], &told["cursor"]),
+        (&json!(true), &json!([]), &json!(""))
+    );
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_worker_hands_off_thousands_of_shards_when_it_leaves_and_no_late_request_revives_it() {
+    let (cluster, client) = cluster_with_set(1_500).await;
+    let mut worker = Worker::new(&cluster, 3, "a");
+    worker.beat().await;
+    let mut late = worker.clone();
+    worker.own(1_500).await;
+
+    let mut worker = worker.with("leaving", json!(true));
+    let asked = worker.beat().await["shards"].as_array().unwrap().clone();
+    assert!(asked.len() == 1_500 && asked.iter().all(|shard| shard["release"] == true));
+    let released = asked.iter().map(|shard| report(shard, "released")).collect();
+    assert_eq!(worker.report(released).await["left"], true);
+
+    assert_eq!(late.beat().await["expired"], true);
+    assert_eq!(client.list_workers().await.unwrap().value.len(), 0);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_resizable_worker_follows_a_resize_and_another_is_then_refused() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut worker = Worker::new(&cluster, 1, "a").with("resizable", json!(true));
+    assert_eq!(worker.own(1).await[0]["lineage"], json!(["0"]));
+
+    client.resize_shard_set(&name("carts"), 2).await.unwrap();
+    let parent = until("the shard is to be released", async || {
+        Some(worker.beat().await["shards"][0].clone()).filter(|shard| shard["release"] == true)
+    })
+    .await;
+    assert_eq!(parent["shard_count"], 1);
+    worker.report(report(&parent, "released")).await;
+    let child = worker.own(2).await.remove(1);
+    assert_eq!((&child["shard_count"], &child["lineage"]), (&json!(2), &json!(["1-of-2", "0"])));
+
+    let refusal = Worker::new(&cluster, 1, "b").refusal().await;
+    assert!(refusal.message().contains("`resizable`"), "{refusal}");
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_worker_releases_the_shards_of_a_deleted_set_and_serves_its_replacement() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut worker = Worker::new(&cluster, 1, "a");
+    let old = worker.own(1).await.remove(0);
+    client.delete_shard_set(&name("carts")).force().await.unwrap();
+
+    let deleted = worker.beat().await["shards"][0].clone();
+    assert!(deleted["release"] == true && deleted["token"] != old["token"], "{deleted}");
+    assert_eq!(worker.report(report(&deleted, "released")).await["shards"], json!([]));
+    assert_error(&worker.refusal().await, Code::NotFound, Reason::NotFound);
+
+    client.create_shard_set(&name("carts"), 3, ShardSetOptions::default()).await.unwrap();
+    assert_eq!(worker.own(3).await[2]["shard_count"], 3);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_cluster_that_could_not_apply_a_release_refuses_the_first_call() {
+    let cluster = SimCluster::start_at(Level::new(11), SimOptions::default()).await.unwrap();
+    cluster.wait_until_serving().await;
+    cluster.client().create_shard_set(&name("carts"), 1, ShardSetOptions::default()).await.unwrap();
+    let refusal = Worker::new(&cluster, 1, "a").refusal().await;
+    assert_error(&refusal, Code::FailedPrecondition, Reason::LevelTooLow);
+}
