@@ -18,6 +18,9 @@ pub(crate) struct History {
     /// Start at this revision [default: the oldest in the history]
     #[arg(long, value_name = "REV", value_parser = values::revision)]
     pub(crate) from: Option<Revision>,
+    /// Also show the keys below networks/, which networks and shard sets keep for themselves. JSON output always has them
+    #[arg(long)]
+    pub(crate) internal: bool,
 }
 
 const EXAMPLES: &str = "\

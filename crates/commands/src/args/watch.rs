@@ -32,6 +32,9 @@ pub(crate) struct Watch {
     /// If --kind names them, also their allocations, connections, loads and throughput
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) worker: Option<Name>,
+    /// Also show the keys below networks/, which networks and shard sets keep for themselves. JSON output always has them
+    #[arg(long)]
+    pub(crate) internal: bool,
     /// Print the previous value of each record, too
     #[arg(long)]
     pub(crate) previous: bool,

@@ -8,6 +8,7 @@ use quorate_json::changes::Step;
 use super::{
     Context,
     changes::{self, Changes, note_cut},
+    internal_keys::InternalKeys,
 };
 use crate::{args::History, explain::explain, output::events::line};
 
@@ -40,11 +41,13 @@ async fn replay(context: &Context, args: &History) -> Result<()> {
             note_cut(if is_of_keys { "keys" } else { "all changes" }, oldest);
         }
     };
-    let show = |event: WatchEvent| {
+    let prefix = args.key.as_deref().or(args.prefix.as_deref()).unwrap_or_default();
+    let mut internal_keys = InternalKeys::new(context, args.internal, prefix);
+    let show = |mut event: WatchEvent| {
         while let Some(earlier) = of_partition.next_if(|it| it.revision() <= event.revision()) {
             write(context, args, earlier)?;
         }
-        write(context, args, event)
+        if internal_keys.hide(&mut event) { write(context, args, event) } else { Ok(()) }
     };
     match kept.each(context, &client, on_cut, show).await {
         Err(error) if is_partition && reason(&error) == Some(Reason::PermissionDenied) => {}

@@ -20,6 +20,7 @@ mod health;
 mod history;
 mod import;
 mod input;
+mod internal_keys;
 mod kv;
 mod leased;
 mod lock;

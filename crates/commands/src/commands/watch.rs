@@ -7,7 +7,7 @@ use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions, internal::f
 use quorate_core::Filter;
 use quorate_json::changes::Step;
 
-use super::Context;
+use super::{Context, internal_keys::InternalKeys};
 use crate::{
     args::Watch,
     explain::explain,
@@ -18,6 +18,7 @@ use crate::{
 pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
     let count = args.count.and_then(NonZeroU64::new);
     let is_of_all_kinds = args.kind.is_empty() && !args.prefix.is_empty();
+    let mut internal_keys = InternalKeys::new(context, args.internal, &args.prefix);
     let options = options(context, args);
     if let Some(problem) = filter_problem(&options.filter) {
         note(&format!("warning: {problem}"));
@@ -26,10 +27,13 @@ pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
     let mut watch = context.client()?.watch(options);
     let mut seen = 0;
     loop {
-        let event = match watch.next().await {
+        let mut event = match watch.next().await {
             Ok(event) => event,
             Err(error) => return end(context, &error, is_of_all_kinds),
         };
+        if !internal_keys.hide(&mut event) {
+            continue;
+        }
         show(context, &Step::from(&event))?;
         seen += u64::from(matches!(event, WatchEvent::Changes { .. }));
         if count.is_some_and(|count| seen >= count.get()) {

@@ -43,3 +43,27 @@ fn actions_and_partitions_outlive_key_traffic_and_a_cut_is_named() {
         assert!(cut.stderr.contains(&format!("the history of {what} begins at")), "{cut:?}");
     }
 }
+
+#[test]
+fn tables_hide_internal_keys_unless_they_are_asked_for_and_say_so_once() {
+    let cluster = Cluster::start();
+    for key in ["networks/n/commits/1", "networks/n/commits/2", "mine"] {
+        cluster.json(&["kv", "put", key, "value"]);
+    }
+
+    for command in ["history", "watch --from 2 --count 1"] {
+        let run = |flags: &str| {
+            let line = format!("{command} {flags}");
+            cluster.run(&line.split_whitespace().collect::<Vec<_>>())
+        };
+        let plain = run("");
+        assert!(plain.text(0).contains("mine") && !plain.text(0).contains("commits"), "{plain:?}");
+        assert_eq!(plain.stderr.matches("--internal shows them").count(), 1, "{plain:?}");
+
+        for flags in ["--internal", "--prefix networks/", "--output json"] {
+            let asked = run(flags);
+            assert!(asked.text(0).contains("networks/n/commits/1"), "{asked:?}");
+            assert!(!asked.stderr.contains("hidden"), "{asked:?}");
+        }
+    }
+}
