@@ -10,10 +10,11 @@ use bytes::Bytes;
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::{Level, LogIndex, MemberId, Revision, Term};
 use quorate_proto::v1::{
-    Consistency, Key, KeyBounds, Kind, MemberRole, Operation, Precondition, PutOperation,
-    PutRequest, RangeRequest, ReadOptions, Record, ResponseHeader, Selector, StatusRequest,
-    TransactionRequest, TransferLeaderRequest, WatchRequest, WatchResponse,
-    cluster_service_client::ClusterServiceClient, operation, precondition, selector,
+    Consistency, HeartbeatRequest, HeartbeatResponse, Key, KeyBounds, Kind, MemberRole, Operation,
+    Precondition, PutOperation, PutRequest, RangeRequest, ReadOptions, Record, ResponseHeader,
+    Selector, StatusRequest, TransactionRequest, TransferLeaderRequest, WatchRequest,
+    WatchResponse, cluster_service_client::ClusterServiceClient, operation,
+    partition_service_client::PartitionServiceClient, precondition, selector,
     store_service_client::StoreServiceClient, watch_service_client::WatchServiceClient,
 };
 use quorate_tls::{Certificates, Connector, Expected, Files};
@@ -287,6 +288,20 @@ impl Coordinator {
         let mut client = ClusterServiceClient::new(self.channel.clone());
         client.transfer_leader(timed(request)).await?;
         Ok(())
+    }
+
+    /// Sends a worker's heartbeat, and puts the response's cursor into the request.
+    ///
+    /// # Errors
+    /// [`Failure`].
+    pub async fn heartbeat(
+        &self,
+        request: &mut HeartbeatRequest,
+    ) -> Result<HeartbeatResponse, Failure> {
+        let mut client = PartitionServiceClient::new(self.channel.clone());
+        let response = client.heartbeat(timed(request.clone())).await?.into_inner();
+        request.cursor.clone_from(&response.cursor);
+        Ok(response)
     }
 
     /// The gRPC channel, for calls that have no method here.

@@ -146,6 +146,17 @@ fn pool_run<'a>(tenant: &'a str, amount: &'a str, script: &'a str) -> Vec<&'a st
 }
 
 #[test]
+fn each_command_gets_a_higher_fencing_token() {
+    let cluster = Cluster::start();
+    create_gpus(&cluster, "3s");
+    let token = || {
+        let ran = cluster.run(&pool_run("owner", "gpu=1", "echo $QUORATE_GRANT_TOKEN"));
+        ran.text(0).trim().parse::<i64>().unwrap()
+    };
+    assert!(token() < token());
+}
+
+#[test]
 fn a_unit_that_looks_like_a_range_causes_a_warning() {
     let cluster = Cluster::start();
     let ran = cluster.run(&["pool", "create", "gpus", "--capacity", "gpu=[0..3]"]);

@@ -241,7 +241,8 @@ one revision.
   if value KEY = VALUE     then delete KEY            else delete KEY
   if modified KEY = REV    (REV: the revision that last changed KEY)
 
-  require partition ID epoch EPOCH     fail unless the partition's current epoch is EPOCH
+  require partition ID token TOKEN     fail unless the partition is owned with this fencing token
+  require partition ID epoch EPOCH     the same, with the epoch
   require session ID                   fail unless the session is alive
 
 Write `prefix KEY` instead of KEY for all keys that begin with KEY (not with `put`). Put text with
@@ -254,5 +255,5 @@ there is no `else` line.
 Examples:
   quorate kv txn 'if absent lock' 'then put lock "held by me"' 'else get lock'
   quorate kv txn 'if value mode = slow' 'then put mode fast' 'then delete prefix cache/'
-  quorate kv txn 'require partition clickstream/0 epoch 0.6' 'then put offset/0 1700'
+  quorate kv txn 'require partition carts/0 token 17' 'then put offset/0 1700'
   quorate kv txn --file swap.txn"#;

@@ -46,8 +46,9 @@ reads from the terminal, Ctrl-C goes to it directly.
 
 Environment variables of the command:
   QUORATE_LOCK_NAME     name of the lock
-  QUORATE_LOCK_EPOCH    fencing token: grows with every holder. Send it along with every effect,
-                        and let the receiver refuse an epoch lower than one it has seen
+  QUORATE_LOCK_TOKEN    fencing token: an integer that grows with every holder. Send it along with
+                        every effect, and let the receiver refuse a token lower than one it has seen
+  QUORATE_LOCK_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
   QUORATE_LOCK_KEY      key that exists while the lock is held, for `if exists` in a transaction
   QUORATE_LOCK_SESSION  session that holds the lock
 

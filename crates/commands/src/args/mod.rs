@@ -21,6 +21,7 @@ mod recover;
 mod security;
 mod session;
 mod settings;
+mod shards;
 mod sidecar;
 mod snapshot;
 mod state;
@@ -58,6 +59,7 @@ pub(crate) use self::{
     security::{CertificateCommand, Secured, ServingCertificate},
     session::SessionCommand,
     settings::{Balance, SettingsCommand, Switch},
+    shards::ShardsCommand,
     sidecar::Sidecar,
     snapshot::{SnapshotCommand, SnapshotRestore, SnapshotSave},
     state::{NetworkRename, NetworkReset, NetworkRewind},
@@ -87,7 +89,7 @@ Terms:
   connection  the traffic from one partition to another
   worker      a program that owns partitions and runs their processes
   session     a lease: what a client or worker holds is released when it stops renewing it
-  epoch       a fencing token: it grows whenever a partition or lock changes its owner
+  epoch       it grows whenever a partition or lock changes its owner. As one integer, it is the fencing token
   revision    the number of a change; all coordinators make the same changes in the same order";
 
 const EXAMPLES: &str = "\
@@ -96,9 +98,8 @@ Examples:
   quorate status                            show the leader and each coordinator's progress
   quorate kv put greeting hello             write a key
   quorate kv get greeting                   read it (linearizable)
-  quorate network apply config/networks/clickstream.toml
-                                            create a network and divide it into partitions
-  quorate worker register --name w1         register a worker; it owns partitions until Ctrl-C
+  quorate shards create carts 64            create 64 partitions for your workers to own
+  quorate shards show carts --watch         follow their owners
   quorate watch                             follow every change
   quorate lock backup -- ./backup.sh        run a command; one at a time in the whole cluster
   quorate status --output json | jq .role   print JSON, one object per line
@@ -248,6 +249,9 @@ pub(crate) enum Command {
     Health,
     /// Take a lock, run a command, release the lock
     Lock(Lock),
+    /// Create, inspect, resize and delete shard sets
+    #[command(subcommand)]
+    Shards(ShardsCommand),
     /// Run a program in any language that owns shards or partitions, through JSON lines
     Sidecar(Sidecar),
     /// Create, update, inspect, scale and delete networks of processes
@@ -447,6 +451,8 @@ mod tests {
             "quorate sidecar a --shards 4",
             "quorate sidecar a --follow --name w -- true",
             "quorate sidecar a --name w --warm-up 1s -- true",
+            "quorate shards create carts",
+            "quorate shards set carts",
             "quorate serve",
             "quorate member add",
             "quorate member add 0 --peer a:1 --client a:2",

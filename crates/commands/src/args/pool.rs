@@ -358,7 +358,8 @@ while the command ran, whatever the command's own code, and even if the revocati
 
 Environment variables of the command:
   QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
-  QUORATE_GRANT_EPOCH    fencing token: higher than that of every earlier holder of its resources
+  QUORATE_GRANT_TOKEN    fencing token: an integer above that of every earlier holder of its resources
+  QUORATE_GRANT_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
   QUORATE_GRANT_ID       id of the allocation
   QUORATE_GRANT_SESSION  session that holds the grant
 

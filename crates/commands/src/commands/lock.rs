@@ -42,6 +42,7 @@ pub(super) async fn run(context: &Context, args: Args) -> Result<ExitCode> {
         command: &args.command,
         environment: &[
             ("QUORATE_LOCK_NAME", args.name.to_string()),
+            ("QUORATE_LOCK_TOKEN", lock.epoch().token().to_string()),
             ("QUORATE_LOCK_EPOCH", lock.epoch().to_string()),
             ("QUORATE_LOCK_KEY", String::from_utf8_lossy(&lock.key().bytes).into_owned()),
             ("QUORATE_LOCK_SESSION", session.id().to_string()),

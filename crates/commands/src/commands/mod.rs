@@ -37,6 +37,7 @@ mod scale;
 mod serve;
 mod session;
 mod settings;
+mod shards;
 mod sidecar;
 mod snapshot;
 mod state;
@@ -102,6 +103,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<ExitCode> {
         Command::History(args) => history::run(context, args).await,
         Command::Events(args) if args.follow => until_stopped(events::run(context, args)).await,
         Command::Events(args) => events::run(context, args).await,
+        Command::Shards(command) => shards::run(context, command).await,
         Command::Network(command) => network::run(context, command).await,
         Command::Partition(command) => network::run_partition(context, command).await,
         Command::Connection(command) => connection::run(context, command).await,

@@ -14,6 +14,7 @@ pub(super) struct Grant {
     partition: String,
     worker: String,
     epoch: String,
+    token: i64,
 }
 
 /// The end or the start of a grant.
@@ -39,6 +40,7 @@ impl Grant {
             partition: key.id::<Partition>()?.to_string(),
             worker: partition.owner.as_ref()?.worker.to_string(),
             epoch: partition.epoch?.to_string(),
+            token: partition.epoch?.token(),
         })
     }
 }
@@ -47,10 +49,10 @@ impl Event {
     /// Formats the event as a human-readable line.
     pub(super) fn line(&self) -> String {
         match self {
-            Self::PartitionLost(Grant { partition, worker, epoch }) => {
+            Self::PartitionLost(Grant { partition, worker, epoch, .. }) => {
                 format!("worker {worker} lost partition {partition}: epoch {epoch} is fenced out")
             }
-            Self::PartitionGranted(Grant { partition, worker, epoch }) => {
+            Self::PartitionGranted(Grant { partition, worker, epoch, .. }) => {
                 format!("worker {worker} owns partition {partition} in epoch {epoch}")
             }
         }

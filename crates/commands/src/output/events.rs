@@ -2,7 +2,10 @@
 
 use std::fmt::Write;
 
-use quorate_core::{Key, Origin, Record, Revision, TypedRecord, Versioned};
+use quorate_core::{
+    Key, Origin, PartitionId, Record, Revision, TypedRecord, Versioned,
+    internal::shard_set::initial_count,
+};
 use quorate_json::changes::{Shown, Step};
 
 use super::{escape, pools::allocation_summary, text};
@@ -87,9 +90,11 @@ fn who(origin: &Origin) -> Option<String> {
     (!known.is_empty()).then(|| text::cell(known.join(": ").as_bytes()))
 }
 
-fn partition_summary(partition: &quorate_core::Partition) -> String {
+fn partition_summary(id: Option<&PartitionId>, partition: &quorate_core::Partition) -> String {
+    // The process of a shard is a detail of how its set is stored.
+    let is_shard = id.and_then(|id| initial_count(&id.network, &partition.requires)).is_some();
     let ids: Vec<_> = partition.processes.iter().map(|it| it.id.as_str()).collect();
-    let mut summary = text::shorten(&ids.join(" "));
+    let mut summary = if is_shard { "shard".to_owned() } else { text::shorten(&ids.join(" ")) };
     if let Some((owner, epoch)) = partition.owner.as_ref().zip(partition.epoch) {
         summary += &format!(", {} on {} in epoch {epoch}", partition.state, owner.worker);
     } else if partition.epoch.is_some() {
@@ -167,7 +172,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
             network.spec.processes.len(),
             network.spec.policy.partitions
         ),
-        TypedRecord::Partition(_, partition) => partition_summary(partition),
+        TypedRecord::Partition(id, partition) => partition_summary(id.as_ref(), partition),
         TypedRecord::ConnectionStatus(_, status) => match status.error.as_ref() {
             "" => status.state.as_str().to_owned(),
             error => text::shorten(&format!("{}: {error}", status.state.as_str())),

@@ -28,6 +28,7 @@ pub(crate) mod records;
 pub(crate) mod reshaping;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+pub(crate) mod shards;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod table;

@@ -141,6 +141,8 @@ impl Row for UnitsPoolRow {
 pub(crate) struct ExplainedAllocationRow {
     #[serde(flatten)]
     row: AllocationRow,
+    /// The fencing token of its grant.
+    token: Option<i64>,
     #[serde(flatten)]
     status: Option<StatusFields>,
     #[serde(flatten)]
@@ -200,6 +202,7 @@ impl ExplainedAllocationRow {
         });
         Self {
             row: AllocationRow::new(&grant.id, allocation),
+            token: allocation.grant().map(|granted| granted.epoch.token()),
             status,
             wait,
             job,

@@ -1,7 +1,7 @@
 //! Rows of partitions, with what their owners have reported.
 
 use quorate_core::{
-    OwnerState, Partition, PartitionId, Replicas,
+    Epoch, OwnerState, Partition, PartitionId, Replicas,
     view::{Route, RouteState},
 };
 use quorate_json::values::PartitionRow;
@@ -111,6 +111,8 @@ fn copies_of_route(route: &Route) -> String {
 pub(crate) struct StatusRow {
     #[serde(flatten)]
     pub(crate) partition: PartitionRow,
+    /// The fencing token of the newest grant.
+    token: Option<i64>,
     #[serde(flatten)]
     reported: Reported,
 }
@@ -121,7 +123,11 @@ impl StatusRow {
         // A deleted partition has no route, but its owner may still run it.
         reported.status =
             reported.status.or(partition.owner.as_ref().map(|_| OwnerState::Serving.as_str()));
-        Self { partition: PartitionRow::new(id, partition), reported }
+        Self {
+            partition: PartitionRow::new(id, partition),
+            token: partition.epoch.map(Epoch::token),
+            reported,
+        }
     }
 }
 

@@ -69,6 +69,8 @@ pub(crate) enum WorkerEvent {
         partition: String,
         /// The epoch of the grant.
         epoch: String,
+        /// Its fencing token.
+        token: i64,
         /// The time of the event.
         boot_ms: u64,
     },
@@ -78,6 +80,8 @@ pub(crate) enum WorkerEvent {
         partition: String,
         /// The epoch of the grant.
         epoch: String,
+        /// Its fencing token.
+        token: i64,
         /// The time of the event.
         boot_ms: u64,
     },
@@ -87,6 +91,8 @@ pub(crate) enum WorkerEvent {
         partition: String,
         /// The epoch of the grant.
         epoch: String,
+        /// Its fencing token.
+        token: i64,
         /// The time of the event.
         boot_ms: u64,
     },
@@ -165,9 +171,11 @@ mod tests {
         let event = WorkerEvent::Assigned {
             partition: "net/0".to_owned(),
             epoch: "1.9".to_owned(),
+            token: 1_000_009,
             boot_ms: 12,
         };
-        let json = r#"{"type":"assigned","partition":"net/0","epoch":"1.9","boot_ms":12}"#;
+        let json =
+            r#"{"type":"assigned","partition":"net/0","epoch":"1.9","token":1000009,"boot_ms":12}"#;
         assert_eq!(serde_json::to_string(&event).unwrap(), json);
         assert_eq!(event.line().as_deref(), Some("assigned net/0 epoch 1.9"));
     }

@@ -3,7 +3,7 @@
 //! ```text
 //! transaction = { line }
 //! line        = "require" guard | "if" test | ("then" | "else") operation | "#" ... | nothing
-//! guard       = "session" ID | "partition" ID "epoch" EPOCH
+//! guard       = "session" ID | "partition" ID ("token" TOKEN | "epoch" EPOCH)
 //! test        = "exists" range | "absent" range | "value" range "=" VALUE | "modified" range "=" REV
 //! operation   = "put" KEY VALUE | "delete" range | "get" range
 //! range       = KEY | "prefix" KEY
@@ -88,11 +88,17 @@ impl<'a> Words<'a> {
             Some("session") => self.read("a session", SessionId::parse).map(Guard::Session),
             Some("partition") => {
                 let id = self.read("a partition", PartitionId::parse)?;
-                let word = self.next("epoch")?;
-                if word.plain() != Some("epoch") {
-                    return Err(format!("expected epoch, not {word}"));
+                let word = self.next("token or epoch")?;
+                match word.plain() {
+                    Some("token") => {
+                        let token = self.read("a token", |text| text.parse().ok())?;
+                        Ok(Guard::Token { id, token })
+                    }
+                    Some("epoch") => {
+                        Ok(Guard::Partition { id, epoch: self.read("an epoch", Epoch::parse)? })
+                    }
+                    _ => Err(format!("expected token or epoch, not {word}")),
                 }
-                Ok(Guard::Partition { id, epoch: self.read("an epoch", Epoch::parse)? })
             }
             _ => Err(format!("expected {GUARDS}, not {guard}")),
         }
@@ -258,7 +264,7 @@ mod tests {
             ("if value a b", 1, "expected =, not `b`"),
             ("require x", 1, "expected session or partition, not `x`"),
             ("require session 7", 1, "expected a session, not `7`"),
-            ("require partition net/0 1.7", 1, "expected epoch, not `1.7`"),
+            ("require partition net/0 1.7", 1, "expected token or epoch, not `1.7`"),
             ("require partition net/0 epoch", 1, "expected an epoch at the end"),
             ("if modified a = x", 1, "expected a revision, not `x`"),
             ("then put a", 1, "expected a value at the end"),

@@ -22,12 +22,12 @@ use quorate_node::restore::read_backup;
 use quorate_proto::{
     convert::record::record as message,
     v1::{
-        ChangeOp, DeleteOperation, EventType, Key, Kind, Operation, PutOperation, Record,
-        ResumeToken, Selector, TransactionRequest, WatchRequest, operation, selector,
+        ChangeOp, DeleteOperation, EventType, HeartbeatRequest, Key, Kind, Operation, PutOperation,
+        Record, ResumeToken, Selector, TransactionRequest, WatchRequest, operation, selector,
         store_service_client::StoreServiceClient, watch_request::Start,
     },
 };
-use quorate_testkit::internal::DEADLINE;
+use quorate_testkit::internal::{DEADLINE, until};
 use quorate_tests::{
     calls::{Coordinator, Failure, timed},
     cluster::Cluster,
@@ -130,7 +130,11 @@ async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     }
     fs::write(&file, &good)?;
     let any = |epoch| ["--cluster-id", "0123456789abcdef", "--restore-epoch", epoch];
-    for (epoch, why) in [("0", "at least 1"), ("7", "was not generated for this backup")] {
+    for (epoch, why) in [
+        ("0", "at least 1"),
+        ("9223372036855", "tokens would overflow"),
+        ("7", "was not generated for this backup"),
+    ] {
         let refused = run_restore(&cluster, &file, &any(epoch))?;
         ensure!(refused.code == 2 && refused.stderr.contains(why), "{refused:?}");
     }
@@ -147,6 +151,40 @@ async fn an_invalid_restore_is_refused_and_writes_nothing() -> Result<()> {
     cluster.wait_healthy().await?;
     let (_, entries) = cluster.coordinator(id).entries("").await?;
     ensure!(entries.len() == 1, "{entries:?}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn after_a_restore_a_worker_starts_again_with_a_higher_token() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let (coordinator, file) = (cluster.coordinator(MemberId(1)), cluster.folder().join("backup"));
+    quorate(&cluster, &["shards", "create", "carts", "1"])?.json()?;
+    save(&cluster, coordinator.id, &file).await?;
+    // The restore loses these revisions, so the second grant has a lower revision than the first.
+    for _ in 0..20 {
+        coordinator.put("key", b"lost").await?;
+    }
+
+    let mut request = HeartbeatRequest::default();
+    (request.set, request.name) = ("carts".into(), "a".into());
+    let granted = async |request: &mut HeartbeatRequest| {
+        let response = async || coordinator.heartbeat(request).await.ok()?.shards.pop();
+        until("the shard is granted", response).await.token
+    };
+    let before = granted(&mut request).await;
+
+    restore(&mut cluster, &file).await?;
+    let first = until("a response", async || coordinator.heartbeat(&mut request).await.ok()).await;
+    ensure!(first.expired && first.shards.is_empty(), "{first:?}");
+    let after = granted(&mut request).await;
+    ensure!(before < after && after < 1 << 53, "the token {before} is followed by {after}");
+
+    let write = |token: i64| {
+        let guard = format!("require partition carts/0 token {token}");
+        quorate(&cluster, &["kv", "txn", &guard, "then put key new"])
+    };
+    ensure!(write(before)?.stderr.contains("STALE_EPOCH") && write(after)?.code == 0);
     Ok(())
 }
 

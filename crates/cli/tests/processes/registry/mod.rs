@@ -3,5 +3,6 @@
 mod network;
 mod plan;
 mod policies;
+mod shards;
 mod sidecar;
 mod worker;

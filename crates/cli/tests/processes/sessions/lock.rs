@@ -31,13 +31,14 @@ fn its_end_is_the_commands(cluster: &Cluster) {
     }
     cluster.run(&["lock", "a", "--", "sh", "-c", "kill -9 $$"]).text(137);
     cluster.run(&["lock", "a", "--", "/no/such/program"]).fails(2, &["/no/such/program"]);
-    let shown = "echo $QUORATE_LOCK_NAME $QUORATE_LOCK_KEY $QUORATE_LOCK_EPOCH";
+    let shown = "echo $QUORATE_LOCK_NAME $QUORATE_LOCK_KEY $QUORATE_LOCK_EPOCH $QUORATE_LOCK_TOKEN";
     let first = cluster.run(&["lock", "a", "--", "sh", "-c", shown]).text(0).to_owned();
     let second = cluster.run(&["lock", "a", "--", "sh", "-c", shown]).text(0).to_owned();
     let epoch = |line: &str| {
         let words: Vec<_> = line.split_whitespace().collect();
         assert!(words[0] == "a" && words[1].starts_with("lock/a/"), "{line}");
-        words[2].split_once('.').map(|(_, revision)| revision.parse::<u64>().unwrap()).unwrap()
+        assert_eq!(words[2], format!("0.{}", words[3]));
+        words[3].parse::<i64>().unwrap()
     };
     assert!(epoch(&first) < epoch(&second), "{first} {second}");
     assert!(cluster.json(&["kv", "list", "lock/"]).is_empty(), "nothing is left");

@@ -25,7 +25,8 @@ use quorate_core::{Filter, Key, Record};
 use serde::Serialize;
 
 pub(super) use self::rows::{
-    Allocations, Connections, Entries, Networks, Partitions, Pools, Sessions, Settings, Workers,
+    Allocations, Connections, Entries, Networks, Partitions, Pools, Sessions, Settings, Shards,
+    Workers,
 };
 use super::Context;
 use crate::{

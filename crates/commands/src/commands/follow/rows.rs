@@ -17,7 +17,8 @@ use crate::{
     commands::network,
     output::{
         cluster::NetworkRow, connections::PathRow, pools::ExplainedAllocationRow,
-        records::EntryRow, sessions::SessionRow, settings::SettingRow, status::StatusRow,
+        records::EntryRow, sessions::SessionRow, settings::SettingRow, shards::ShardRow,
+        status::StatusRow,
     },
 };
 
@@ -49,6 +50,29 @@ impl RecordList for Partitions {
 
     fn row(&self, id: &PartitionId, records: &Records) -> Option<StatusRow> {
         Some(StatusRow::new(id, value::<Partition>(records, id)?, value::<Route>(records, id)))
+    }
+}
+
+/// `shards show`.
+pub(in crate::commands) struct Shards {
+    /// The shard set.
+    pub(in crate::commands) set: Name,
+}
+
+impl RecordList for Shards {
+    type Id = PartitionId;
+    type Row = ShardRow;
+
+    fn filter(&self) -> Filter {
+        view_filter(Kind::Route, Some(&self.set))
+    }
+
+    fn change(&mut self, key: &Key, _: Option<&Record>, _: Option<&Record>) -> Vec<PartitionId> {
+        key.id::<Route>().into_iter().collect()
+    }
+
+    fn row(&self, id: &PartitionId, records: &Records) -> Option<ShardRow> {
+        value::<Route>(records, id).cloned().map(ShardRow)
     }
 }
 

@@ -54,6 +54,7 @@ pub(super) async fn run(context: &Context, args: PoolRun) -> Result<ExitCode> {
     let units = unit_variables(grant.all_units());
     let mut environment = vec![
         ("QUORATE_GRANT_ID", grant.id().to_string()),
+        ("QUORATE_GRANT_TOKEN", grant.epoch().token().to_string()),
         ("QUORATE_GRANT_EPOCH", grant.epoch().to_string()),
         ("QUORATE_GRANT_SESSION", grant.session().id().to_string()),
     ];

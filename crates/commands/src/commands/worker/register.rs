@@ -143,10 +143,11 @@ impl Worker<'_> {
             }
             OwnershipEvent::ReleaseRequested(partition) | OwnershipEvent::Deleted(partition) => {
                 self.acting.remove(partition.id());
-                let (id, epoch) = id_and_epoch(&partition);
+                let (id, epoch, token) = ownership_fields(&partition);
                 self.print_event(WorkerEvent::Releasing {
                     partition: id,
                     epoch,
+                    token,
                     boot_ms: now_ms(),
                 })?;
                 // Nothing runs here that would have to be stopped first.
@@ -158,8 +159,13 @@ impl Worker<'_> {
             }
             OwnershipEvent::Released(partition) | OwnershipEvent::Lost(partition) => {
                 self.acting.remove(partition.id());
-                let (id, epoch) = id_and_epoch(&partition);
-                self.print_event(WorkerEvent::Released { partition: id, epoch, boot_ms: now_ms() })
+                let (id, epoch, token) = ownership_fields(&partition);
+                self.print_event(WorkerEvent::Released {
+                    partition: id,
+                    epoch,
+                    token,
+                    boot_ms: now_ms(),
+                })
             }
             OwnershipEvent::SessionLost(why) => Err(lost(&self.name, why)),
             _ => Ok(()),
@@ -174,8 +180,8 @@ impl Worker<'_> {
             return Ok(());
         }
         self.acting.insert(partition.id().clone(), partition.epoch());
-        let (id, epoch) = id_and_epoch(partition);
-        self.print_event(WorkerEvent::Assigned { partition: id, epoch, boot_ms })?;
+        let (id, epoch, token) = ownership_fields(partition);
+        self.print_event(WorkerEvent::Assigned { partition: id, epoch, token, boot_ms })?;
         self.report_lease()
     }
 
@@ -212,9 +218,9 @@ impl Worker<'_> {
     }
 }
 
-/// Formats a partition's id and epoch for the output.
-fn id_and_epoch(partition: &OwnedPartition) -> (String, String) {
-    (partition.id().to_string(), partition.epoch().to_string())
+/// Returns a partition's id, epoch and fencing token for the output.
+fn ownership_fields(partition: &OwnedPartition) -> (String, String, i64) {
+    (partition.id().to_string(), partition.epoch().to_string(), partition.epoch().token())
 }
 
 fn print_event(context: &Context, event: &WorkerEvent) -> Result<()> {

@@ -1,6 +1,7 @@
 //! Clients behind real proxies. The simulation has the partitions.
 
 mod generated;
+mod heartbeats;
 mod proxy;
 
 use std::{fs, net::Ipv4Addr, process::Command, time::Duration};

@@ -44,6 +44,10 @@ fn requests_succeed_only_in_the_current_epoch() {
         assert_refused(&call(program, "transaction", &old, &late), "STALE_EPOCH");
         assert_refused(&call(program, "get", &old, &key), "STALE_EPOCH");
     }
+    let by_token =
+        |event: &Value| json!({"partition": "s/0", "token": event["token"].as_i64().unwrap()});
+    assert_refused(&call(&b, "transaction", &by_token(&old), &late), "STALE_EPOCH");
+    assert_eq!(call(&b, "get", &by_token(&new), &key)["value"], "saved");
     let misspelled = json!({"precondition": [], "success": put("late")});
     assert_refused(&call(&b, "transaction", &new, &misspelled), "INVALID_FIELD");
     let create = json!({

@@ -1,0 +1,143 @@
+//! `shards`: creates, inspects, changes and deletes shard sets.
+
+use anyhow::Result;
+use quorate_client::{Error, Response, shard_sets::ChangedShardSet};
+use quorate_core::{Name, ShardSetOptions};
+use serde::Serialize;
+
+use super::{Context, follow, policies};
+use crate::{
+    args::ShardsCommand,
+    explain::explain,
+    output::{
+        shards::{SetRow, ShardRow},
+        text,
+    },
+};
+
+/// The JSON output of a change. `revision` is null for a dry run.
+#[derive(Serialize)]
+struct ChangedRow {
+    #[serde(flatten)]
+    set: SetRow,
+    changed: bool,
+    revision: Option<u64>,
+}
+
+/// The JSON output of `shards show`.
+#[derive(Serialize)]
+struct ShownRow<'a> {
+    #[serde(flatten)]
+    set: &'a SetRow,
+    routes: &'a [ShardRow],
+}
+
+/// Runs a `shards` subcommand.
+pub(super) async fn run(context: &Context, command: ShardsCommand) -> Result<()> {
+    match command {
+        ShardsCommand::Create { name, count, options } => {
+            create(context, &name, count, options.into()).await
+        }
+        ShardsCommand::List => list(context).await,
+        ShardsCommand::Show { name, follow } => show(context, name, follow.watch).await,
+        ShardsCommand::Set { name, options } => set(context, &name, options.into()).await,
+        ShardsCommand::Resize { name, count, dry_run: true } => {
+            preview_resize(context, &name, count).await
+        }
+        ShardsCommand::Resize { name, count, .. } => policies::resize(context, &name, count).await,
+        ShardsCommand::Delete { name, force } => delete(context, &name, force).await,
+    }
+}
+
+async fn create(
+    context: &Context,
+    name: &Name,
+    count: u32,
+    options: ShardSetOptions,
+) -> Result<()> {
+    let call = context.client()?.create_shard_set(name, count, options);
+    let done = call.await.map_err(|error| match error.field() {
+        "options" => with_hint(context, &error, "`quorate shards set` changes them"),
+        _ => failure(context, &error),
+    })?;
+
+    let shards = text::count(done.value.set.count.into(), "shard");
+    let line = match done.value.changed {
+        true => format!("shard set {name} created with {shards}"),
+        false => format!("shard set {name} exists with {shards}"),
+    };
+    context.output.one(&line, &changed_row(&done))
+}
+
+async fn list(context: &Context) -> Result<()> {
+    let sets = context.client()?.list_shard_sets().await;
+    let sets = sets.map_err(|error| failure(context, &error))?.value;
+    context.output.rows(&sets.iter().map(SetRow::from).collect::<Vec<_>>())
+}
+
+async fn show(context: &Context, name: Name, follows: bool) -> Result<()> {
+    let client = context.client()?;
+    let found = client.get_shard_set(&name).await.map_err(|error| failure(context, &error))?;
+    if follows {
+        return follow::follow(context, follow::Shards { set: name }).await;
+    }
+
+    let routes = client.list_routes(Some(&name)).await;
+    let mut routes = routes.map_err(|error| failure(context, &error))?.value;
+    routes.sort_by_key(|route| route.partition.index);
+    let routes: Vec<_> = routes.into_iter().map(ShardRow).collect();
+    let set = SetRow::from(&found.value);
+    if context.output.is_json() {
+        return context.output.one("", &ShownRow { set: &set, routes: &routes });
+    }
+    context.output.text(&format!("{}\n{}", set.heading(), context.output.table(&routes)))
+}
+
+async fn set(context: &Context, name: &Name, options: ShardSetOptions) -> Result<()> {
+    let call = context.client()?.update_shard_set(name, options);
+    let row = changed_row(&call.await.map_err(|error| failure(context, &error))?);
+    context.output.one(&format!("options of shard set {name}: {}", row.set.options()), &row)
+}
+
+async fn preview_resize(context: &Context, name: &Name, count: u32) -> Result<()> {
+    let call = context.client()?.resize_shard_set(name, count).dry_run();
+    let preview = call.await.map_err(|error| failure(context, &error))?;
+
+    let before = preview.value.set.splitting;
+    let lines = match count.checked_div(before).filter(|_| preview.value.changed) {
+        Some(factor) => format!(
+            "shard set {name} would grow from {before} to {count} shards: each is released once, and splits into {factor}\n\
+             this cannot be undone, and only resizable workers can serve the set afterwards"
+        ),
+        None => format!("shard set {name} already has {}", text::count(count.into(), "shard")),
+    };
+    context.output.lines(&lines, &ChangedRow { revision: None, ..changed_row(&preview) })
+}
+
+async fn delete(context: &Context, name: &Name, is_forced: bool) -> Result<()> {
+    let mut call = context.client()?.delete_shard_set(name);
+    if is_forced {
+        call = call.force();
+    }
+    let done = call.await.map_err(|error| match error.field() {
+        "force" => with_hint(context, &error, "stop them first, or add --force"),
+        _ => failure(context, &error),
+    })?;
+    context.output.one(&format!("shard set {name} deleted"), &changed_row(&done))
+}
+
+fn changed_row(done: &Response<ChangedShardSet>) -> ChangedRow {
+    ChangedRow {
+        set: SetRow::from(&done.value.set),
+        changed: done.value.changed,
+        revision: Some(done.revision().get()),
+    }
+}
+
+fn with_hint(context: &Context, error: &Error, hint: &str) -> anyhow::Error {
+    explain(error, &context.global.endpoints).hint(hint).into()
+}
+
+fn failure(context: &Context, error: &Error) -> anyhow::Error {
+    context.explain_new(error, "commands for shard sets", 12)
+}
