@@ -24,6 +24,7 @@ use crate::{
     record::{Record, Scan},
     runtime::{InRuntime, runtime},
     session::Session,
+    shard_sets::ShardSets,
     shards::{Router, ShardOptions, Shards},
     singleton::Singleton,
     stateful::{Calls, StatefulShards},
@@ -105,6 +106,10 @@ impl Client {
         Ok(Views { client: InRuntime::new(self.embedded()?), face: self.face })
     }
 
+    fn shard_sets(&self) -> PyResult<ShardSets> {
+        Ok(ShardSets { client: InRuntime::new(self.client.checked()?.clone()), face: self.face })
+    }
+
     fn get(&self, py: Python<'_>, key: Text, local: bool) -> PyResult<Py<PyAny>> {
         let call = self.client.checked()?.get(key.0.clone());
         let call = if local { call.local() } else { call };
@@ -168,8 +173,18 @@ impl Client {
         Ok(Scan::new(self.face, call, page))
     }
 
-    fn transaction(&self, py: Python<'_>, transaction: Transaction<'_>) -> PyResult<Py<PyAny>> {
-        transaction.commit(py, self.client.checked()?.transaction(), self.face)
+    #[pyo3(signature = (transaction, fence = None))]
+    fn transaction(
+        &self,
+        py: Python<'_>,
+        transaction: Transaction<'_>,
+        fence: Option<(String, i64)>,
+    ) -> PyResult<Py<PyAny>> {
+        let mut builder = self.client.checked()?.transaction();
+        if let Some((partition, token)) = fence {
+            builder = builder.guard_token(partition_ids(&[partition])?.remove(0), token);
+        }
+        transaction.commit(py, builder, self.face)
     }
 
     /// Watches entries for changes, optionally starting with a snapshot.

@@ -26,6 +26,7 @@ mod pools;
 mod record;
 mod runtime;
 mod session;
+mod shard_sets;
 mod shards;
 mod singleton;
 mod standby;
@@ -46,13 +47,14 @@ mod _native {
     use super::{
         client::Client,
         gate::close,
-        locks::{HeldLock, Leader},
+        locks::{HeldLock, Leader, fencing_token},
         logs::{next_log, set_log_levels},
         network::{AppliedNetwork, Caller},
         policies::Hold,
         pools::{HeldGrant, Pool, read_amount},
         record::{Change, Record, Scan},
         session::Session,
+        shard_sets::ShardSets,
         shards::{Router, Shard, Shards, WarmUp},
         singleton::{Run, Singleton},
         standby::Standby,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use pyo3::{prelude::*, types::PyString};
 use quorate_client::{Client, Leadership, Lock, LockError, Session, internal::lock_in_own_session};
-use quorate_core::{Epoch, Key};
+use quorate_core::{Epoch, Key, RestoreEpoch, Revision};
 use tokio::time::timeout;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -200,10 +200,16 @@ impl HeldLock {
     }
 }
 
+/// Returns an epoch as one integer.
+#[pyfunction]
+pub(crate) fn fencing_token(epoch: (u64, u64)) -> i64 {
+    Epoch { restore: RestoreEpoch(epoch.0), revision: Revision(epoch.1) }.token()
+}
+
 /// The current leader of an election.
 #[pyclass(frozen, get_all, module = "quorate")]
 pub(crate) struct Leader {
-    /// The fencing token, which increases with every new leader.
+    /// The epoch, which increases with every new leader.
     epoch: (u64, u64),
     /// The value that the leader published, as bytes.
     value: Bytes,
@@ -218,6 +224,12 @@ impl Leader {
 
 #[pymethods]
 impl Leader {
+    /// The fencing token: the epoch as one integer.
+    #[getter]
+    fn token(&self) -> i64 {
+        fencing_token(self.epoch)
+    }
+
     /// The value that the leader published, as text.
     #[getter]
     fn text<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyString>> {

@@ -174,6 +174,7 @@ def test_a_lock_keeps_others_out(client, run):
         first = lock.epoch
     with client.session(ttl=5) as session, client.lock("l", session=session) as lock:
         assert lock.epoch > first
+        assert lock.epoch == (0, lock.token)
 
 
 def test_a_lock_that_nobody_waits_for_any_more_is_free(run):

@@ -43,7 +43,7 @@ def test_a_request_says_why_it_is_not_granted(client):
             pass
         client.set_pool("why", tenants={"try": {"limit": {"gpu": None}}})
         with client.acquire("why", {"gpu": 1}, tenant="try", wait=0) as second:
-            assert (second.units, second.epoch > grant.epoch) == ({"gpu": ["b"]}, True)
+            assert (second.units, second.epoch > grant.epoch and second.token > grant.token) == ({"gpu": ["b"]}, True)
     [pool] = [it for it in client.pools() if it.name == "why"]
     assert (pool.capacity, pool.granted, list(pool.tenants)) == ({"cpu_millis": 1500, "gpu": 2}, {}, ["try"])
     with pytest.raises(ValueError, match="wieght"):

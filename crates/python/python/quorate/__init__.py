@@ -28,6 +28,7 @@ from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
+from quorate.shard_sets import ShardSet
 from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.tables import LiveTable, RouteTable
@@ -74,6 +75,7 @@ __all__ = [
     "Session",
     "Shard",
     "ShardEvent",
+    "ShardSet",
     "Shards",
     "Singleton",
     "SingletonContext",

@@ -136,6 +136,11 @@ class _Turn:
         return self.native.epoch
 
     @property
+    def token(self) -> int:
+        """The fencing token: the epoch as one integer."""
+        return _native.fencing_token(self.epoch)
+
+    @property
     def key(self) -> str:
         """The entry that exists as long as it is held. A transaction can require that."""
         return self.native.key

@@ -3,6 +3,8 @@
 import dataclasses
 from typing import Any, Literal, Self
 
+from quorate._native import fencing_token
+
 __all__ = ["Endpoint", "Grant", "Path", "Route", "Standby"]
 
 
@@ -40,6 +42,11 @@ class Route:
     moving_to: str | None
     error: str
 
+    @property
+    def token(self) -> int | None:
+        """The fencing token: the epoch as one integer."""
+        return None if self.epoch is None else fencing_token(self.epoch)
+
     @classmethod
     def _read(cls, fields: dict[str, Any]) -> Self:
         fields["owner"] = _endpoint(fields["owner"])
@@ -65,6 +72,11 @@ class Grant:
     user: str
     host: str
     program: str
+
+    @property
+    def token(self) -> int | None:
+        """The fencing token: the epoch as one integer."""
+        return None if self.epoch is None else fencing_token(self.epoch)
 
     @classmethod
     def _read(cls, fields: dict[str, Any]) -> Self:

@@ -31,7 +31,7 @@ pub(crate) struct Message {
     /// The name of the timer that has fired. None for an ordinary message.
     #[pyo3(get)]
     timer: Option<String>,
-    /// The epoch of the partition: a fencing token. Each later owner of the key has a higher one.
+    /// The epoch of the partition. Each later owner of the key has a higher one.
     #[pyo3(get)]
     epoch: (u64, u64),
     outcome: Mutex<Outcome>,
@@ -112,6 +112,12 @@ impl Message {
     #[getter]
     fn id(&self) -> String {
         self.id.to_string()
+    }
+
+    /// The fencing token: the epoch as one integer.
+    #[getter]
+    fn token(&self) -> i64 {
+        crate::locks::fencing_token(self.epoch)
     }
 
     /// The message's key. Messages with equal keys arrive in order.

@@ -17,6 +17,7 @@ from quorate.sync.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
 from quorate.sync.sessions import Leadership, Lock, Session
+from quorate.shard_sets import ShardSet
 from quorate.sync.sharding import Router, Shards
 from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.tables import LiveTable, RouteTable
@@ -133,15 +134,20 @@ class Client:
         when: Iterable[Condition],
         then: Iterable[Step],
         otherwise: Iterable[Step] = (),
+        *,
+        fence: tuple[str, int] | None = None,
     ) -> TransactionResult:
         """Does all of `then` at one revision if everything in `when` holds, and all of `otherwise` if not.
+
+        `fence` is a partition and a fencing token, such as `("carts/7", 17)`. Unless the partition is owned with that token,
+        nothing is done, and `Rejected` is raised with the reason `STALE_EPOCH`.
 
         >>> from quorate import Condition, Step
         >>> done = client.transaction([Condition.absent("owner")], [Step.put("owner", "ann")], [Step.get("owner")])
         >>> done.succeeded
         True
         """
-        done: TransactionResult = self.native.transaction((list(when), list(then), list(otherwise)))
+        done: TransactionResult = self.native.transaction((list(when), list(then), list(otherwise)), fence)
         return done
 
     def update(self, key: Text, change: Callable[[bytes | None], Text | None], *, ttl: float | None = None) -> int:
@@ -323,12 +329,66 @@ class Client:
         policies = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
         return Shards(self.native, name, count, address, ttl, handoff_timeout, **copy, **policies)
 
-    def resize(self, name: str, count: int) -> None:
+    def create_shard_set(
+        self,
+        name: str,
+        count: int,
+        *,
+        restart_grace: float | None = None,
+        warm_up: float | None = None,
+        release_deadline: float | None = None,
+        standbys: int | None = None,
+    ) -> ShardSet:
+        """Creates a set of `count` shards, 1 to 4,096, unless it exists. The options are those of `update_shard_set`.
+
+        Raises `Rejected` if it exists with a count that it has never had, or with other values of the given options.
+
+        >>> (client.create_shard_set("jobs", 8)).unowned
+        8
+        """
+        times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
+        return ShardSet(**json.loads(self.native.shard_sets().create(name, count, {**times, "standbys": standbys})))
+
+    def shard_set(self, name: str) -> ShardSet:
+        """One shard set. Raises `NotFound` if there is none. `routes` has the owners of its shards."""
+        return ShardSet(**json.loads(self.native.shard_sets().get(name)))
+
+    def shard_sets(self) -> list[ShardSet]:
+        """The shard sets that this client may read, sorted by name."""
+        return [ShardSet(**it) for it in json.loads(self.native.shard_sets().list())]
+
+    def update_shard_set(
+        self,
+        name: str,
+        *,
+        restart_grace: float | None = None,
+        warm_up: float | None = None,
+        release_deadline: float | None = None,
+        standbys: int | None = None,
+    ) -> ShardSet:
+        """Changes the given options of a shard set; 0 turns one off. The durations are in seconds, as in `shards`.
+
+        `standbys` is the number of other workers that follow the owner of each shard.
+        """
+        times = {"restart_grace": restart_grace, "warm_up": warm_up, "release_deadline": release_deadline}
+        return ShardSet(**json.loads(self.native.shard_sets().update(name, {**times, "standbys": standbys})))
+
+    def resize(self, name: str, count: int, *, dry_run: bool = False) -> None:
         """Grows a running shard set to a multiple of its count, and waits until all shards are served. It cannot be undone.
 
-        Raises `Rejected` unless every running copy is `resizable`.
+        Raises `Rejected` unless every running copy is `resizable`. With `dry_run`, it only checks the resize.
         """
-        self.native.resize(name, count)
+        if dry_run:
+            self.native.shard_sets().check_resize(name, count)
+        else:
+            self.native.resize(name, count)
+
+    def delete_shard_set(self, name: str, *, force: bool = False) -> None:
+        """Deletes a shard set. The keys that its workers have written stay.
+
+        Raises `Rejected` while it has running workers, unless `force` is set. They then lose what they have not saved.
+        """
+        self.native.shard_sets().delete(name, force)
 
     def cordon(self, worker: str) -> None:
         """Drains a worker now and whenever it registers. It need not exist."""

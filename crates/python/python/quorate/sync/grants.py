@@ -69,8 +69,13 @@ class Grant:
 
     @property
     def epoch(self) -> tuple[int, int]:
-        """The fencing token. It is higher than that of every earlier holder of the same resources."""
+        """The epoch of the grant. `token` is the same as one integer."""
         return self._grant.epoch
+
+    @property
+    def token(self) -> int:
+        """The fencing token. It is higher than that of every earlier holder of the same resources."""
+        return _native.fencing_token(self.epoch)
 
     @property
     def units(self) -> dict[str, list[str]]:

@@ -36,8 +36,13 @@ class Shard:
 
     @property
     def epoch(self) -> tuple[int, int]:
-        """The fencing token: every later owner of the shard has a higher one."""
+        """The epoch of this ownership. `token` is the same as one integer."""
         return self._native.epoch
+
+    @property
+    def token(self) -> int:
+        """The fencing token: every later owner of the shard has a higher one."""
+        return _native.fencing_token(self.epoch)
 
     @property
     def is_owned(self) -> bool:

@@ -18,8 +18,13 @@ class SingletonContext:
 
     @property
     def epoch(self) -> tuple[int, int]:
-        """The fencing token: every later run, on any copy, has a higher one."""
+        """The epoch of this run. `token` is the same as one integer."""
         return self._run.epoch
+
+    @property
+    def token(self) -> int:
+        """The fencing token: every later run, on any copy, has a higher one."""
+        return _native.fencing_token(self.epoch)
 
     @property
     def is_held(self) -> bool:

@@ -1,0 +1,107 @@
+//! The calls that manage shard sets. Sets cross to Python as JSON, with the fields of the class `quorate.ShardSet`.
+
+use std::time::Duration;
+
+use pyo3::prelude::*;
+use quorate_client::shard_sets::{ShardSetOptions, ShardSetSummary};
+use serde_json::{Value, json};
+
+use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::name};
+
+/// The calls of shard sets.
+#[pyclass(frozen, module = "quorate")]
+pub(crate) struct ShardSets {
+    pub(crate) client: InRuntime<quorate_client::Client>,
+    pub(crate) face: CallAdapter,
+}
+
+/// Options of a set, with durations in seconds. `None` keeps an option, and 0 turns it off.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct Options {
+    restart_grace: Option<f64>,
+    warm_up: Option<f64>,
+    release_deadline: Option<f64>,
+    standbys: Option<u32>,
+}
+
+#[pymethods]
+impl ShardSets {
+    fn create(
+        &self,
+        py: Python<'_>,
+        set: &str,
+        count: u32,
+        options: Options,
+    ) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.create_shard_set(&name(set)?, count, options.read()?);
+        self.face.run(py, async move { Ok(fields(&call.await?.value.set).to_string()) })
+    }
+
+    fn get(&self, py: Python<'_>, set: &str) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.get_shard_set(&name(set)?);
+        self.face.run(py, async move { Ok(fields(&call.await?.value).to_string()) })
+    }
+
+    fn list(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.list_shard_sets();
+        self.face.run(py, async move {
+            let sets: Value = call.await?.value.iter().map(fields).collect();
+            Ok(sets.to_string())
+        })
+    }
+
+    fn update(&self, py: Python<'_>, set: &str, options: Options) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.update_shard_set(&name(set)?, options.read()?);
+        self.face.run(py, async move { Ok(fields(&call.await?.value.set).to_string()) })
+    }
+
+    fn check_resize(&self, py: Python<'_>, set: &str, count: u32) -> PyResult<Py<PyAny>> {
+        let call = self.client.checked()?.resize_shard_set(&name(set)?, count).dry_run();
+        self.face.run(py, async move { Ok(call.await?.value.changed) })
+    }
+
+    fn delete(&self, py: Python<'_>, set: &str, force: bool) -> PyResult<Py<PyAny>> {
+        let mut call = self.client.checked()?.delete_shard_set(&name(set)?);
+        if force {
+            call = call.force();
+        }
+        self.face.run(py, async move { Ok(call.await?.value.changed) })
+    }
+}
+
+impl Options {
+    fn read(self) -> PyResult<ShardSetOptions> {
+        let mut options = ShardSetOptions::default();
+        options.restart_grace_ms = self.restart_grace.map(millis).transpose()?;
+        options.warm_up_ms = self.warm_up.map(millis).transpose()?;
+        options.release_deadline_ms = self.release_deadline.map(millis).transpose()?;
+        options.standbys = self.standbys;
+        Ok(options)
+    }
+}
+
+/// Rounds up, so that a very short duration does not turn its option off.
+fn millis(time: f64) -> PyResult<u64> {
+    Ok(u64::try_from(seconds(time)?.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
+}
+
+fn fields(set: &ShardSetSummary) -> Value {
+    let in_seconds = |ms: Option<u64>| ms.map(|ms| Duration::from_millis(ms).as_secs_f64());
+    json!({
+        "name": set.name,
+        "count": set.count,
+        "initial_count": set.initial_count,
+        "restart_grace": in_seconds(set.options.restart_grace_ms),
+        "warm_up": in_seconds(set.options.warm_up_ms),
+        "release_deadline": in_seconds(set.options.release_deadline_ms),
+        "standbys": set.options.standbys.unwrap_or(0),
+        "workers": set.workers,
+        "serving": set.serving,
+        "loading": set.loading,
+        "releasing": set.releasing,
+        "unowned": set.unowned,
+        "failed": set.failed,
+        "splitting": set.splitting,
+    })
+}
