@@ -25,7 +25,9 @@ const FIRST_PROCESS: u64 = 1_000_000_000;
 enum Entry {
     Act {
         shard: Value,
+        #[serde(default)]
         epoch: Value,
+        token: Option<u64>,
         at_ms: f64,
     },
     Invoke {
@@ -101,7 +103,9 @@ impl Parser {
             _ => None,
         };
         let (id, mut step) = match entry {
-            Entry::Act { shard, epoch, at_ms } => return self.act(text(shard), &epoch, at_ms, now),
+            Entry::Act { shard, epoch, token, at_ms } => {
+                return self.act(text(shard), read_epoch(&epoch, token)?, at_ms, now);
+            }
             Entry::Invoke { id, f, key, value, expected } => {
                 return self.invoke(
                     text(id),
@@ -141,13 +145,7 @@ impl Parser {
         Ok(What::Logged(Event { process, node: None, call, step: Step::Invoke }))
     }
 
-    fn act(&self, shard: String, epoch: &Value, at_ms: f64, now: Nanos) -> Result<What, String> {
-        // Python's epochs are pairs.
-        let epoch = epoch
-            .as_str()
-            .map_or_else(|| Epoch::parse(&format!("{}.{}", epoch[0], epoch[1])), Epoch::parse);
-        let epoch =
-            epoch.ok_or("`epoch` must be as it was granted, such as \"0.74\" or [0, 74]")?;
+    fn act(&self, shard: String, epoch: Epoch, at_ms: f64, now: Nanos) -> Result<What, String> {
         let at = std::time::Duration::try_from_secs_f64((at_ms - self.origin_ms) / 1_000.0).ok();
         let at = at.and_then(|at| u64::try_from(at.as_nanos()).ok()).map(Nanos);
         let at = at
@@ -155,6 +153,19 @@ impl Parser {
             .ok_or("`at_ms` must be the current Unix time in milliseconds")?;
         Ok(What::Program(ProgramEvent::Act { shard, epoch, at }))
     }
+}
+
+fn read_epoch(epoch: &Value, token: Option<u64>) -> Result<Epoch, &'static str> {
+    let text = match (epoch, token) {
+        // A run never restores its cluster, so a token is the revision of its epoch.
+        (Value::Null, Some(token)) => format!("0.{token}"),
+        (Value::String(text), _) => text.clone(),
+        // Python's epochs are pairs.
+        (pair, _) => format!("{}.{}", pair[0], pair[1]),
+    };
+    Epoch::parse(&text).ok_or(
+        "an act needs its `token`, or its `epoch` as it was granted, such as \"0.74\" or [0, 74]",
+    )
 }
 
 fn function(name: &str, value: Value, expected: Value) -> Result<Function, String> {
