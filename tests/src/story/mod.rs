@@ -30,7 +30,7 @@ use tempfile::TempDir;
 
 pub use self::{mounts::MountPoints, tenant::advised_role};
 use self::{
-    rules::Names,
+    rules::{MORE, Names},
     steps::{Step, Typed},
     terminal::Terminal,
 };
@@ -62,7 +62,9 @@ const LOOPBACK: &str = "127.0.0.1";
 /// How many addresses stories of this process have taken.
 static ADDRESSES: AtomicU8 = AtomicU8::new(0);
 /// Commands that change nothing. They are typed again until they show what is told: a person is slower.
-const LOOKS: [&str; 15] = [
+const LOOKS: [&str; 17] = [
+    "quorate shards list",
+    "quorate shards show",
     "grpcurl -plaintext -d '{\"network\"",
     "grpcurl -plaintext 127.0.0.1",
     "quorate status",
@@ -95,6 +97,18 @@ pub fn headings(document: &str) -> Result<Vec<String>> {
 /// When something else is shown; it names the line of the document.
 pub fn follow(document: &str, heading: &str) -> Result<()> {
     follow_in(Story::new()?, document, heading)
+}
+
+/// Like [`follow`], with the programs of one more folder, such as that of a Python environment.
+///
+/// # Errors
+/// As [`follow`].
+pub fn follow_with_programs(document: &str, heading: &str, programs: &Path) -> Result<()> {
+    let mut story = Story::new()?;
+    for (_, path) in story.environment.iter_mut().filter(|(name, _)| *name == "PATH") {
+        path.insert_str(0, &format!("{}:", programs.display()));
+    }
+    follow_in(story, document, heading)
 }
 
 /// Like [`follow`], with TLS, as a tenant with the [advised role](advised_role) beside another one.
@@ -371,7 +385,7 @@ impl Story {
         let terminal = self.terminal(step)?;
         let told: Vec<_> = step.shown.iter().filter(|line| !is_fleeting(line)).cloned().collect();
         let mut shown = Vec::new();
-        while shown.len() < told.len() {
+        while shown.len() < told.iter().filter(|line| *line != MORE).count() {
             match terminal.line(until).with_context(|| format!("after {shown:#?}"))? {
                 Some(line) if is_fleeting(&line) => {}
                 Some(line) => shown.push(self.as_told(&line)),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   pid 4711, revision 7, epoch 0.7    any other number, but the same one wherever it is told again
+//!   token 7, or 7 in a column TOKEN    the same: it is a revision
 //!   grant gpus/7                       the same: its number is a revision
 //!   16 hex digits                      any others: a hash, an id
 //!   a line with such a hash            roles of members, and any numbers behind the first: a status;
@@ -11,6 +12,7 @@
 //!   columns                            any width
 //!   ten digits that begin with 17, 18  any others: seconds since 1970
 //!   a line that ends with ...          any rest
+//!   a last line that is only ...       any further lines
 //!   JSON, and server-sent events       any cluster id, log index and term; revisions as above, except
 //!                                      that a repeated `revision` may have advanced
 //! ```
@@ -19,8 +21,11 @@
 
 use std::collections::BTreeMap;
 
+/// The last line of an output that goes on.
+pub(crate) const MORE: &str = "...";
+
 /// What numbers of the story stand for in this run.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Names(BTreeMap<(Sort, String), String>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +37,11 @@ enum Sort {
 impl Names {
     /// Whether all lines are as they are told, and then what they name is known from then on.
     pub(crate) fn same(&mut self, told: &[String], shown: &[String]) -> bool {
-        let mut names = Self(self.0.clone());
+        let (told, shown) = match told.split_last() {
+            Some((last, told)) if last == MORE => (told, shown.get(..told.len()).unwrap_or(shown)),
+            _ => (told, shown),
+        };
+        let mut names = self.clone();
         let same = told.len() == shown.len()
             && told.iter().zip(shown).all(|(told, shown)| names.same_line(told, shown));
         if same {
@@ -113,7 +122,9 @@ impl Names {
             }
             (None, None) if before == "pid" => self.name(Sort::Process, told, shown),
             // A change stream begins its lines with it.
-            (None, None) if before == "revision" || index == 0 => {
+            (None, None)
+                if precedes_revision(before) || index == 0 || before == "+" || before == "~" =>
+            {
                 self.name(Sort::Revision, told, shown)
             }
             _ => false,
@@ -129,12 +140,14 @@ impl Names {
     /// A command of the story, with what its numbers stand for.
     pub(crate) fn command(&self, told: &str) -> String {
         let kills = told.starts_with("kill ");
+        let mut before = "";
         let words = told.split(' ').map(|word| {
+            let is_token = std::mem::replace(&mut before, word) == "token";
             let bare = word.trim_matches('\'');
             let sort = if kills { Sort::Process } else { Sort::Revision };
             let (prefix, number) = match bare.split_once('.') {
                 Some(("0", number)) => ("0.", number),
-                _ if kills => ("", bare),
+                _ if kills || is_token => ("", bare),
                 _ => return word.to_owned(),
             };
             match self.0.get(&(sort, number.to_owned())) {
@@ -161,7 +174,12 @@ fn is_named(before: &str, word: &str) -> bool {
     let (word, _) = split_end(word);
     let epoch =
         word.split_once('.').is_some_and(|(restore, rest)| restore == "0" && is_number(rest));
-    epoch || is_number(word) && matches!(before, "pid" | "revision")
+    epoch || is_number(word) && (before == "pid" || precedes_revision(before))
+}
+
+/// Whether the number after this word is a revision. In a table of shards, a token follows the name of its worker.
+fn precedes_revision(word: &str) -> bool {
+    matches!(word, "revision" | "token" | "not") || word.starts_with("carts.")
 }
 
 /// A word, and the punctuation behind it.

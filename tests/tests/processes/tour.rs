@@ -2,6 +2,8 @@
 //!
 //! The program of docs/start/embed.md is a doc test, and `.ci/run` runs docs/start/faults.md.
 
+use std::path::{Path, PathBuf};
+
 use anyhow::Result;
 use quorate_tests::story;
 
@@ -11,8 +13,21 @@ fn three_nodes_run_as_typed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn partitions_are_owned_as_typed() -> Result<()> {
-    story::follow("docs/start/partitions.md", "Own partitions")
+    let python = std::env::var_os("QUORATE_GRPC_PYTHON").map(PathBuf::from);
+    let Some(programs) = python.as_deref().and_then(Path::parent) else {
+        quorate_skip::dependency(
+            "needs QUORATE_GRPC_PYTHON, a Python with grpcio-tools; tests/run sets it",
+        );
+        return Ok(());
+    };
+    story::follow_with_programs("docs/start/partitions.md", "Own partitions", programs)
+}
+
+#[test]
+fn a_network_is_placed_as_typed() -> Result<()> {
+    story::follow("docs/start/networks.md", "Place a network")
 }
 
 #[test]
@@ -52,8 +67,8 @@ mod as_a_tenant {
 
     #[test]
     #[ignore = "slow"]
-    fn partitions() -> Result<()> {
-        story::follow_as_tenant("docs/start/partitions.md", "Own partitions")
+    fn networks() -> Result<()> {
+        story::follow_as_tenant("docs/start/networks.md", "Place a network")
     }
 
     #[test]
