@@ -48,8 +48,9 @@ pub struct ChangedShardSet {
 }
 
 impl Client {
-    /// Creates a set of `count` shards, 1 to 4,096, unless it exists. Fails with `ALREADY_EXISTS` if it exists with a count that
-    /// it has never had, or with other values of the options that are given.
+    /// Creates a set of `count` shards, 1 to 4,096, unless it exists. Fails with `ALREADY_EXISTS` if it exists with an unrelated
+    /// count, or with other values of the options that are given. Fails with `PRECONDITION_FAILED` while a worker still holds a
+    /// shard of a deleted set with this name and another count.
     pub fn create_shard_set(
         &self,
         name: &Name,

@@ -99,8 +99,8 @@ impl From<SetOptions> for ShardSetOptions {
 
 const CREATE_EXAMPLES: &str = "\
 Shard 7 of the set carts is the partition carts/7. Each shard is granted to one of the set's workers.
-It is safe to run this again, also after a resize. It fails if the set exists with a count that it
-has never had, or with other values of the options that are given.
+It is safe to run this again, also after a resize has multiplied the count. It fails if the set exists
+with an unrelated count, or with other values of the options that are given.
 
 Examples:
   quorate shards create carts 64

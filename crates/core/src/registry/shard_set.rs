@@ -27,7 +27,7 @@ use crate::{
     store::{
         command::{ApplyNetwork, Command, RegisterWorker},
         kind::RecordValue as _,
-        record::{Network, NetworkSpec, PartitionPolicy, Process, Worker},
+        record::{Network, NetworkSpec, Partition, PartitionPolicy, Process, Worker},
         rejection::{Reason, Rejection},
         state::State,
     },
@@ -142,6 +142,31 @@ impl ShardSet {
         };
         let ownership = options.applied_to(&OwnershipOptions::default());
         define_network(network, None, NetworkOptions { ownership, ..NetworkOptions::default() })
+    }
+
+    /// Checks that no worker still holds a shard of a deleted set that had this name, and divided the keys differently. Its keys
+    /// would have two owners. A shard with the same keys is the same partition, so its next grant waits for the release.
+    ///
+    /// # Errors
+    /// Fails with `PreconditionFailed`, and names such a shard.
+    pub fn check_no_remnant(&self, state: &State) -> Result<(), Rejection> {
+        for (key, record) in state.range(&KeyRange::in_network(Kind::Partition, &self.name)) {
+            let Some(Partition { owner: Some(owner), requires, .. }) = Partition::of(&record.value)
+            else {
+                continue;
+            };
+            let has_other_keys = requires.contains_key(RESIZABLE_LABEL.0)
+                || initial_count(&self.name, requires).is_some_and(|count| count != self.count);
+            if has_other_keys {
+                let message = format!(
+                    "worker {} has yet to release {} of the deleted shard set; try again when it has, or its session has expired",
+                    owner.worker,
+                    key.text()
+                );
+                return Err(Rejection::new(Reason::PreconditionFailed, message));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the network of the set as it is created.

@@ -340,7 +340,7 @@ class Client:
     ) -> ShardSet:
         """Creates a set of `count` shards, 1 to 4,096, unless it exists. The options are those of `update_shard_set`.
 
-        Raises `Rejected` if it exists with a count that it has never had, or with other values of the given options.
+        Raises `Rejected` if it exists with an unrelated count, or with other values of the given options.
 
         >>> (await client.create_shard_set("jobs", 8)).unowned
         8

@@ -17,7 +17,7 @@ use quorate_core::{
     view::Route,
 };
 
-use crate::{Client, Error, mirror::LiveMirror};
+use crate::{Client, Error, background::RETRY_AFTER, mirror::LiveMirror};
 
 /// Validates the name and the count of a set.
 pub(super) fn define(name: &str, count: u32) -> Result<Definition, Error> {
@@ -87,6 +87,7 @@ pub(super) async fn create(
     wanted: &Definition,
     copy: &CopyOptions,
 ) -> Result<Definition, Error> {
+    let mut has_warned = false;
     loop {
         if let Some(found) = find(client, wanted, copy).await? {
             return Ok(found);
@@ -96,6 +97,12 @@ pub(super) async fn create(
             Ok(_) => {}
             // Another copy was first. The next look says whether its set will do.
             Err(error) if error.reason() == Some(Reason::AlreadyExists) => {}
+            Err(error) if error.reason() == Some(Reason::PreconditionFailed) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(set = %wanted.name, %error, "waiting to create the shard set");
+                }
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
             Err(error)
                 if error.code() == Code::Unimplemented
                     || error.reason() == Some(Reason::LevelTooLow) =>

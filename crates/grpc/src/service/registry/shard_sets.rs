@@ -194,7 +194,7 @@ async fn summarize(state: State, name: Name) -> Result<v1::ShardSet, Status> {
     run_blocking(move || summary(&state, &set)).await.map_err(|_| panicked())
 }
 
-/// Returns whether the set exists as requested, or has been resized since. Fails if it exists otherwise.
+/// Returns whether the set exists as requested, or has been resized since. Fails if it exists otherwise, or cannot be created yet.
 fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result<bool, Rejection> {
     let taken = |field: &str, message: String| Rejection {
         field: field.to_owned(),
@@ -202,7 +202,9 @@ fn exists(state: &State, wanted: &ShardSet, options: &ShardSetOptions) -> Result
     };
     let found = match ShardSet::find(state, &wanted.name) {
         Ok(found) => found,
-        Err(missing) if missing.reason == Reason::NotFound => return Ok(false),
+        Err(missing) if missing.reason == Reason::NotFound => {
+            return wanted.check_no_remnant(state).map(|()| false);
+        }
         Err(other_kind) => return Err(taken("name", other_kind.message)),
     };
 
