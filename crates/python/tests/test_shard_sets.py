@@ -15,7 +15,8 @@ def test_a_set_is_created_changed_and_deleted(client):
 
     changed = client.update_shard_set("managed", warm_up=0, restart_grace=30)
     assert (changed.warm_up, changed.restart_grace) == (None, 30)
-    client.resize("managed", 8, dry_run=True)
+    with pytest.raises(quorate.Rejected, match="start one that is resizable"):
+        client.resize("managed", 8, dry_run=True)
     assert changed in client.shard_sets()
 
     client.delete_shard_set("managed")

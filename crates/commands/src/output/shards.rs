@@ -8,7 +8,6 @@ use serde::{Serialize, Serializer};
 use super::{
     Column::{self, Left, Prose, Right, Text},
     Row, text,
-    views::words,
 };
 
 /// A shard set.
@@ -144,13 +143,15 @@ impl Row for ShardRow {
         let target = route.moving_to.as_ref().map(|worker| format!("moving to {worker}"));
         let parent = (route.served_by != route.partition)
             .then(|| format!("part of {} until that splits", route.served_by));
+        let error = (!route.error.is_empty()).then(|| format!("last error: {}", route.error));
+        let notes: Vec<_> = [parent.or(target), error].into_iter().flatten().collect();
         vec![
             route.partition.to_string(),
             route.state.as_str().to_owned(),
             text::or_dash(owner.map(|owner| owner.worker.as_str())),
             text::or_dash(token.as_deref()),
             text::or_dash(owner.map(|owner| owner.address.as_str())),
-            words(&[&parent.or(target).unwrap_or_default(), &route.error]),
+            notes.join("; "),
         ]
     }
 }

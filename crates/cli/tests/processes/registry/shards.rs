@@ -30,7 +30,7 @@ fn post(cluster: &Cluster, path: &str, body: &Value) -> Value {
 }
 
 #[test]
-fn a_set_is_created_changed_resized_and_deleted() {
+fn a_set_is_created_changed_and_deleted() {
     let cluster = Cluster::start();
     let text = |line| shards(&cluster, line).text(0).to_owned();
     assert_eq!(text("create carts 2 --warm-up 5s"), "shard set carts created with 2 shards\n");
@@ -42,8 +42,7 @@ fn a_set_is_created_changed_resized_and_deleted() {
 
     let changed = text("set carts --restart-grace 1500ms --warm-up 0");
     assert_eq!(changed, "options of shard set carts: restart-grace=1500ms\n");
-    assert!(text("resize carts 4 --dry-run").contains("would grow from 2 to 4 shards"));
-    shards(&cluster, "resize carts 3 --dry-run").fails(1, &["multiple"]);
+    shards(&cluster, "resize carts 4 --dry-run").fails(1, &["start one that is resizable"]);
 
     let listed = cluster.json(&["shards", "list"]);
     assert_eq!([&listed[0]["count"], &listed[0]["unowned"]], [2, 2]);
@@ -58,7 +57,8 @@ fn a_set_is_created_changed_resized_and_deleted() {
 fn a_worker_over_http_is_shown_with_the_token_that_fences_its_writes() {
     let cluster = Cluster::start();
     post(&cluster, "partition/create-shard-set", &json!({"name": "carts", "count": 1}));
-    let mut request = json!({"set": "carts", "name": "größe", "address": "10.0.0.7:8080"});
+    let mut request =
+        json!({"set": "carts", "name": "größe", "address": "10.0.0.7:8080", "resizable": true});
     let token = until_blocking("the shard is granted", || {
         let response = post(&cluster, "partition/heartbeat", &request);
         request["cursor"] = response["cursor"].clone();
@@ -76,6 +76,13 @@ fn a_worker_over_http_is_shown_with_the_token_that_fences_its_writes() {
     };
     assert_eq!(write(token)["succeeded"], true);
     assert_eq!(write(token - 1)["reason"], "STALE_EPOCH");
+
+    assert!(
+        shards(&cluster, "resize carts 4 --dry-run")
+            .text(0)
+            .contains("would grow from 1 to 4 shards")
+    );
+    assert_eq!(write(token)["succeeded"], true);
 
     shards(&cluster, "delete carts").fails(1, &["has running workers", "--force"]);
     shards(&cluster, "delete carts --force").text(0);

@@ -8,7 +8,9 @@ use quorate_core::{
     definition::Spread,
     internal::{
         policy::{ownership_options, serves},
-        replicas, unsettled,
+        replicas,
+        shard_set::ShardSet,
+        unsettled,
     },
 };
 use quorate_plan::internal::Holds;
@@ -51,10 +53,13 @@ fn why(state: &State, key: &Key, partition: &Partition) -> Cow<'static, str> {
     let has_labels = |labels: &std::collections::BTreeMap<String, String>| {
         partition.requires.iter().all(|(label, value)| labels.get(label) == Some(value))
     };
+    let name = key.as_partition().map(|id| id.network);
     if !active.iter().any(|worker| has_labels(&worker.labels)) {
+        if name.as_ref().is_some_and(|name| ShardSet::find(state, name).is_ok()) {
+            return "no worker of its shard set accepts shards".into();
+        }
         return "no worker has the labels that it requires".into();
     }
-    let name = key.as_partition().map(|id| id.network);
     if name.as_ref().is_some_and(|name| !active.iter().any(|worker| serves(state, worker, name))) {
         return "no worker serves its network".into();
     }

@@ -45,6 +45,7 @@ use crate::{
         labels::serves,
         plan::{Basis, counts_on},
         policy::{PROBATION_CRASHES, has_gate, is_served, needs_gate, of_partition as policy_of},
+        shard_set::shard_set_label,
         standbys::{of_partition as replicas_of, promotable, standbys_of},
         unsettled::{owned_by, unsettled},
     },
@@ -489,6 +490,9 @@ fn why_unsuitable(
     partition: &Partition,
 ) -> Option<String> {
     if let Some((label, value)) = lacks(worker, partition) {
+        if *label == shard_set_label(&id.network) {
+            return Some(format!("is no worker of the shard set {}", id.network));
+        }
         return Some(format!("is not {label}={value}"));
     }
     if let Some(component) = lacked_component(draft, id, worker, partition) {

@@ -192,7 +192,7 @@ fn check_copies(
         }
     }
     match room {
-        0 => Err(refusal(name, "no copy of it accepts shards")),
+        0 => Err(refusal(name, "none of its workers accepts shards; start one that is resizable")),
         room if room < count.into() => {
             Err(refusal(name, &format!("its copies have the capacity for only {room} shards")))
         }
