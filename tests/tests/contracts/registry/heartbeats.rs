@@ -265,6 +265,61 @@ async fn a_worker_releases_the_shards_of_a_deleted_set_and_serves_its_replacemen
 }
 
 #[tokio::test(crate = "simulated")]
+async fn a_set_with_other_keys_is_created_only_after_the_deleted_one_is_released() {
+    let (cluster, client) = cluster_with_set(4).await;
+    let mut worker = Worker::new(&cluster, 1, "a");
+    worker.own(4).await;
+    client.delete_shard_set(&name("carts")).force().await.unwrap();
+    let create =
+        async || client.create_shard_set(&name("carts"), 2, ShardSetOptions::default()).await;
+
+    let deleted = worker.beat().await["shards"].as_array().unwrap().clone();
+    worker.report(deleted[..3].iter().map(|shard| report(shard, "released")).collect()).await;
+    let refusal = create().await.unwrap_err();
+    assert!(refusal.to_string().contains("carts.a has yet to release carts/3"), "{refusal}");
+
+    worker.report(report(&deleted[3], "released")).await;
+    assert!(create().await.unwrap().value.changed);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_drained_worker_that_leaves_is_asked_again_for_what_it_could_not_save() {
+    let (cluster, client) = cluster_with_set(1).await;
+    let mut worker = Worker::new(&cluster, 1, "a");
+    let failed = report(&worker.own(1).await[0], "save_failed");
+    client.drain_worker(&name("carts.a")).await.unwrap();
+    assert_eq!(worker.beat().await["shards"][0]["release"], true);
+    assert_eq!(worker.report(failed.clone()).await["shards"][0]["release"], false);
+
+    let mut worker = worker.with("leaving", json!(true));
+    assert_eq!(worker.beat().await["shards"][0]["release"], true);
+    let shard = worker.report(failed).await["shards"][0].take();
+    assert_eq!(shard["release"], true);
+
+    // It takes back its leave, and serves again in a new session.
+    let mut worker = worker.with("leaving", json!(false));
+    assert_eq!(worker.report(report(&shard, "released")).await["expired"], true);
+    assert_eq!(worker.own(1).await[0]["release"], false);
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_merged_partition_is_given_back_with_the_cause() {
+    let (cluster, client) = cluster_with_set(2).await;
+    let mut worker = Worker::new(&cluster, 1, "a");
+    worker.own(2).await;
+    client.merge_partitions(vec![partition("carts/0"), partition("carts/1")]).await.unwrap();
+
+    until("the route shows the cause", async || {
+        let shards = worker.beat().await["shards"].as_array().unwrap().clone();
+        assert!(shards.iter().all(|shard| shard["release"] == true), "{shards:?}");
+        worker.report(shards.iter().map(|shard| report(shard, "released")).collect()).await;
+        let routes = client.list_routes(Some(&name("carts"))).await.unwrap().value;
+        routes.iter().any(|route| route.error.contains("several shards"))
+    })
+    .await;
+}
+
+#[tokio::test(crate = "simulated")]
 async fn a_cluster_that_could_not_apply_a_release_refuses_the_first_call() {
     let cluster = SimCluster::start_at(Level::new(11), SimOptions::default()).await.unwrap();
     cluster.wait_until_serving().await;

@@ -102,7 +102,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          capacity and named units pass from a shrinking grant to a growing one in one command; a pool can be created \
          if it is absent; a granted unit that its pool no longer lists takes none of the capacity; \
          workers can own shards through heartbeats; a transaction can be fenced by a token; the options of a shard set \
-         change in one command",
+         change in one command; a drained worker that stops is asked again for the partitions that it could not save",
     ),
 ];
 

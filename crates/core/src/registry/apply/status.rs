@@ -18,7 +18,7 @@ use crate::{
         name::Name,
     },
     registry::{
-        policy::is_stopping,
+        policy::has_announced_stop,
         status::{
             Abilities, ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report,
             is_release_known,
@@ -236,9 +236,10 @@ fn save_failed(
 /// on the release, or if nothing would request it again.
 fn postpone(draft: &mut Draft<'_>, id: &PartitionId, partition: &Partition, owner: &Owner) -> bool {
     let state = draft.state();
-    let is_insisted = state.worker(&owner.worker).is_some_and(|worker| is_stopping(state, worker))
-        || is_evicted(state, owner.session)
-        || draft.options(&id.network).release_deadline_ms.is_some();
+    let is_insisted =
+        state.worker(&owner.worker).is_some_and(|worker| has_announced_stop(state, worker))
+            || is_evicted(state, owner.session)
+            || draft.options(&id.network).release_deadline_ms.is_some();
     let continues = partition.target.is_some() || !is_active(draft, &owner.worker);
     if state.level() < WITH_POSTPONED_MOVES || is_insisted || !continues {
         return false;

@@ -14,7 +14,7 @@ use crate::{
         id::{Revision, SessionId},
         key::{Key, LoadId, PartitionId},
         label,
-        level::{Level, WITH_COMPONENTS, WITH_REPORTS},
+        level::{Level, WITH_COMPONENTS, WITH_HEARTBEATS, WITH_REPORTS},
         name::Name,
     },
     dataflow::throughput::Throughput,
@@ -123,12 +123,26 @@ pub(crate) fn stop(
 
     if worker.state == WorkerState::Draining {
         skip_gate(draft, name);
+        if draft
+            .remember_since(WITH_HEARTBEATS, &session, |record| record.stops_while_drained = true)
+        {
+            request_unsaved(draft, name);
+        }
         return Ok(Reply::Changed { changed: 0 });
     }
 
     draft.remember(&session, |record| record.is_stopping = true);
     begin_drain(draft, name, if warms_up { Patience::WarmUps } else { Patience::Standbys });
     Ok(Reply::Changed { changed: 1 })
+}
+
+/// Asks again for the partitions whose release was postponed after a failed save.
+fn request_unsaved(draft: &mut Draft<'_>, name: &Name) {
+    for (key, _, partition) in owned_by(draft.state(), name) {
+        if key.as_partition().is_some_and(|id| draft.policy(&id).failures.is_unsaved) {
+            ownership::request_release(draft, key, name, partition.target.as_ref());
+        }
+    }
 }
 
 /// Keeps the partitions that still wait for the gate, or for a save that keeps failing.

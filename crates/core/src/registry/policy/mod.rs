@@ -207,7 +207,15 @@ pub fn lifetime(state: &State, worker: &Name) -> Lifetime {
     state.policy(&WorkerName(worker)).cloned().unwrap_or_default()
 }
 
-/// Returns whether a worker has announced that it stops.
+/// Returns whether a worker has announced that it stops, before or during a drain. Its partitions cannot stay with it.
+#[must_use]
+pub fn has_announced_stop(state: &State, worker: &Worker) -> bool {
+    let record = worker.session.and_then(|id| state.policy(&id));
+    worker.state == WorkerState::Draining
+        && record.is_some_and(|it| it.is_stopping || it.stops_while_drained)
+}
+
+/// Returns whether a worker has announced that it stops, and was not drained before.
 #[must_use]
 pub fn is_stopping(state: &State, worker: &Worker) -> bool {
     let record = worker.session.and_then(|id| state.policy(&id));

@@ -17,8 +17,8 @@ use crate::{
         id::SessionId,
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
-            WITH_GATE, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS,
-            WITH_TEAMS,
+            WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES,
+            WITH_REPLICAS, WITH_REPORTS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -81,6 +81,8 @@ pub struct SessionFacts {
     pub is_stopping: bool,
     /// Whether its worker can be a standby.
     pub keeps_standbys: bool,
+    /// Whether its worker has announced that it stops while it was drained. It is not expected back, unlike one that is stopping.
+    pub stops_while_drained: bool,
 }
 
 extensible! {
@@ -107,6 +109,7 @@ extensible! {
         20 => handoff in partition, since WITH_GATE;
         21 => standby_crashes in partition, since WITH_GATE;
         22 => lost_pools, since WITH_TEAMS;
+        23 => stops_while_drained in session, since WITH_HEARTBEATS;
     }
 }
 

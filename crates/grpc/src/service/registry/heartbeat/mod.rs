@@ -27,7 +27,7 @@ use quorate_core::{
     Command, Reason, Rejection, Reply, SessionId, State, Worker,
     internal::{
         LABEL_BYTES_MAX,
-        policy::{PolicyCommand, is_stopping},
+        policy::{PolicyCommand, has_announced_stop},
         shard_set::ShardSet,
         status::{Abilities, REPORTS_MAX, WITH_HEARTBEATS},
         watch::Topic,
@@ -208,9 +208,10 @@ impl<'a> Call<'a> {
     /// Fails with `SESSION_EXPIRED` if the session has ended, also by the worker's leave.
     async fn run(mut self) -> Result<v1::HeartbeatResponse, Status> {
         self.refresh(Freshness::AtLeast(self.cursor.revision)).await?;
-        let is_idle = self.request.reports.is_empty()
-            && !self.request.is_leaving
-            && self.is_registered_for_set();
+        // A worker that takes back its leave would own nothing for ever. So it finishes that, and starts a new session.
+        let is_leaving = self.request.is_leaving || self.has_announced_stop();
+        let is_idle =
+            self.request.reports.is_empty() && !is_leaving && self.is_registered_for_set();
         if is_idle {
             self.wait_for_news(self.service.next_renewal().min(self.wait_until)).await?;
         }
@@ -219,7 +220,7 @@ impl<'a> Call<'a> {
         // A request that releases the last shards of a deleted set must get its response.
         let must_register = self.owned.shards.is_empty() && !self.is_registered_for_set();
         let skipped = self.report().await?;
-        if self.request.is_leaving {
+        if is_leaving {
             self.leave().await?;
         } else if must_register {
             self.register().await?;
@@ -242,7 +243,9 @@ impl<'a> Call<'a> {
 
     /// Applies the reports. Returns why some were skipped.
     async fn report(&mut self) -> Result<Vec<String>, Status> {
-        let reports = self.with_state(|state| shards::reports(state, self.request, &self.cursor));
+        let mut reports =
+            self.with_state(|state| shards::reports(state, self.request, &self.cursor));
+        reports.news.extend(self.owned.give_back_merged(&self.cursor));
         for chunk in reports.news.chunks(REPORTS_MAX) {
             let report = PolicyCommand::Report(self.cursor.session, chunk.to_vec());
             self.commit(Command::Policy(report)).await?;
@@ -279,10 +282,7 @@ impl<'a> Call<'a> {
         let name = self.request.worker.clone();
         let session = self.cursor.session;
         if !self.owned.shards.is_empty() {
-            let has_announced = self.with_state(|state| {
-                state.worker(&name).is_some_and(|worker| is_stopping(state, worker))
-            });
-            if !has_announced {
+            if !self.has_announced_stop() {
                 let stop = PolicyCommand::Stop { worker: name, session, warms_up: false };
                 self.commit(Command::Policy(stop)).await?;
             }
@@ -349,6 +349,14 @@ impl<'a> Call<'a> {
                 (Ok(set), Some(worker)) => is_own(worker) && set.is_served_by(worker),
                 _ => false,
             }
+        })
+    }
+
+    fn has_announced_stop(&self) -> bool {
+        self.with_state(|state| {
+            let own = state.worker(&self.request.worker);
+            let own = own.filter(|worker| worker.session == Some(self.cursor.session));
+            own.is_some_and(|worker| has_announced_stop(state, worker))
         })
     }
 

@@ -1,8 +1,8 @@
 //! What a state says about a heartbeat worker: what it owns, and which of its reports are news. Pure.
 
 use quorate_core::{
-    Key, OwnerState, Partition, PartitionId, PartitionState, RecordValue as _, Revision, SessionId,
-    State, digest,
+    Epoch, Key, OwnerState, Partition, PartitionId, PartitionState, RecordValue as _, Revision,
+    SessionId, State, digest,
     internal::{
         owned_by, replicas,
         shard_set::{initial_count, lineage, shard_number},
@@ -25,6 +25,18 @@ pub(super) struct Owned {
     pub(super) shards: Vec<v1::OwnedShard>,
     /// Changes whenever the worker has something to do.
     pub(super) digest: u64,
+    /// Partitions into which an operator has merged several shards, with the revisions of their records. They are not listed,
+    /// since a report could not release one shard without the others.
+    merged: Vec<(PartitionId, Epoch, Revision)>,
+}
+
+impl Owned {
+    /// Returns reports that give back the merged partitions, once the worker has seen a response without them.
+    pub(super) fn give_back_merged(&self, cursor: &Cursor) -> Vec<(PartitionId, Report)> {
+        let error = "it has several shards, which a heartbeat worker cannot serve; `quorate partition split` undoes a merge";
+        let seen = self.merged.iter().filter(|(.., modified)| *modified <= cursor.revision);
+        seen.map(|(id, epoch, _)| (id.clone(), Report::Failed(*epoch, error.to_owned()))).collect()
+    }
 }
 
 /// A request's reports, sorted by whether they can have an effect.
@@ -48,6 +60,11 @@ pub(super) fn owned(state: &State, request: &Heartbeat, session: SessionId) -> O
     }
 
     for (key, record, partition) in owned_by(state, &request.worker) {
+        if partition.processes.len() > 1 {
+            let merged = key.as_partition().zip(partition.epoch);
+            owned.merged.extend(merged.map(|(id, epoch)| (id, epoch, record.modified)));
+            continue;
+        }
         let Some(shard) = describe(state, request, key, partition) else { continue };
         // A release counts only for the latest request, so a worker must learn of each new one.
         let asked_at = shard.release.then_some(record.modified);
@@ -116,7 +133,7 @@ fn news(state: &State, report: &ShardReport, cursor: &Cursor) -> Result<Option<R
         Event::Released if is_release_known(partition, modified, cursor.revision) => {
             Some(Report::Released(epoch, cursor.revision))
         }
-        Event::Released if partition.state == PartitionState::Assigned => {
+        Event::Released | Event::SaveFailed(_) if partition.state == PartitionState::Assigned => {
             return Err("is not to be released; to give it back, report it as failed".to_owned());
         }
         Event::Released => {
