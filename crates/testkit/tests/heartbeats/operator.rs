@@ -49,7 +49,7 @@ impl Operator {
         let shard = self.world.draw(0..SHARDS);
         let chosen = self.world.draw(0..3) as usize;
         let worker = name(&format!("{SET}.{}", self.workers[chosen].name));
-        match self.world.draw(0..20) {
+        match self.world.draw(0..22) {
             0..=3 => self.request(
                 "move",
                 self.client.move_partitions(vec![partition(shard)], Some(&worker)),
@@ -78,6 +78,15 @@ impl Operator {
                 self.workers.push(twin);
                 self.watch(self.world.millis(0..4_000)).await;
                 self.workers.pop().unwrap().program.kill();
+            }
+            17..=18 => {
+                self.request("drain", self.client.drain_worker(&worker));
+                self.watch(self.world.millis(0..3_000)).await;
+                if self.world.fault("stop a drained worker", 50) {
+                    self.workers[chosen].leave();
+                    self.watch(self.world.millis(0..1_000)).await;
+                }
+                self.request("undrain", self.client.undrain_worker(&worker));
             }
             _ => self.break_coordinators().await,
         }

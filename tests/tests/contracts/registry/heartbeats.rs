@@ -278,8 +278,12 @@ async fn a_set_with_other_keys_is_created_only_after_the_deleted_one_is_released
     let refusal = create().await.unwrap_err();
     assert!(refusal.to_string().contains("carts.a has yet to release carts/3"), "{refusal}");
 
+    let copy = tokio::spawn(cluster.program().connect().shards("carts", 2).serve_at("copy:1"));
+    worker.beat().await;
+    assert!(!copy.is_finished(), "the library waits for the release");
     worker.report(report(&deleted[3], "released")).await;
-    assert!(create().await.unwrap().value.changed);
+    let copy = copy.await.unwrap().unwrap();
+    until("the copy owns all shards", async || copy.owned().len() == 2).await;
 }
 
 #[tokio::test(crate = "simulated")]
