@@ -213,6 +213,17 @@ fn logged(log: &str, text: &str) {
 
 #[test]
 #[ignore = "slow"]
+fn a_workers_command_gets_the_fencing_token_of_its_partition() {
+    let cluster = Cluster::start();
+    let (_worker, log) =
+        run_network(&cluster, &["train"], "echo $QUORATE_FENCING_TOKEN >>$0; exec sleep 600");
+    let token =
+        until_blocking("the grant", || cluster.json(&["partition", "list"])[0]["token"].as_i64());
+    logged(&log, &format!("{token}\n"));
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_worker_gives_its_command_the_grace_period_and_then_frees_the_grant() {
     let cluster = Cluster::start();
     // Saving takes longer than an ordinary stop allows.
