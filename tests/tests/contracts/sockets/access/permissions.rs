@@ -32,7 +32,9 @@ type Requests = BTreeMap<&'static str, Vec<u8>>;
 /// Adds a request for each method, that comes to where it is looked at who calls.
 macro_rules! requests {
     ($all:ident: $($method:literal: $message:ident { $($field:ident: $value:expr),* };)+) => {$(
-        let message = v1::$message { $($field: $value,)* ..Default::default() };
+        // Newer messages are not exhaustive, so a struct expression cannot build them.
+        let message = &mut v1::$message::default();
+        $(message.$field = $value;)*
         assert!($all.insert($method, message.encode_to_vec()).is_none(), $method);
     )+};
 }
@@ -133,6 +135,13 @@ fn of_networks(all: &mut Requests) {
         "Ownership/Ready": ReleasePartitionRequest { partition: p(), epoch: epoch() };
         "Ownership/Resume": MovePartitionsRequest { partitions: vec![p()] };
         "Partition/Balance": BalanceRequest {};
+        "Partition/CreateShardSet": CreateShardSetRequest { name: "set".into(), count: 1 };
+        "Partition/DeleteShardSet": DeleteShardSetRequest { name: "set".into() };
+        "Partition/GetShardSet": GetShardSetRequest { name: "set".into() };
+        "Partition/Heartbeat": HeartbeatRequest { set: "set".into(), name: "w".into() };
+        "Partition/ListShardSets": ListShardSetsRequest {};
+        "Partition/ResizeShardSet": ResizeShardSetRequest { name: "set".into(), count: 2 };
+        "Partition/UpdateShardSet": UpdateShardSetRequest { name: "set".into() };
         "Partition/Explain": ExplainPartitionRequest { partition: p() };
         "Partition/List": ListPartitionsRequest {};
         "Partition/Merge": MergePartitionsRequest { partitions: vec![p(), "n/1".into()] };
