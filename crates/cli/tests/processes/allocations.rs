@@ -36,12 +36,12 @@ fn pools_are_created_shared_and_deleted() {
         (rows[0]["state"] == "granted").then_some(rows)
     });
     let epoch = rows[0]["epoch"].clone();
-    assert!(epoch.is_string());
+    let token: i64 = epoch.as_str().unwrap().strip_prefix("0.").unwrap().parse().unwrap();
     assert_eq!(
         rows[0],
         json!({
             "id": first, "pool": "batch", "owner": session, "amount": { "cpu_millis": 2_000 },
-            "epoch": epoch, "tenant": "reports", "state": "granted", "priority": 0,
+            "epoch": epoch, "token": token, "tenant": "reports", "state": "granted", "priority": 0,
             "until_ms": null, "revoked_for": null, "required": false,
             "holder_label": "worker w1", "holder_account": null, "holder_worker": null,
         })

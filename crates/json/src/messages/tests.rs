@@ -178,6 +178,7 @@ fn any_value(field: &FieldDescriptor, draw: &mut Draw, depth: u32) -> Field {
         Kind::Uint32 => Field::U32(draw.below(1 << 32)),
         Kind::Uint64 => Field::U64(draw.below(u64::MAX)),
         Kind::Int32 => Field::I32(draw.below(1 << 31)),
+        Kind::Int64 => Field::I64(draw.below(1 << 63)),
         Kind::String => Field::String(any_text(draw)),
         Kind::Bytes => Field::Bytes(vec![draw.below(256); draw.below(3)].into()),
         Kind::Enum(kind) => {

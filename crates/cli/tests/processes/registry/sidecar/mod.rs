@@ -63,8 +63,12 @@ fn a_shard_is_prepared_handed_off_and_followed() {
     a.reply("released", json!({"partition": "s/0", "epoch": "0.1"}));
     assert_eq!(partition(&cluster)["state"], "releasing");
     a.reply("released", leaving);
-    let (gained, epoch) = (b.next(), partition(&cluster)["epoch"].take());
-    assert_eq!(gained, json!({"type": "gained", "partition": "s/0", "shard": 0, "epoch": epoch}));
+    let (gained, row) = (b.next(), partition(&cluster));
+    let (epoch, token) = (&row["epoch"], &row["token"]);
+    assert_eq!(
+        gained,
+        json!({"type": "gained", "partition": "s/0", "shard": 0, "epoch": epoch, "token": token})
+    );
     let owners = json!([{"partition": "s/0", "shard": 0, "worker": "s.b", "address": NOWHERE}]);
     while follower.receives("map")["owners"] != owners {}
 
