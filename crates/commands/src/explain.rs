@@ -59,7 +59,7 @@ fn advice(error: &Error) -> Option<String> {
             Some("the coordinator is overloaded: try again in a moment".to_owned())
         }
         Reason::StaleEpoch => Some(
-            "`quorate shards show`, `quorate partition list` and `quorate allocation list` show the current owners".to_owned(),
+            "`quorate shards show NAME`, `quorate partition list` and `quorate allocation list` show the current owners".to_owned(),
         ),
         Reason::SessionExpired => Some("`quorate session list` shows the live sessions".to_owned()),
         Reason::LimitExceeded => raise(error.rule()),

@@ -219,7 +219,8 @@ Examples:
 
 const RESIZE_EXAMPLES: &str = "\
 Every running copy must have the option `resizable`. A resize cannot be undone. It goes on if this
-command is interrupted; run it again to wait. `quorate shards resize` does the same, and has --dry-run.
+command is interrupted; run it again to wait. `quorate shards resize NAME COUNT` does the same, and
+has --dry-run.
 
 Examples:
   quorate network resize carts 128";

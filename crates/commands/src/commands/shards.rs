@@ -57,7 +57,7 @@ async fn create(
 ) -> Result<()> {
     let call = context.client()?.create_shard_set(name, count, options);
     let done = call.await.map_err(|error| match error.field() {
-        "options" => with_hint(context, &error, "`quorate shards set` changes them"),
+        "options" => with_hint(context, &error, "to change them, see `quorate shards set --help`"),
         _ => failure(context, &error),
     })?;
 

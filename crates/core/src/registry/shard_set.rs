@@ -287,7 +287,8 @@ pub fn has_options(state: &State, set: &Name, change: &ShardSetOptions) -> bool 
 pub fn worker_name(set: &Name, address: &str, options: &WorkerOptions) -> Result<Name, Rejection> {
     let is_wildcard = |at: SocketAddr| at.ip().is_unspecified() || at.port() == 0;
     if address.is_empty() || address.parse().is_ok_and(is_wildcard) {
-        let rule = format!("must be an address at which others reach this worker, not {address:?}");
+        let rule =
+            format!("cannot be {address:?}: give an address at which others reach this worker");
         return Err(Rejection::invalid("address", rule));
     }
     if options.identity.as_deref() == Some("") {

@@ -36,7 +36,7 @@ fn a_set_is_created_changed_and_deleted() {
     assert_eq!(text("create carts 2 --warm-up 5s"), "shard set carts created with 2 shards\n");
     assert_eq!(text("create carts 2"), "shard set carts exists with 2 shards\n");
     shards(&cluster, "create carts 3").fails(1, &["exists with 2 shards, not 3"]);
-    shards(&cluster, "create carts 2 --warm-up 6s").fails(1, &["`quorate shards set`"]);
+    shards(&cluster, "create carts 2 --warm-up 6s").fails(1, &["quorate shards set"]);
     shards(&cluster, "create many 4097").fails(1, &["4096"]);
     shards(&cluster, "show other").fails(3, &["there is no shard set other"]);
 

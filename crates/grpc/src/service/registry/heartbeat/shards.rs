@@ -33,7 +33,7 @@ pub(super) struct Owned {
 impl Owned {
     /// Returns reports that give back the merged partitions, once the worker has seen a response without them.
     pub(super) fn give_back_merged(&self, cursor: &Cursor) -> Vec<(PartitionId, Report)> {
-        let error = "it has several shards, which a heartbeat worker cannot serve; `quorate partition split` undoes a merge";
+        let error = "it has several shards, which a heartbeat worker cannot serve; `quorate partition split ID` undoes a merge";
         let seen = self.merged.iter().filter(|(.., modified)| *modified <= cursor.revision);
         seen.map(|(id, epoch, _)| (id.clone(), Report::Failed(*epoch, error.to_owned()))).collect()
     }
