@@ -56,7 +56,6 @@ fn epoch() -> Option<v1::Epoch> {
 }
 
 /// Roles, accounts, coordinators, sessions and backups.
-#[expect(clippy::needless_update, reason = "some requests have one field")]
 fn of_people(all: &mut Requests) {
     requests! { all:
         "Access/AddToken": AddTokenRequest {
@@ -101,7 +100,6 @@ fn of_people(all: &mut Requests) {
 }
 
 /// Networks, partitions and connections.
-#[expect(clippy::needless_update, reason = "some requests have no field")]
 fn of_networks(all: &mut Requests) {
     let mut page = v1::ListPageRequest::default();
     page.list = Some(v1::list_page_request::List::Partitions(Default::default()));
@@ -195,7 +193,6 @@ fn of_pools(all: &mut Requests) {
 }
 
 /// Keys, streams, pools and workers.
-#[expect(clippy::needless_update, reason = "some requests have one field")]
 fn of_data(all: &mut Requests) {
     let selector = || {
         let target = Some(v1::selector::Target::Key("k".into()));
