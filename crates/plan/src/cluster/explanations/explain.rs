@@ -21,7 +21,7 @@ pub fn explain(
 ) -> Option<Explanation> {
     let partition = view.partition(id)?;
     let usage = Usage::new(view);
-    let fair = usage.fair();
+    let fair = fair_share(&usage, partition);
     let home = usage.of(partition);
     let others = view.worker_numbers().filter(|worker| home != Some(*worker));
     let mut others: Vec<(u64, i64, Alternative)> = others
@@ -60,7 +60,19 @@ pub fn explain_worker(
     let (partition, worker) = (view.partition(id)?, view.worker(worker)?);
     let usage = Usage::new(view);
     let elsewhere = usage.of(partition) != Some(worker);
-    elsewhere.then(|| verdict(&usage, policy, usage.fair(), partition, worker))
+    elsewhere.then(|| verdict(&usage, policy, fair_share(&usage, partition), partition, worker))
+}
+
+/// Returns the fair share in the fleet that can run a partition. Other services in the cluster do not count.
+fn fair_share(usage: &Usage<'_>, partition: u32) -> u64 {
+    let view = usage.view;
+    let active = || view.worker_numbers().filter(|worker| view.is_active(*worker));
+    let Some(host) = active().find(|worker| view.lacks(partition, *worker).is_none()) else {
+        return usage.fair();
+    };
+    let is_peer = |worker: &u32| view.fleets[*worker as usize] == view.fleets[host as usize];
+    let fleet: Vec<u32> = active().filter(is_peer).collect();
+    if fleet.len() == active().count() { usage.fair() } else { usage.fair_among(&fleet) }
 }
 
 fn verdict(

@@ -513,6 +513,19 @@ fn what_speaks_against_a_worker_is_said() {
 }
 
 #[test]
+fn the_fair_share_of_an_explanation_ignores_other_services() {
+    let text = "
+        worker a cpu=100 service=small
+        worker b cpu=100 service=small
+        worker c cpu=100 service=large
+        0 cpu=10 on a needs service=small
+        1 cpu=10 on b needs service=small
+        2 cpu=90 on c needs service=large";
+    let why = explain(&Cluster::parse(text).view(), &policy(), &id(0)).unwrap();
+    assert_eq!((why.load_ppm, why.fair_ppm), (100_000, 100_000));
+}
+
+#[test]
 fn what_would_move_without_a_worker_is_only_what_has_to() {
     let text = "
         worker a cpu=100
