@@ -63,6 +63,12 @@ impl Flow {
         closed.find(|outlet| outlet.unfinished_count() > 0).map(|outlet| outlet.to.clone())
     }
 
+    /// Returns whether a process neither handles a message nor has one waiting.
+    pub(crate) fn has_no_input(&self, process: ProcessId) -> bool {
+        let found = self.processes.get(process.index).filter(|it| it.run == process.run);
+        found.is_some_and(|process| process.is_idle() && process.queue.len() == 0)
+    }
+
     /// Whether a process has sent something that is not finished.
     pub(crate) fn has_unfinished_outputs(&self, process: ProcessId) -> bool {
         self.outlets_of(process).any(|outlet| outlet.unfinished_count() > 0)

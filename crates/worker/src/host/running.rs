@@ -13,6 +13,7 @@ use futures::{FutureExt as _, future::BoxFuture};
 use quorate_client::{Client, OwnedPartition};
 use quorate_core::{
     PartitionId, SessionId,
+    internal::timing::QUICK_MS,
     internal::{
         Shard,
         lease::{Units, unit_variables},
@@ -285,6 +286,12 @@ impl Running {
     pub(super) fn has_crashed(&self) -> bool {
         let is_held = self.is_source && self.state.hold.is_cancelled();
         self.ended.has_changed().is_err() && !*self.stop.borrow() && !is_held
+    }
+
+    /// Returns whether the process has read its state, and has not failed to start in the time that a waiting message takes to arrive.
+    pub(super) fn has_run_quietly(&self) -> bool {
+        let has_waited = self.started_at.elapsed() >= Duration::from_millis(QUICK_MS);
+        has_waited && self.startup.is_loaded() && !self.startup.has_failed()
     }
 
     /// Publishes the current partition, epoch and placement to the process's tasks.

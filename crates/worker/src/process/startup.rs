@@ -51,6 +51,11 @@ impl Startup {
         self.has_started.load(Relaxed)
     }
 
+    /// Returns whether the component has failed to start since it last did.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures.load(Relaxed) > 0
+    }
+
     /// Returns why the process keeps failing to start, if it does.
     pub(crate) fn failure(&self) -> Option<Failure> {
         (self.failures.load(Relaxed) >= FAILURES_MAX).then(|| self.last_failure.lock().clone())?

@@ -69,6 +69,29 @@ async fn a_partition_that_cannot_start_is_not_listed_as_serving_and_moves_with_i
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
+async fn a_process_that_once_failed_to_start_is_served_without_a_message() {
+    let mut cluster = cluster().await;
+    cluster.apply("net", &[("a", "answer")], &[]).await;
+    cluster
+        .worker("bad", Components::default().process("answer", || -> Answer { panic!("planted") }));
+    let caller = caller(&cluster).await;
+    let repair = async {
+        until("a failure", async || status(&cluster).await.filter(|it| it.failures > 0)).await;
+        cluster.worker("good", Components::default().process("answer", || Answer));
+    };
+    let (response, ()) = tokio::join!(caller.request("", "hello", DEADLINE), repair);
+    response.unwrap();
+
+    cluster.stop("good").await;
+    let is_served = |status: &PartitionStatus| {
+        status.state == OwnerState::Serving && status.worker == Some(name("bad"))
+    };
+    until("the idle partition", async || status(&cluster).await.filter(is_served)).await;
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_poison_message_moves_nothing_and_a_stop_flushes_the_batch_that_it_waits_for() {
     for is_elsewhere in [false, true] {
         let mut cluster = cluster().await;

@@ -103,17 +103,25 @@ impl Incarnation {
         }
     }
 
-    /// A process that waits for its pool counts as loaded: no other worker would do better.
+    /// A process that waits for its pool counts as loaded: no other worker would do better. One that has failed to start here before
+    /// must handle a message first, unless there is none.
     fn is_loaded(&self, partition: &OwnedPartition) -> bool {
         partition.processes().iter().all(|it| {
             let name =
                 ProcessName { network: partition.id().network.clone(), process: it.id.clone() };
             match self.running.get(&name) {
-                Some(it) if self.unproven.contains(&name) => it.startup.has_started(),
+                Some(it) if self.unproven.contains(&name) => {
+                    it.startup.has_started() || self.is_idle(it)
+                }
                 Some(it) => it.startup.is_loaded(),
                 None => self.waiting.contains(partition.id()),
             }
         })
+    }
+
+    fn is_idle(&self, running: &Running) -> bool {
+        running.has_run_quietly()
+            && self.surroundings.flow.with(|flow| flow.has_no_input(running.id))
     }
 
     async fn run_partition(
