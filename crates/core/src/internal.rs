@@ -88,7 +88,7 @@ pub const KINDS: [crate::Kind; crate::store::kind::KINDS.len()] = crate::store::
 
 /// What owners report about their partitions.
 pub mod status {
-    pub use crate::base::level::WITH_HEARTBEATS;
+    pub use crate::base::level::{WITH_BREAKERS, WITH_HEARTBEATS};
     pub use crate::registry::status::{
         Abilities, ERROR_BYTES_MAX, REPORTS_MAX, Report, error_text, is_release_known, of_partition,
     };
@@ -124,7 +124,7 @@ pub mod replicas {
     pub use crate::registry::apply::ownership::last_copy;
     pub use crate::registry::standbys::{
         ReplicaStep, STANDBYS_MAX, is_replicated, keeps_standbys, of_partition, promotable,
-        standby, standbys_of,
+        standby, standbys_of, wanted_standbys,
     };
 }
 
@@ -183,12 +183,13 @@ pub mod policy {
         registry::{
             labels::{NETWORK_VALUE, names_networks, network_label, serves, service_labels},
             policy::{
-                FAILED_SESSIONS_MAX, Handoff, Lifetime, Loads, Motion, PROBATION_CRASHES,
-                PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep, Purpose, SUSPECT_CRASHES,
-                Standing, WARM_UP_LABEL, active, cordons, digest, due, expects_worker,
-                failing_workers, has_announced_stop, has_gate, is_cordoned, is_enabled, is_served,
+                Breaker, Continuity, FAILED_SESSIONS_MAX, Handoff, Lifetime, Motion,
+                PROBATION_CRASHES, PartitionFacts, PolicyCommand, PolicyRecord, PolicyStep,
+                Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL,
+                active, breaker, continuity, cordons, digest, due, expects_worker,
+                has_announced_stop, has_gate, is_cordoned, is_enabled, is_owed, is_served,
                 is_stopping, is_warming_up, lifetime, needs_gate, of_partition, of_partitions,
-                of_partitions_where,
+                of_partitions_where, plans_shares, serves_any, share_of, suspects,
             },
         },
     };

@@ -2,8 +2,10 @@
 
 pub use crate::cluster::{
     balancing::{
-        join::{Joiners, share_with},
-        restraints::{Restrained, Restraints, rebalance_within, relative_loads},
+        join::{Joiners, SharePlan, share_with},
+        restraints::{
+            Restrained, Restraints, rebalance_within, relative_loads, without_reported_loads,
+        },
     },
     explanations::{
         describe::{DescribedHold, describe_holds},

@@ -3,9 +3,10 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 13] = [
+const ADDED: [(&str, &str); 14] = [
     ("ClusterService", "Replication"),
     ("ConnectionService", "ListPaths"),
+    ("HolderService", "GetShare"),
     ("PartitionService", "CreateShardSet"),
     ("PartitionService", "DeleteShardSet"),
     ("PartitionService", "GetShardSet"),

@@ -122,7 +122,7 @@ pub mod internal {
         host::Probe,
         shards::external::{OwnerMap, PartitionOwner, counts, enroll, shard_number},
         shards::router::route_holding,
-        shards::shard::guard_of,
+        shards::shard::{guard_of, lease_ends, loaded_in},
         shards::stateful::{paced_by, state_of},
     };
 }

@@ -454,6 +454,13 @@ impl Store {
         self.parts.sessions.remaining.of(id).await
     }
 
+    /// Returns those of `sessions` that have been silent for half their time to live. Only the leader knows any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overdue_sessions(&self, sessions: Vec<SessionId>) -> Vec<SessionId> {
+        self.parts.sessions.keeper().overdue(sessions)
+    }
+
     /// How many sessions this coordinator has expired, as the leader.
     #[must_use]
     pub fn sessions_expired(&self) -> u64 {

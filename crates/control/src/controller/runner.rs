@@ -17,7 +17,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use quorate_core::{
-    Command, Event, Origin, Reply, Request, Revision, Settings, State, Term,
+    Command, Event, Origin, Reply, Request, Revision, SessionId, Settings, State, Term,
     internal::policy::PolicyCommand, rejection::Reason,
 };
 use quorate_plan::Strategies;
@@ -81,6 +81,9 @@ pub(super) trait Controller: Default + Send + Sync + 'static {
     fn follow(&mut self, _state: &State, _now: Now) -> bool {
         true
     }
+
+    /// Receives the leader's knowledge of which sessions are overdue, before each plan.
+    fn check_sessions(&mut self, _overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>) {}
 
     /// Computes the commands to propose. Pure, and may be slow.
     fn plan(&mut self, state: &State, strategies: &Strategies, now: Now) -> Plan;
@@ -299,6 +302,7 @@ impl<C: Controller> Runner<C> {
             self.controller = Some(controller);
             return Next::Wait(due);
         }
+        controller.check_sessions(|sessions| self.coordinator.store().overdue_sessions(sessions));
         let (strategies, state) = (self.coordinator.planner().strategies(), view.state.clone());
         let plan = move || {
             let began = Instant::now();

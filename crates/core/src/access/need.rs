@@ -243,6 +243,7 @@ impl PolicyCommand {
             | Self::Enforce(_)
             | Self::Replicate(_)
             | Self::Admit(_)
+            | Self::Settle(_)
             | Self::Cancel(_) => (vec![Need::of_area(Right::Admin, Area::Members)], vec![]),
         }
     }

@@ -16,7 +16,7 @@ use crate::{
         level::WITH_REPLICAS,
         name::Name,
     },
-    dataflow::definition::OwnershipOptions,
+    dataflow::definition::{OwnershipOptions, ownership::ownership_options},
     registry::{labels::serves, policy::is_stopping},
     store::{
         record::{Partition, PlacedProcess, Worker, WorkerState},
@@ -125,6 +125,20 @@ pub fn promotable<'a>(state: &'a State, id: &PartitionId) -> Vec<&'a Name> {
 pub fn keeps_standbys(state: &State, worker: &Worker) -> bool {
     let record = worker.session.and_then(|id| state.policy(&id));
     record.is_some_and(|it| it.keeps_standbys)
+}
+
+/// Returns how many standbys each partition of a network should have. That is none while none of its owners can be one,
+/// as after the rollback of the release that has asked for them.
+#[must_use]
+pub fn wanted_standbys(state: &State, network: &Name) -> u32 {
+    let count = ownership_options(state, network).standbys;
+    if count == 0 {
+        return 0;
+    }
+    let mut owners = state.all_in::<Partition>(network).filter_map(|(_, it)| it.owner.as_ref());
+    let can_follow =
+        owners.any(|owner| state.policy(&owner.session).is_some_and(|it| it.keeps_standbys));
+    if can_follow { count } else { 0 }
 }
 
 /// Returns whether a partition's planned moves wait for a standby. An owner that knows none would not wait.

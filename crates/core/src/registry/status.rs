@@ -19,7 +19,7 @@ use crate::{
         extensible::{Since, extensible},
         id::{Epoch, Revision},
         key::{Key, PartitionId},
-        level::{WITH_REPLICAS, WITH_REPORTS},
+        level::{WITH_BREAKERS, WITH_REPLICAS, WITH_REPORTS},
         name::Name,
     },
     store::{
@@ -62,7 +62,7 @@ extensible! {
         1 => state: OwnerState, since WITH_REPORTS;
         /// Its owner, or the worker that gave it back.
         2 => worker: Option<Name>, since WITH_REPORTS;
-        /// The last error of an owner. It stays for a minute after a recovery, or ten after a failed save.
+        /// The last error of an owner. Once the partition is served, it stays for 30 s at most.
         3 => error: String, since WITH_REPORTS;
         /// How many owners in a row have given it back.
         4 => failures: u32, since WITH_REPORTS;
@@ -76,14 +76,16 @@ extensible! {
         1 => reports_loads: bool, since WITH_REPORTS;
         /// Whether it can be a standby.
         2 => keeps_standbys: bool, since WITH_REPLICAS;
+        /// Whether it has state in memory, which is lost unless it is saved.
+        3 => keeps_state: bool, since WITH_BREAKERS;
     }
 }
 
 impl Abilities {
-    /// Takes the fields in their order.
+    /// Takes the first fields in their order.
     #[must_use]
     pub fn new(reports_loads: bool, keeps_standbys: bool) -> Self {
-        Self { reports_loads, keeps_standbys }
+        Self { reports_loads, keeps_standbys, keeps_state: false }
     }
 }
 
@@ -105,6 +107,12 @@ pub enum Report {
     /// It has stopped, as the partition's record asked it to at this revision. If the record has changed since, the request may
     /// have been withdrawn, and the worker may serve again. So the report then counts for nothing.
     Released(Epoch, Revision),
+    /// It serves the partition, but the partition's task keeps failing with this error. It repeats the report while that lasts.
+    TaskFailed(Epoch, String),
+    /// It serves the partition in this epoch, with the state that it has kept from the epoch before.
+    Kept(Epoch),
+    /// It has discarded unsaved state of the partition, for this reason. It may not own the partition any more.
+    StateLost(String),
 }
 
 impl Report {
@@ -112,10 +120,16 @@ impl Report {
     #[must_use]
     pub fn error(&self) -> &str {
         match self {
-            Self::Serving(_) | Self::Standby(..) | Self::Lagging(..) | Self::Released(..) => "",
-            Self::Failed(_, error) | Self::SaveFailed(_, error) | Self::PreloadFailed(error) => {
-                error
-            }
+            Self::Serving(_)
+            | Self::Kept(_)
+            | Self::Standby(..)
+            | Self::Lagging(..)
+            | Self::Released(..) => "",
+            Self::Failed(_, error)
+            | Self::SaveFailed(_, error)
+            | Self::TaskFailed(_, error)
+            | Self::PreloadFailed(error)
+            | Self::StateLost(error) => error,
         }
     }
 }

@@ -134,6 +134,8 @@ pub enum InternalMutation {
     BypassesGate,
     /// A report releases a partition although the request that it answers was withdrawn. The test of heartbeats plants this.
     LateReportReleases,
+    /// A worker that was cut off keeps its state, although another worker has owned the partition meanwhile.
+    KeepsStaleState,
 }
 
 impl InternalMutation {

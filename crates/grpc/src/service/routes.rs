@@ -106,7 +106,8 @@ pub fn routes_with(
     let access = Access { reader: reader.clone(), writer: writer.clone() };
     let quotas = Quotas { reader: reader.clone(), writer: writer.clone() };
     let policies = Policies { reader: reader.clone(), writer: writer.clone() };
-    let (evictions, holders) = (Evictions { writer: writer.clone() }, Holders(writer.clone()));
+    let evictions = Evictions { writer: writer.clone() };
+    let holders = Holders { reader: reader.clone(), writer: writer.clone() };
     let replicas = Replicas { reader: reader.clone(), writer: writer.clone() };
     let senders = Senders::new(reader.clone(), security);
     let lists = Lists::start(context, reader.clone());

@@ -10,7 +10,12 @@ use parking_lot::Mutex;
 use quorate_client::internal::resumed;
 use tokio::{sync::Notify, time::Instant};
 
-use super::{Shard, ShardGuard, Standby, admission::Admission, state::AnyState};
+use super::{
+    Shard, ShardGuard, ShardSet, Standby,
+    admission::{Admission, Permit},
+    pace::Urgency,
+    state::AnyState,
+};
 use crate::{
     Error, JobError,
     background::LogLimit,
@@ -40,6 +45,8 @@ pub(super) struct StateKeeper {
     /// Saves have their own queue, since they have a deadline.
     loads: Admission,
     saves: Admission,
+    /// Periodic saves queue here first, so that at most one is ahead of a handoff's save.
+    periodic_saves: tokio::sync::Mutex<()>,
     /// When a callback last returned.
     returned_at: Mutex<Instant>,
     /// The latest cause for each shard whose loss the host has yet to read.
@@ -50,12 +57,13 @@ pub(super) struct StateKeeper {
 
 impl StateKeeper {
     /// Must be called on the host's runtime.
-    pub(super) fn new(set: String, callbacks: Callbacks, host: Host) -> Self {
+    pub(super) fn new(set: &ShardSet, callbacks: Callbacks, host: Host) -> Self {
         Self {
-            set,
+            set: set.name.clone(),
             callbacks: Arc::new(UserValue::new(callbacks)),
-            loads: Admission::new(host.clone()),
-            saves: Admission::new(host),
+            loads: Admission::new(host.clone(), set.load_timeout),
+            saves: Admission::new(host, Some(set.handoff_timeout)),
+            periodic_saves: tokio::sync::Mutex::default(),
             returned_at: Mutex::new(Instant::now()),
             losses: Mutex::default(),
             has_losses: Notify::new(),
@@ -68,7 +76,7 @@ impl StateKeeper {
         shard: Shard,
         preloaded: Preloaded,
     ) -> Result<AnyState, String> {
-        let _permit = self.loads.admit().await;
+        let permit = self.loads.admit().await;
         let number = shard.number();
         let preloaded = match self.callbacks.clone {
             Some(_) => preloaded.lock().clone(),
@@ -83,6 +91,7 @@ impl StateKeeper {
             while_owned(&shard, async { (it.load)((shard.clone(), preloaded)).await }).await
         });
         let loaded = self.returned("load", number, loaded.await);
+        permit.finish(loaded.is_ok());
         if loaded.is_err() && consumes {
             tracing::error!(
                 set = self.set,
@@ -95,7 +104,24 @@ impl StateKeeper {
 
     /// The guard is kept for as long as the host's function runs.
     pub(super) async fn save(&self, guard: ShardGuard, state: AnyState) -> Result<(), String> {
-        let _permit = self.saves.admit().await;
+        let permit = self.saves.admit().await;
+        self.run_save(permit, guard, state).await
+    }
+
+    /// Waits until a periodic save may start.
+    pub(super) async fn admit_periodic_save(&self) -> Permit {
+        let _first = self.periodic_saves.lock().await;
+        self.saves.keep_pace(Urgency::Periodic).await;
+        self.saves.admit().await
+    }
+
+    /// Like [`StateKeeper::save`], for a save that was admitted.
+    pub(super) async fn run_save(
+        &self,
+        permit: Permit,
+        guard: ShardGuard,
+        state: AnyState,
+    ) -> Result<(), String> {
         let number = guard.number();
         let saved = call(&self.callbacks, async move |it| {
             let _turn = guard.save_lock().lock().await;
@@ -107,17 +133,21 @@ impl StateKeeper {
                 false => Ok(()),
             }
         });
-        self.returned("save", number, saved.await)
+        let saved = saved.await;
+        permit.finish(saved.is_ok());
+        self.returned("save", number, saved)
     }
 
     /// Returns `None` if the host has no such function.
     pub(super) async fn preload(&self, number: u32) -> Result<Option<AnyState>, String> {
-        let _permit = self.loads.admit().await;
+        let permit = self.loads.admit().await;
         let preloaded = call(&self.callbacks, async move |it| match &it.preload {
             Some(preload) => preload(number).await.map(Some),
             None => Ok(None),
         });
-        self.returned("preload", number, preloaded.await)
+        let preloaded = preloaded.await;
+        permit.finish(preloaded.is_ok());
+        self.returned("preload", number, preloaded)
     }
 
     pub(super) fn can_follow(&self) -> bool {
@@ -131,7 +161,7 @@ impl StateKeeper {
         let mut is_ready = standby.is_ready.subscribe();
         let catching_up = async move {
             drop(is_ready.wait_for(|it| *it).await);
-            drop(permit);
+            permit.finish(true);
             std::future::pending().await
         };
         let followed = call(&self.callbacks, async move |it| {
@@ -169,6 +199,17 @@ impl StateKeeper {
     fn error(&self, losses: &BTreeMap<u32, String>) -> Option<Error> {
         let (cause, shards) = (losses.values().next()?.clone(), losses.keys().copied().collect());
         Some(Error::StateLost { set: self.set.clone(), shards, cause })
+    }
+
+    pub(super) fn warn_of_late_saves(&self, shard: u32, late: Duration) {
+        if self.log.lock().is_due() {
+            tracing::warn!(
+                set = self.set,
+                shard,
+                ?late,
+                "periodic saves take longer than their interval, so a crash would lose more"
+            );
+        }
     }
 
     /// Logs a failure, and returns its cause.

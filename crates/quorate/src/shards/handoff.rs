@@ -141,12 +141,29 @@ impl<'a> Hosting<'a> {
                     self.step(&mut holder.lifecycle, (it, epoch), step)
                 }
                 Directive::Suspend => self.serving().for_each(|it| it.suspend()),
+                Directive::Continue(partition) => self.continue_in(&partition),
                 Directive::Resume => self.serving().for_each(Serving::resume),
             }
         }
         holder.notify();
         self.ended.clear();
         self.retained.retain(|(id, epoch), _| holder.lifecycle.held(id, *epoch).is_some());
+    }
+
+    /// Keeps a partition's states under its new epoch.
+    fn continue_in(&mut self, partition: &OwnedPartition) {
+        let Some(owned) = self.owned.get_mut(partition.id()) else { return };
+        owned.epoch = partition.epoch();
+        owned.work = None;
+        for (shard, serving) in owned.shards.iter_mut().zip(&mut owned.serving) {
+            // A state that holds the handle of its `load` cannot write through it any more, so it needs a reload.
+            let needs_reload = shard.is_shared() || shard.has_reported_end();
+            *shard = shard.continued(partition.clone());
+            serving.continue_as(shard);
+            if needs_reload {
+                shard.end_handle();
+            }
+        }
     }
 
     fn serving(&mut self) -> impl Iterator<Item = &mut Serving<'a>> {
@@ -173,9 +190,9 @@ impl<'a> Hosting<'a> {
                 self.incoming
                     .entry(id.clone())
                     .and_modify(|it| (it.preloaded, it._work) = (preloaded, work));
-                lifecycle.prepared(&id, now);
+                lifecycle.prepared(&id);
             }
-            (Outcome::Prepared(Err(error)), _) => lifecycle.preload_failed(&id, &error, now),
+            (Outcome::Prepared(Err(error)), _) => lifecycle.preload_failed(&id, &error),
             (Outcome::Abandoned, _) if lifecycle.is_suspended() => {
                 let work = self.start(&id, sleep(owner.move_max()).map(|()| Outcome::Abandoned));
                 self.incoming.entry(id).and_modify(|it| it._work = work);
@@ -184,7 +201,7 @@ impl<'a> Hosting<'a> {
             (Outcome::Readiness(is_ready), _) => {
                 let Some(mut followed) = self.followed.remove(&id) else { return };
                 match is_ready {
-                    true => lifecycle.prepared(&id, now),
+                    true => lifecycle.prepared(&id),
                     false => lifecycle.fell_behind(&id),
                 }
                 followed.work[1] = self.await_readiness(&id, &followed.standby, !is_ready);
@@ -215,6 +232,9 @@ impl<'a> Hosting<'a> {
                 self.proceed(id, saves.map(|it| Outcome::Saved(it.map(drop))));
             }
             (Outcome::Saved(Ok(())), Some(owned)) => {
+                if let Some(doubt) = owned.serving.iter().find_map(Serving::doubt) {
+                    lifecycle.state_lost(&id, doubt);
+                }
                 let dropped = join_all(owned.serving.iter_mut().map(Serving::saved));
                 self.proceed(id, dropped.map(|_| Outcome::Ended));
             }

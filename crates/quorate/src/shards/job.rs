@@ -8,7 +8,7 @@ use super::{Shard, ShardGuard, callbacks::Callback, shard::Remark, state::AnySta
 use crate::user_value::{UserValue, call};
 
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// This many errors within the window give the shard back, if it can be saved.
+/// From this many errors within the window, each is reported to the cluster.
 const ERRORS_MAX: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
 

@@ -19,6 +19,8 @@ mod job;
 mod map;
 pub(crate) mod metrics;
 mod owner;
+mod pace;
+mod periodic;
 pub(crate) mod router;
 pub(crate) mod served;
 mod serving;
@@ -29,7 +31,7 @@ pub(crate) mod stateful;
 mod table;
 mod warm_up;
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt as _,
@@ -48,6 +50,7 @@ use self::{
     definition::{CopyOptions, Definition, define},
     events::Events,
     owner::Owner,
+    periodic::PeriodicSaves,
     served::ServedSet,
     shard::Inbox,
 };
@@ -67,6 +70,8 @@ use crate::{
 };
 
 const HANDOFF_TIMEOUT: Duration = Duration::from_secs(10);
+const SAVE_INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(24 * 3_600);
 
 impl Client {
     /// Returns a handle for a set of `count` shards, 1 to 4,096. The first copy creates it, and it can later
@@ -81,6 +86,7 @@ impl Client {
             count,
             handoff_timeout: HANDOFF_TIMEOUT,
             load_timeout: None,
+            save_interval: None,
             copy: CopyOptions::default(),
             ownership: OwnershipOptions::default(),
             task: None,
@@ -98,6 +104,7 @@ pub struct ShardSet {
     count: u32,
     handoff_timeout: Duration,
     load_timeout: Option<Duration>,
+    save_interval: Option<Duration>,
     copy: CopyOptions,
     ownership: OwnershipOptions,
     task: Option<job::Task>,
@@ -180,8 +187,8 @@ impl ShardSet {
     /// Runs `task` for each shard while this copy serves it, on the runtime that calls `serve_at`.
     ///
     /// The task should return after [`Shard::leaving`]: the handoff waits for it, up to the handoff timeout. It is
-    /// cancelled if the shard is lost. After an error or a panic it starts again a second later, and the third within a
-    /// minute [gives the shard back](Shard::give_back), unless its state cannot be saved.
+    /// cancelled if the shard is lost. After an error or a panic it starts again a second later, and the shard is served meanwhile.
+    /// The third within a minute raises an alert, and the shard moves if tasks work on other copies.
     pub fn with_task<Task>(mut self, task: impl Fn(Shard) -> Task + Send + Sync + 'static) -> Self
     where
         Task: Future<Output = Result<(), JobError>> + Send + 'static,
@@ -228,6 +235,11 @@ impl ShardSet {
         if background.closing.is_cancelled() {
             return Err(Error::Stopped);
         }
+        if self.save_interval.is_some_and(|interval| !SAVE_INTERVALS.contains(&interval)) {
+            return Err(Error::Invalid(
+                "save_every must be between a millisecond and a day".to_owned(),
+            ));
+        }
         let ((worker, profile), count, options) =
             external::enroll(self, address, self.standbys).await?;
         let definition = define(&self.name, count)?;
@@ -250,8 +262,12 @@ impl ShardSet {
             table: router.table().clone(),
             timeout: self.handoff_timeout.saturating_mul(2).saturating_add(self.client.session_ttl),
         };
+        let periodic_saves = state.clone().zip(self.save_interval).map(|(keeper, interval)| {
+            PeriodicSaves { keeper, interval, overdue_after: self.handoff_timeout }
+        });
         let owner = Owner {
             state,
+            periodic_saves,
             job: self.task.clone().map(|task| Arc::new(UserValue::new(task))),
             lock: background.run_lock(&format!("shards-{}", self.name)),
             inbox: Inbox { loads: Default::default(), remarks },

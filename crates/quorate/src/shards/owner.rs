@@ -25,6 +25,7 @@ use super::{
     handoff::Hosting,
     job::Job,
     metrics::SetMetrics,
+    periodic::PeriodicSaves,
     shard::{Inbox, Remark},
     table::Table,
 };
@@ -56,6 +57,7 @@ pub(super) struct Owner {
     pub(super) events: Arc<Events>,
     /// `None` if the host handles events instead.
     pub(super) state: Option<Arc<StateKeeper>>,
+    pub(super) periodic_saves: Option<PeriodicSaves>,
     pub(super) job: Option<Job>,
     pub(super) inbox: Inbox,
     pub(super) metrics: SetMetrics,
@@ -246,6 +248,7 @@ impl<'a> Term<'a> {
                 Some((it, remark)) = remarks.recv() => match remark {
                     Remark::GiveBack(error) => holder.lifecycle.give_back(it.id(), it.epoch(), &error, Instant::now()),
                     Remark::TaskFailed(error) => holder.lifecycle.task_failed(it.id(), it.epoch(), &error, Instant::now()),
+                    Remark::PeriodicSaveFailed(error) => holder.lifecycle.periodic_save_failed(it.id(), it.epoch(), &error),
                     Remark::Closed => holder.lifecycle.reload(it.id(), it.epoch(), Instant::now()),
                     Remark::Lagging(standby) => holder.lifecycle.standby_lags(it.id(), it.epoch(), &standby),
                 },

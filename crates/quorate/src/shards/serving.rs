@@ -24,6 +24,7 @@ pub(super) struct Serving<'a> {
     is_published: bool,
     task: Option<AbortOnDropHandle<()>>,
     save: Option<AbortOnDropHandle<()>>,
+    periodic_saves: Option<AbortOnDropHandle<()>>,
     /// Why a save that succeeds may still be incomplete.
     doubt: Option<&'static str>,
     /// Why the shard is lost if it ends now. `None` once it is handed off.
@@ -39,6 +40,7 @@ impl<'a> Serving<'a> {
             is_published: false,
             task: None,
             save: None,
+            periodic_saves: None,
             doubt: None,
             loss: Some("the ownership ended without a handoff".to_owned()),
         };
@@ -58,16 +60,22 @@ impl<'a> Serving<'a> {
         self.is_published = true;
         self.shard.set_leaving(false);
         self.owner.table.publish(&self.shard, self.state.clone());
-        let Some(job) = self.owner.job.clone() else { return };
-        let guard = self.shard.guard(self.state.clone());
-        let previous = self.task.take();
-        self.task = Some(AbortOnDropHandle::new(task::spawn(async move {
-            // It may be finishing for a move that was cancelled.
-            if let Some(previous) = previous {
-                drop(previous.await);
-            }
-            supervise(job, guard).await;
-        })));
+        if let Some(job) = self.owner.job.clone() {
+            let guard = self.shard.guard(self.state.clone());
+            self.task = Some(after(self.task.take(), supervise(job, guard)));
+        }
+        if let Some((saves, state)) = self.owner.periodic_saves.clone().zip(self.state.clone()) {
+            let saving = saves.run(self.shard.clone(), state);
+            self.periodic_saves = Some(after(self.periodic_saves.take(), saving));
+        }
+    }
+
+    /// Continues in the epoch of `first`, once the suspension ends. A save of the old epoch is paused for good, and is cancelled.
+    pub(super) fn continue_as(&mut self, first: &Shard) {
+        self.owner.table.withdraw(&self.shard);
+        self.shard = first.new_handle();
+        self.save = None;
+        self.periodic_saves = None;
     }
 
     /// Stops requests and the task, whose handle ends.
@@ -116,6 +124,7 @@ impl<'a> Serving<'a> {
                 );
             }
             self.save = None;
+            self.periodic_saves = None;
             self.owner.table.interrupted.notify_waiters();
         }
         let limit = CANCEL_MAX.min(self.owner.handoff_timeout / 2);
@@ -171,6 +180,7 @@ impl<'a> Serving<'a> {
     /// next owner needs, such as a file lock.
     pub(super) fn saved(&mut self) -> impl Future<Output = ()> + use<> {
         self.loss = self.doubt.map(str::to_owned);
+        self.periodic_saves = None;
         let dropped = self.state.take().filter(|_| self.doubt.is_none()).map(|it| it.dropped());
         futures::future::OptionFuture::from(dropped).map(drop)
     }
@@ -191,6 +201,11 @@ impl<'a> Serving<'a> {
         }
     }
 
+    /// Returns why changes may be missing although the save has succeeded.
+    pub(super) fn doubt(&self) -> Option<&'static str> {
+        self.doubt
+    }
+
     pub(super) fn is_handed_off(&self) -> bool {
         self.loss.is_none()
     }
@@ -198,6 +213,19 @@ impl<'a> Serving<'a> {
     fn is_saving(&self) -> bool {
         self.shard.save_lock().try_lock().is_err()
     }
+}
+
+/// Starts `work` when `previous` has ended, which may be finishing for a move that was cancelled.
+fn after(
+    previous: Option<AbortOnDropHandle<()>>,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(task::spawn(async move {
+        if let Some(previous) = previous {
+            drop(previous.await);
+        }
+        work.await;
+    }))
 }
 
 impl Drop for Serving<'_> {

@@ -51,7 +51,9 @@ struct State {
     guards: TaskTracker,
     /// How many of the guards each task has routed to.
     holders: Mutex<BTreeMap<Holder, usize>>,
-    save_lock: tokio::sync::Mutex<()>,
+    save_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The epoch in which the shard's state was loaded. It is earlier if the state has outlived a session.
+    loaded_in: Epoch,
     was_routed: AtomicBool,
     is_leaving: watch::Sender<bool>,
     is_given_back: AtomicBool,
@@ -75,6 +77,8 @@ pub(super) enum Remark {
     Lagging(String),
     /// Its task keeps failing with this error.
     TaskFailed(String),
+    /// Its periodic saves keep failing with this error.
+    PeriodicSaveFailed(String),
     /// Its state has taken a suspension for the end of the ownership.
     Closed,
 }
@@ -93,19 +97,52 @@ impl Shard {
         let guards = TaskTracker::new();
         // Closing a tracker only lets its wait end; it still hands out tokens.
         guards.close();
-        let state = Arc::new(State {
+        let loaded_in = partition.epoch();
+        Self::of(State {
             keys,
             partition,
             client,
             guards,
             holders: Mutex::default(),
-            save_lock: tokio::sync::Mutex::default(),
+            save_lock: Arc::default(),
+            loaded_in,
             was_routed: false.into(),
             is_leaving: watch::Sender::new(false),
             is_given_back: false.into(),
             inbox,
-        });
-        Self(Arc::new(Handle { state, has_ended: watch::Sender::new(false), is_first: true }))
+        })
+    }
+
+    /// Returns the first handle of a later epoch, in which the shard's state continues. The requests and the save of this epoch
+    /// still delay its handoff.
+    pub(super) fn continued(&self, partition: OwnedPartition) -> Self {
+        let old = &*self.0.state;
+        Self::of(State {
+            keys: old.keys.clone(),
+            partition,
+            client: old.client.clone(),
+            guards: old.guards.clone(),
+            holders: Mutex::default(),
+            save_lock: old.save_lock.clone(),
+            loaded_in: old.loaded_in,
+            was_routed: self.was_routed().into(),
+            is_leaving: watch::Sender::new(*old.is_leaving.borrow()),
+            is_given_back: false.into(),
+            inbox: old.inbox.clone(),
+        })
+    }
+
+    fn of(state: State) -> Self {
+        Self(Arc::new(Handle {
+            state: Arc::new(state),
+            has_ended: watch::Sender::new(false),
+            is_first: true,
+        }))
+    }
+
+    /// Returns whether somebody else has a clone of this handle.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     /// Returns another handle of the same epoch.
@@ -173,8 +210,8 @@ impl Shard {
     /// Returns whether this process still owns the shard. It turns false before another process is
     /// granted the shard, even if this one is paused or cut off. Once false, it stays false.
     ///
-    /// After a suspension, requests and tasks get new handles. If the handle that `load` got has reported the end, the
-    /// state is saved and loaded again.
+    /// After a suspension, requests and tasks get new handles. If the handle that `load` got has reported the end, or the state
+    /// holds it and the epoch has changed, the state is saved and loaded again.
     #[must_use]
     pub fn is_owned(&self) -> bool {
         if !self.partition().may_act() {
@@ -318,6 +355,17 @@ impl std::fmt::Debug for Shard {
 #[must_use]
 pub fn guard_of(shard: &Shard) -> ShardGuard {
     shard.guard(None)
+}
+
+/// Returns the epoch in which a shard's state was loaded.
+#[must_use]
+pub fn loaded_in(shard: &Shard) -> Epoch {
+    shard.0.state.loaded_in
+}
+
+/// Waits until a shard's lease has run out or its epoch has ended. Unlike [`Shard::ended`], it does not end the handle.
+pub async fn lease_ends(shard: &Shard) {
+    shard.partition().ended().await;
 }
 
 impl ShardGuard {

@@ -126,6 +126,16 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
         self
     }
 
+    /// Also calls `save` at this interval while a shard is served, so that a crash loses only the changes since then. By
+    /// default, a shard is saved only when it moves or its copy stops.
+    ///
+    /// Requests continue during a periodic save, so `save` must take a consistent snapshot, and leave the state usable. A save
+    /// that fails is retried and raises an alert, and the shard stays served. Two saves of one shard never run concurrently.
+    pub fn save_every(mut self, interval: Duration) -> Self {
+        self.set.save_interval = Some(interval);
+        self
+    }
+
     /// Like [`ShardSet::with_task`], with the shard's state. The task starts after `load`, and ends before `save`.
     pub fn with_task<Task>(
         mut self,
@@ -147,7 +157,7 @@ impl<S: Send + Sync + 'static> StatefulShardSet<S> {
     pub async fn serve_at(self, address: impl ToString) -> Result<StatefulShards<S>, Error> {
         let Self { set, callbacks, pacer, state } = self;
         let pacer = pacer.unwrap_or_else(|| set.client.host());
-        let keeper = Arc::new(StateKeeper::new(set.name.clone(), callbacks, pacer));
+        let keeper = Arc::new(StateKeeper::new(&set, callbacks, pacer));
         let shards = set.start(address.to_string(), Some(keeper.clone())).await?;
         Ok(StatefulShards { shards, keeper, state })
     }
@@ -176,8 +186,8 @@ impl<S: 'static> StatefulShards<S> {
         self.shards.owned()
     }
 
-    /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or it has had
-    /// none for three seconds, and while most of its loads or tasks fail, and more than one.
+    /// Returns whether a deploy may count on this copy. It is false until its first shards are loaded, or the cluster says that
+    /// it is owed none. It is also false while it cannot load any, and while its tasks fail and those of other copies do not.
     /// [`Client::is_ready`](crate::Client::is_ready) includes it.
     #[must_use]
     pub fn is_ready(&self) -> bool {

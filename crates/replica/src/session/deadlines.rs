@@ -114,6 +114,11 @@ impl Deadlines {
         self.timers.get(&id).map(|timer| timer.heard)
     }
 
+    /// Returns whether a session has been silent for half its time to live. Holders renew it after a third.
+    pub(super) fn is_overdue(&self, id: SessionId, now: Instant) -> bool {
+        self.timers.get(&id).is_some_and(|timer| timer.heard + timer.allowed / 2 < now)
+    }
+
     /// Renews `sessions`, and adds to `kept` those that have ended or are undecided.
     pub(super) fn keep(
         &mut self,

@@ -105,6 +105,14 @@ impl Keeper {
         self.shared.batches.load(Ordering::Relaxed)
     }
 
+    /// Returns those of `sessions` whose keep-alives are overdue.
+    pub(crate) fn overdue(&self, mut sessions: Vec<SessionId>) -> Vec<SessionId> {
+        let now = Instant::now();
+        let deadlines = self.lock();
+        sessions.retain(|id| deadlines.is_overdue(*id, now));
+        sessions
+    }
+
     /// Renews sessions as of now, and responds once a quorum has confirmed this leader.
     pub(crate) async fn keep_alive(
         &self,

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     neighbours,
     plan::{Callback, Fault, Feature},
-    world::{Counters, Place, SECOND, SET, SHARDS, World, keys},
+    world::{Counters, Place, SECOND, SET, World, keys},
 };
 
 /// One run of a copy.
@@ -27,6 +27,8 @@ pub(crate) struct Copy {
     pub(crate) world: Arc<World>,
     pub(crate) run: usize,
     pub(crate) identity: String,
+    /// Whether its release keeps standbys.
+    pub(crate) has_standbys: bool,
     pub(crate) program: SimProgram,
     pub(crate) shards: OnceLock<StatefulShards<Option<State>>>,
     pub(crate) stop: CancellationToken,
@@ -130,7 +132,12 @@ impl Copy {
         self: &Arc<Self>,
         client: &Client,
     ) -> Result<StatefulShards<Option<State>>, Error> {
-        let mut set = client.shards(SET, SHARDS).identity(&self.identity).resizable();
+        let count = self.world.first_count();
+        let mut set = client.shards(SET, count).identity(&self.identity).resizable();
+        if self.world.has(Feature::Capacities) {
+            // One copy can own the largest set.
+            set = set.capacity(4 * count);
+        }
         if self.world.has(Feature::RestartGrace) {
             set = set.restart_grace(15 * SECOND);
         }
@@ -146,8 +153,11 @@ impl Copy {
         if self.world.has(Feature::WarmUp) {
             set = set.warm_up(10 * SECOND, move |number| preloader.clone().preload(number));
         }
-        if self.world.has(Feature::Standbys) {
+        if self.has_standbys {
             set = set.standbys(1, move |standby| follower.clone().follow(standby));
+        }
+        if self.world.has(Feature::PeriodicSaves) {
+            set = set.save_every(20 * SECOND);
         }
         if self.world.has(Feature::Task) {
             set = set.with_task(move |shard, state| worker.clone().task(shard, state));

@@ -17,9 +17,11 @@ mod oracle;
 mod plan;
 #[cfg(feature = "mutations")]
 mod planted;
+mod recovery;
+mod shared;
 mod world;
 
-use std::{collections::BTreeMap, thread};
+use std::{collections::BTreeMap, thread, time::Duration};
 
 use quorate_testkit::simulate;
 
@@ -30,8 +32,15 @@ fn run(seed: u64) -> Verdict {
     let running = thread::spawn(move || simulate(seed, operator::run(seed)).unwrap());
     running.join().unwrap_or_else(|_| Verdict {
         findings: [("panic", "see above".to_owned())].into(),
-        counts: BTreeMap::new(),
+        ..Verdict::default()
     })
+}
+
+fn distribution(mut values: Vec<f64>) -> String {
+    values.sort_by(f64::total_cmp);
+    let Some(last) = values.len().checked_sub(1) else { return "none".to_owned() };
+    let [median, p90, p99, max] = [50, 90, 99, 100].map(|percent| values[last * percent / 100]);
+    format!("n={} median={median:.1} p90={p90:.1} p99={p99:.1} max={max:.1}", values.len())
 }
 
 #[test]
@@ -48,8 +57,13 @@ fn healthy_owners_keep_their_state() {
 
     let mut failed = Vec::new();
     let mut counts = BTreeMap::<String, u64>::new();
+    let mut recoveries = Vec::new();
+    let mut unserved = Vec::new();
     for seed in seeds.clone() {
         let verdict = run(seed);
+        tracing::info!(seed, ?verdict.recoveries, verdict.unserved, "measured");
+        recoveries.extend(verdict.recoveries.iter().map(Duration::as_secs_f64));
+        unserved.push(verdict.unserved * 100.0);
         for (rule, finding) in &verdict.findings {
             println!("seed {seed}: {rule}: {finding}");
         }
@@ -61,6 +75,8 @@ fn healthy_owners_keep_their_state() {
         }
     }
     println!("ran: {counts:?}");
+    println!("recovery, in seconds: {}", distribution(recoveries));
+    println!("key-time unserved, in percent: {}", distribution(unserved));
     println!("swarm: seeds={} failed={}", seeds.count(), failed.len());
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }

@@ -7,16 +7,25 @@ use quorate_core::{
     Replicas, Revision, State, Worker, WorkerState,
 };
 
-use crate::world::{SET, SHARDS};
+use crate::world::SET;
 
-/// The documented limit.
+/// The documented limit for optional moves, and separately for drains.
 const UNSERVED_SHARE_MAX: f64 = 0.25;
 
-#[derive(Default)]
 pub(crate) struct Moves {
+    first_count: u32,
     seen: Revision,
     active: BTreeSet<Name>,
+    /// The workers that the operator has drained, and that need not leave.
+    drained: BTreeSet<Name>,
     shards: BTreeMap<u32, Shard>,
+}
+
+/// Why a shard was taken from an owner that served it, and could have gone on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Move,
+    Drain,
 }
 
 #[derive(Default)]
@@ -25,15 +34,35 @@ struct Shard {
     is_loaded: bool,
     /// The count of the set that it is a shard of, after a resize.
     count: Option<u32>,
-    /// Whether an operator has asked for its pending move.
+    /// Whether an operator or its program has asked for its pending move.
     is_ordered: bool,
-    /// Whether an optional move has taken it from an owner that served it, and it was not served since.
-    is_taken: bool,
+    /// Set until it is served again.
+    taken_by: Option<Cause>,
 }
 
 impl Moves {
+    pub(crate) fn new(first_count: u32) -> Self {
+        Self {
+            first_count,
+            seen: Revision::default(),
+            active: BTreeSet::new(),
+            drained: BTreeSet::new(),
+            shards: BTreeMap::new(),
+        }
+    }
+
     pub(crate) fn order(&mut self, id: &PartitionId) {
         self.shards.entry(id.index).or_default().is_ordered = true;
+    }
+
+    /// The operator drains a worker while another can take its shards.
+    pub(crate) fn drain(&mut self, worker: Name) {
+        self.drained.insert(worker);
+    }
+
+    /// A worker stops or is evicted, so its shards cannot wait.
+    pub(crate) fn dismiss(&mut self, worker: &Name) {
+        self.drained.remove(worker);
     }
 
     /// Reads the new events. Returns the first violation in them.
@@ -44,11 +73,15 @@ impl Moves {
             self.seen = event.revision;
             self.read(event);
 
-            let taken = self.shards.iter().filter(|(_, it)| it.is_taken);
-            let shares = taken.clone().map(|(_, it)| 1.0 / f64::from(it.count.unwrap_or(SHARDS)));
-            if shares.sum::<f64>() > UNSERVED_SHARE_MAX {
-                let numbers: Vec<_> = taken.map(|(number, _)| number).collect();
-                violation.get_or_insert(format!("{numbers:?} after {:?}", event.origin));
+            for cause in [Cause::Move, Cause::Drain] {
+                let taken = self.shards.iter().filter(|(_, shard)| shard.taken_by == Some(cause));
+                let count = |shard: &Shard| f64::from(shard.count.unwrap_or(self.first_count));
+                let share: f64 = taken.clone().map(|(_, shard)| 1.0 / count(shard)).sum();
+                if share > UNSERVED_SHARE_MAX + f64::EPSILON {
+                    let numbers: Vec<_> = taken.map(|(number, _)| number).collect();
+                    violation
+                        .get_or_insert(format!("{cause:?} {numbers:?} after {:?}", event.origin));
+                }
             }
         }
         violation
@@ -56,18 +89,32 @@ impl Moves {
 
     fn read(&mut self, event: &Event) {
         for (name, _, worker) in changes::<Worker>(event) {
-            match worker.is_some_and(|it| it.state == WorkerState::Active) {
+            let is_copy = name.as_str().starts_with(SET);
+            match is_copy && worker.is_some_and(|it| it.state == WorkerState::Active) {
                 true => self.active.insert(name),
                 false => self.active.remove(&name),
             };
+        }
+        for (id, _, status) in changes::<PartitionStatus>(event).filter(|it| is_shard(&it.0)) {
+            let shard = self.shards.entry(id.index).or_default();
+            let is_given_back = status.is_some_and(|status| status.state == OwnerState::Failed);
+            if is_given_back && shard.is_assigned && shard.is_loaded && !shard.is_ordered {
+                shard.taken_by = Some(Cause::Move);
+            }
         }
         for (id, _, partition) in changes::<Partition>(event).filter(|it| is_shard(&it.0)) {
             let partition = partition.unwrap();
             let shard = self.shards.entry(id.index).or_default();
             if shard.is_assigned && partition.state == PartitionState::Releasing {
-                let stays = self.active.contains(&partition.owner.as_ref().unwrap().worker);
+                let owner = &partition.owner.as_ref().unwrap().worker;
                 let is_ordered = std::mem::take(&mut shard.is_ordered);
-                shard.is_taken |= shard.is_loaded && stays && !is_ordered;
+                if shard.is_loaded && !is_ordered {
+                    if self.active.contains(owner) {
+                        shard.taken_by = Some(Cause::Move);
+                    } else if self.drained.contains(owner) && !self.active.is_empty() {
+                        shard.taken_by = Some(Cause::Drain);
+                    }
+                }
             }
             shard.is_assigned = partition.state == PartitionState::Assigned;
         }
@@ -78,13 +125,17 @@ impl Moves {
         for (id, before, after) in changes::<Replicas>(event).filter(|it| is_shard(&it.0)) {
             let Some(after) = after else { continue };
             let parent = before.and_then(|it| it.parent).filter(|_| after.parent.is_none());
-            let is_taken = parent.is_some_and(|it| self.shards[&it].is_taken);
+            let taken_by = parent.and_then(|parent| self.shards[&parent].taken_by);
             let shard = self.shards.get_mut(&id.index).unwrap();
-            shard.is_taken |= is_taken;
+            shard.taken_by = taken_by.or(shard.taken_by);
             shard.count = after.shard_counts.last().copied();
         }
         for shard in self.shards.values_mut() {
-            shard.is_taken &= !(shard.is_assigned && shard.is_loaded);
+            // A drain also empties the last worker: the operator has asked for that.
+            let has_no_taker = shard.taken_by == Some(Cause::Drain) && self.active.is_empty();
+            if shard.is_assigned && shard.is_loaded || has_no_taker {
+                shard.taken_by = None;
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What else a copy does with its client: a singleton, a grant of a pool, and a worker with links.
+//! What else runs in the cluster: another service, and in each copy a singleton, a grant of a pool and a worker with links.
 
 use std::sync::Arc;
 
@@ -23,6 +23,13 @@ pub(crate) async fn prepare(world: &World, client: &Client) {
         let mut pool = PoolChange::default();
         pool.capacity.insert(name("gpu"), 1);
         client.pool("gpus").create(&pool).await.unwrap();
+    }
+    if world.has(Feature::SecondSet) {
+        let shards = client.shards("other", 16).serve_at("other:80").await.unwrap();
+        task::spawn(async move {
+            let _served = shards;
+            std::future::pending::<()>().await;
+        });
     }
     if world.has(Feature::Links) {
         let mut spec = chain("chain", 3).spec;

@@ -19,22 +19,19 @@ use crate::{
     neighbours,
     oracle::{Run, TTL, Verdict},
     plan::{Action, Fault, Feature},
-    world::{Misbehaviour, SECOND, SET, SHARDS, Scope, World},
+    shared::DATABASE,
+    world::{Misbehaviour, SECOND, SET, Scope, World, keys},
 };
 
 /// How long a user accepts that the registry or a readiness probe is wrong.
 const WRONG_MAX: Duration = Duration::from_secs(45);
 /// How long a user waits for a stop, or for a recovery.
 const WAIT_MAX: Duration = Duration::from_secs(180);
-/// How long the fleet may take to become even: a failure is remembered for ten minutes, and a cooldown lasts five.
-const UNEVEN_MAX: Duration = Duration::from_secs(960);
-/// How long nothing must move then.
-const REST_MIN: Duration = Duration::from_secs(35);
 
-struct Operator {
-    world: Arc<World>,
-    cluster: SimCluster,
-    client: Client,
+pub(crate) struct Operator {
+    pub(crate) world: Arc<World>,
+    pub(crate) cluster: SimCluster,
+    pub(crate) client: Client,
     copies: Vec<Arc<Copy>>,
     moves: Moves,
     /// The false claims, and since when each is made.
@@ -56,7 +53,7 @@ pub(crate) async fn run(seed: u64) -> Verdict {
         cluster,
         client,
         copies: Vec::new(),
-        moves: Moves::default(),
+        moves: Moves::new(world.first_count()),
         wrong: BTreeMap::new(),
     };
 
@@ -66,6 +63,7 @@ pub(crate) async fn run(seed: u64) -> Verdict {
     if world.plan.actions.contains(&Action::Outage) {
         operator.check_calm_outage().await;
     }
+    operator.check_shared_failure().await;
     for _ in 0..8 {
         operator.misbehave();
         operator.pass(world.duration(0..3_000)).await;
@@ -78,44 +76,79 @@ pub(crate) async fn run(seed: u64) -> Verdict {
 }
 
 impl Operator {
-    fn start(&mut self, identity: Option<String>) {
+    pub(crate) fn start(&mut self, identity: Option<String>) -> Arc<Copy> {
+        self.start_release(identity, self.world.has(Feature::Standbys))
+    }
+
+    pub(crate) fn start_release(
+        &mut self,
+        identity: Option<String>,
+        has_standbys: bool,
+    ) -> Arc<Copy> {
         let run = self.copies.len();
         self.world.oracle.lock().runs.push(Run::default());
         let copy = Arc::new(Copy {
             world: self.world.clone(),
             run,
             identity: identity.unwrap_or_else(|| format!("copy{run}")),
+            has_standbys,
             program: self.cluster.program(),
             shards: Default::default(),
             stop: Default::default(),
         });
         copy.program.spawn(copy.clone().main());
-        self.copies.push(copy);
+        self.copies.push(copy.clone());
+        copy
     }
 
-    fn stop(&self, copy: &Copy) {
+    pub(crate) fn stop(&mut self, copy: &Copy) {
+        self.dismiss(copy);
         let mut oracle = self.world.oracle.lock();
         oracle.runs[copy.run].stopped_at = Some(oracle.now());
         copy.stop.cancel();
     }
 
-    fn running(&self) -> Vec<Arc<Copy>> {
+    fn dismiss(&mut self, copy: &Copy) {
+        self.check_moves();
+        self.moves.dismiss(&copy.worker());
+    }
+
+    async fn drain(&mut self, copy: &Copy) {
+        // The name may still belong to an earlier run, which stops.
+        let runs = self.copies.iter().filter(|run| run.identity == copy.identity);
+        let is_only_run = runs.filter(|run| run.program.is_alive()).count() == 1;
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        let is_active =
+            view.state.worker(&copy.worker()).is_some_and(|it| it.state.as_str() == "active");
+        self.check_moves();
+        if is_only_run && is_active {
+            self.moves.drain(copy.worker());
+        }
+        drop(self.client.drain_worker(&copy.worker()).await);
+    }
+
+    pub(crate) fn running(&self) -> Vec<Arc<Copy>> {
         let runs = |it: &&Arc<Copy>| it.program.is_alive() && !it.stop.is_cancelled();
         self.copies.iter().filter(runs).cloned().collect()
     }
 
-    fn shards(&self) -> Vec<PartitionId> {
+    pub(crate) fn shards(&self) -> Vec<PartitionId> {
         let view = self.cluster.nodes().next().unwrap().coordinator().view();
         view.state.all_in::<Partition>(&name(SET)).map(|(id, _)| id).collect()
     }
 
     fn serves_all(&self) -> bool {
-        let serves = |copy: &Arc<Copy>, key| {
-            copy.shards.get().is_some_and(|it| copy.serves(it.router().shard_of(key)))
+        self.unserved_share() == 0.0
+    }
+
+    fn unserved_share(&self) -> f64 {
+        let copies: Vec<_> = self.copies.iter().filter(|copy| copy.program.is_alive()).collect();
+        let serves = |copy: &Copy, key: &str| {
+            copy.shards.get().is_some_and(|shards| copy.serves(shards.router().shard_of(key)))
         };
-        crate::world::keys()
-            .iter()
-            .all(|key| self.running().iter().any(|it| serves(it, key.clone())))
+        let keys = keys();
+        let unserved = keys.iter().filter(|key| !copies.iter().any(|copy| serves(copy, key)));
+        unserved.count() as f64 / keys.len() as f64
     }
 
     fn misbehave(&self) {
@@ -140,20 +173,22 @@ impl Operator {
         let now = world.oracle.lock().now();
         tracing::info!(at = ?now, ?action, copy.run, %shard);
         world.oracle.lock().count(format!("{action:?}"));
-        if [Action::Pin, Action::Move].contains(&action) {
+        if [Action::Pin, Action::Move, Action::GiveBack].contains(&action) {
             self.check_moves();
             self.moves.order(&shard);
         }
         match action {
             Action::Join if self.running().len() > 3 => self.stop(&copy),
-            Action::Join => self.start(None),
-            Action::Drain => drop(self.client.drain_worker(&copy.worker()).await),
+            Action::Join => drop(self.start(None)),
+            Action::Drain => self.drain(&copy).await,
             Action::Pin => drop(self.client.pin_partitions(&[shard], Some(&copy.worker())).await),
             Action::Move => {
                 drop(self.client.move_partitions(vec![shard], Some(&copy.worker())).await)
             }
             Action::Resize => {
-                let count = if self.shards().len() > 4 { 4 * SHARDS } else { 2 * SHARDS };
+                let first = world.first_count();
+                let count =
+                    if self.shards().len() > first as usize { 4 * first } else { 2 * first };
                 drop(timeout(SECOND, self.client.shards(SET, count).resize()).await);
             }
             Action::Deploy => {
@@ -172,14 +207,26 @@ impl Operator {
                 for it in self.copies.iter().filter(|it| it.identity == copy.identity) {
                     world.oracle.lock().runs[it.run].cut_off_at.push(now);
                 }
+                self.dismiss(&copy);
                 drop(self.client.evict_worker(&copy.worker()).await);
             }
             Action::Kill => {
                 world.oracle.lock().runs[copy.run].is_killed = true;
                 copy.program.kill();
-                self.start(Some(copy.identity.clone()));
+                self.dismiss(&copy);
+                self.start(world.pick(&[None, Some(copy.identity.clone())]).unwrap());
             }
-            Action::Isolate | Action::Pause => self.cut_off(&copy, action).await,
+            Action::Isolate | Action::Pause => {
+                self.cut_off(&[copy], action, world.duration(1_000..25_000)).await;
+            }
+            Action::IsolateAll => {
+                let mut alive = self.copies.clone();
+                alive.retain(|copy| copy.program.is_alive());
+                self.cut_off(&alive, action, world.duration(1_000..25_000)).await;
+            }
+            Action::DatabaseOutage => {
+                world.fail(&DATABASE, Scope::All, Some(world.duration(5_000..60_000)));
+            }
             Action::Outage => self.outage().await,
             Action::LeaderChange => {
                 let leader = self.cluster.leader(WAIT_MAX).await.unwrap();
@@ -191,25 +238,31 @@ impl Operator {
     }
 
     /// It excuses a loss only if the cluster has ended the session without having heard from the copy.
-    async fn cut_off(&mut self, copy: &Copy, action: Action) {
-        let session = |it: &Self| {
-            let view = it.cluster.nodes().next().unwrap().coordinator().view();
-            view.state.worker(&copy.worker()).and_then(|it| it.session)
+    pub(crate) async fn cut_off(&mut self, copies: &[Arc<Copy>], action: Action, time: Duration) {
+        let session = |operator: &Self, copy: &Copy| {
+            let view = operator.cluster.nodes().next().unwrap().coordinator().view();
+            view.state.worker(&copy.worker()).and_then(|worker| worker.session)
         };
         let began = self.world.oracle.lock().now();
-        let before = session(self);
-        match action {
-            Action::Pause => copy.program.pause(),
-            _ => copy.program.isolate(),
+        let before: Vec<_> = copies.iter().map(|copy| session(self, copy)).collect();
+        for copy in copies {
+            match action {
+                Action::Pause => copy.program.pause(),
+                _ => copy.program.isolate(),
+            }
         }
-        self.pass(self.world.duration(1_000..25_000)).await;
-        copy.program.heal();
-        copy.program.resume();
+        self.pass(time).await;
+        for copy in copies {
+            copy.program.heal();
+            copy.program.resume();
+        }
 
-        // The session can also expire while the copy reconnects.
+        // A session can also expire while its copy reconnects.
         self.pass(TTL / 2).await;
-        if session(self) != before {
-            self.world.oracle.lock().runs[copy.run].cut_off_at.push(began);
+        for (copy, before) in copies.iter().zip(before) {
+            if session(self, copy) != before {
+                self.world.oracle.lock().runs[copy.run].cut_off_at.push(began);
+            }
         }
     }
 
@@ -263,61 +316,40 @@ impl Operator {
     async fn recover(&mut self) {
         tracing::info!(at = ?self.world.oracle.lock().now(), "repaired");
         self.world.misbehaviours.lock().clear();
+        for copy in self.running() {
+            drop(self.client.undrain_worker(&copy.worker()).await);
+            self.dismiss(&copy);
+        }
+        self.client.unpin_partitions(&self.shards()).await.unwrap();
+        // The balancer leaves the fleet as the operator has arranged it, until a worker comes or goes.
+        let actions = &self.world.plan.actions;
+        if actions.contains(&Action::Move) || actions.contains(&Action::Pin) {
+            self.start(None);
+        }
+        self.check_recovery("the repair").await;
+
         self.start(None);
         self.until("all keys to be served", |it| it.serves_all() || it.needs_restart()).await;
-        self.check_rest().await;
         for copy in self.running().iter().rev().skip(1) {
-            drop(self.client.drain_worker(&copy.worker()).await);
+            self.drain(copy).await;
         }
         self.until("the drains", |it| it.has_drained() || it.needs_restart()).await;
 
-        self.running().iter().for_each(|it| self.stop(it));
+        for copy in self.running() {
+            self.stop(&copy);
+        }
         self.until("the stops", |it| it.copies.iter().all(|it| !it.program.is_alive())).await;
         self.start(None);
         self.until("the last loads", Self::serves_all).await;
+        // An alert is raised by the third health check in a row that finds its cause.
+        self.world.is_quiet.store(true, SeqCst);
+        self.pass(2 * TTL).await;
         for (feature, what) in [(Feature::Singleton, "singleton"), (Feature::Grants, "grant")] {
             let before = self.world.oracle.lock().counted(what);
             if self.world.has(feature) {
                 self.until(what, |it| it.world.oracle.lock().counted(what) > before).await;
             }
         }
-    }
-
-    /// With working code, the fleet becomes even, and then nothing moves.
-    async fn check_rest(&mut self) {
-        self.client.unpin_partitions(&self.shards()).await.unwrap();
-        self.world.is_quiet.store(true, SeqCst);
-        let saves = |it: &Self| it.world.oracle.lock().counted("saves");
-        let began = Instant::now();
-        let mut rests_since = began;
-        while rests_since.elapsed() < REST_MIN && !self.needs_restart() {
-            let before = saves(self);
-            self.pass(SECOND).await;
-
-            let shares = self.shares();
-            let is_even = shares.iter().max().copied() <= shares.iter().min().map(|it| it + 1);
-            let is_complete = shares.iter().sum::<usize>() == self.shards().len();
-            if !is_even || !is_complete || saves(self) != before {
-                rests_since = Instant::now();
-            }
-            if began.elapsed() > UNEVEN_MAX {
-                let holds = self.client.list_holds(None).await.map(|it| it.value);
-                tracing::info!(?holds);
-                self.world.oracle.lock().find("no rest", format!("the copies have {shares:?}"));
-                break;
-            }
-        }
-        self.world.is_quiet.store(false, SeqCst);
-    }
-
-    /// Returns the number of shards of each copy that accepts them.
-    fn shares(&self) -> Vec<usize> {
-        let view = self.cluster.nodes().next().unwrap().coordinator().view();
-        let accepts = |it: &Arc<Copy>| {
-            view.state.worker(&it.worker()).is_some_and(|it| it.state.as_str() == "active")
-        };
-        let copies = self.running().into_iter().filter(accepts);
-        copies.map(|it| it.shards.get().map_or(0, |it| it.owned().len())).collect()
     }
 
     fn check_moves(&mut self) {
@@ -328,13 +360,22 @@ impl Operator {
     }
 
     /// Only a restart ends code that never returns, and an alert must tell the operator of it.
-    fn needs_restart(&self) -> bool {
-        let view = self.cluster.nodes().next().unwrap().coordinator().view();
-        let is_alerted = |(id, _): (AlertId, &Alert)| {
-            ["partition_failed", "standby_missing"].contains(&id.check.as_str())
-        };
+    pub(crate) fn needs_restart(&self) -> bool {
+        let is_about_code =
+            |id: &AlertId| ["partition_failed", "standby_missing"].contains(&id.check.as_str());
         self.world.plan.faults.contains(&Fault::NeverReturns)
-            && view.state.all::<Alert>().any(is_alerted)
+            && self.world.oracle.lock().has_running_faults()
+            && self.alerts().iter().any(is_about_code)
+    }
+
+    /// Returns the alerts about the set and its copies.
+    pub(crate) fn alerts(&self) -> Vec<AlertId> {
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        view.state
+            .all::<Alert>()
+            .map(|(id, _)| id)
+            .filter(|id| id.subject.starts_with(SET))
+            .collect()
     }
 
     fn has_drained(&self) -> bool {
@@ -345,7 +386,7 @@ impl Operator {
         owners.all(|it| view.state.worker(&it.worker).unwrap().state.as_str() == "active")
     }
 
-    async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    pub(crate) async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let deadline = Instant::now() + WAIT_MAX;
         while !holds(self) {
             if Instant::now() > deadline {
@@ -358,11 +399,16 @@ impl Operator {
     }
 
     /// Lets time pass, and checks the registry and the readiness probes meanwhile.
-    async fn pass(&mut self, time: Duration) {
+    pub(crate) async fn pass(&mut self, time: Duration) {
         let end = Instant::now() + time;
         while Instant::now() < end {
             sleep((end - Instant::now()).min(SECOND / 2)).await;
             self.check_moves();
+            let unserved = self.unserved_share();
+            let has_alerted_loss = self.alerts().iter().any(|id| id.check.as_str() == "state_lost");
+            self.world.oracle.lock().unserved.push(unserved);
+            self.world.oracle.lock().has_alerted_loss |= has_alerted_loss;
+
             let before = std::mem::take(&mut self.wrong);
             for claim in self.false_claims() {
                 let since = before.get(&claim).copied().unwrap_or_else(Instant::now);
@@ -383,12 +429,14 @@ impl Operator {
                 claims.push(format!("{id} is listed as serving on {:?}", status.worker));
             }
         }
-        for copy in self.running() {
+        // Then a copy without shards is a spare. It is owed none, so it has no load with which to disprove its failures.
+        let has_spares = self.running().len() > self.shards().len();
+        for copy in self.running().into_iter().filter(|_| !has_spares) {
             let Some(shards) = copy.shards.get() else { continue };
             let failed = &self.world.oracle.lock().runs[copy.run].failed_loads;
             // The documented number of attempts, with more than one shard.
-            let given_up =
-                (0..4 * SHARDS).filter(|it| failed.iter().filter(|n| *n == it).count() >= 3);
+            let given_up = (0..4 * self.world.first_count())
+                .filter(|it| failed.iter().filter(|n| *n == it).count() >= 3);
             if shards.is_ready() && shards.owned().is_empty() && given_up.count() > 1 {
                 claims
                     .push(format!("run {} is ready, but serves nothing and cannot load", copy.run));

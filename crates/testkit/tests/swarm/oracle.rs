@@ -2,7 +2,10 @@
 //!
 //! It knows the documented defaults of the TTL and the handoff timeout, and nothing else of the library.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate::store::Epoch;
 use tokio::time::Instant;
@@ -21,6 +24,10 @@ pub(crate) struct Verdict {
     pub(crate) findings: BTreeMap<&'static str, String>,
     /// How often each feature, action and misbehaviour ran.
     pub(crate) counts: BTreeMap<String, u64>,
+    /// For each fault: the time from its end until the fleet was even, ready and free of alerts.
+    pub(crate) recoveries: Vec<Duration>,
+    /// The share of the keys that no copy served, averaged over the seed.
+    pub(crate) unserved: f64,
 }
 
 /// One run of a copy's process. Times count from the start of the seed.
@@ -71,6 +78,11 @@ pub(crate) struct Oracle {
     pub(crate) outages: Vec<(Duration, Duration)>,
     keys: BTreeMap<String, Key>,
     bad_calls: Vec<BadCall>,
+    /// Those of them that have neither returned nor been cancelled.
+    running_calls: BTreeSet<usize>,
+    /// The share of the keys that no copy served, at regular times.
+    pub(crate) unserved: Vec<f64>,
+    pub(crate) has_alerted_loss: bool,
     /// The highest epoch that has acted for the singleton, and for the grant.
     holders: BTreeMap<&'static str, Epoch>,
     verdict: Verdict,
@@ -85,6 +97,9 @@ impl Oracle {
             outages: Vec::new(),
             keys: BTreeMap::new(),
             bad_calls: Vec::new(),
+            running_calls: BTreeSet::new(),
+            unserved: Vec::new(),
+            has_alerted_loss: false,
             holders: BTreeMap::new(),
             verdict: Verdict::default(),
         }
@@ -111,7 +126,32 @@ impl Oracle {
         tracing::debug!(at = ?self.now(), ?callback, ?fault, ?place);
         self.count(format!("{callback:?} {fault:?}"));
         self.bad_calls.push(BadCall { callback, place, returned_at: Duration::MAX });
-        self.bad_calls.len() - 1
+        let call = self.bad_calls.len() - 1;
+        // A destructor takes no time.
+        if callback != Callback::Drop {
+            self.running_calls.insert(call);
+        }
+        call
+    }
+
+    pub(crate) fn ends(&mut self, call: usize) {
+        self.running_calls.remove(&call);
+    }
+
+    /// Returns whether code that began to misbehave is still running.
+    pub(crate) fn has_running_faults(&self) -> bool {
+        let callbacks = self.running_calls.iter().map(|call| self.bad_calls[*call].callback);
+        callbacks.into_iter().any(|callback| callback != Callback::Job)
+    }
+
+    pub(crate) fn recovered(&mut self, after: Duration) {
+        self.verdict.recoveries.push(after);
+    }
+
+    /// Returns the mean share of unserved keys, from this sample on.
+    pub(crate) fn unserved_since(&self, sample: usize) -> f64 {
+        let samples = &self.unserved[sample..];
+        samples.iter().sum::<f64>() / samples.len() as f64
     }
 
     pub(crate) fn returns(&mut self, call: usize) {
@@ -183,6 +223,18 @@ impl Oracle {
                 }
             }
         }
+        if let Some(memory) = self.memories.iter().find(|memory| memory.is_lost)
+            && !self.has_alerted_loss
+        {
+            findings.push(("loss without an alert", format!("{memory:?}")));
+        }
+        let may_have_lost =
+            |run: &Run| run.is_killed || !run.cut_off_at.is_empty() || !run.reports.is_empty();
+        if self.has_alerted_loss && !self.runs.iter().any(may_have_lost) {
+            findings.push(("false claim", "an alert says that state was lost".to_owned()));
+        }
+
+        self.verdict.unserved = self.unserved_since(0);
         for (rule, what) in findings {
             self.find(rule, what);
         }

@@ -37,6 +37,15 @@ choices! {
         KeptHandle,
         /// Every wait for the library is cancelled and repeated.
         Cancellation,
+        /// The set starts with twelve shards instead of four.
+        ManyShards,
+        /// The loads of a copy share one link, and so do its saves.
+        SharedLink,
+        /// Each copy declares how many shards it can own.
+        Capacities,
+        /// Another service has a set of its own in the cluster.
+        SecondSet,
+        PeriodicSaves,
     }
 
     /// What the operator does, or what happens to the machines.
@@ -54,6 +63,10 @@ choices! {
         Pause,
         Outage,
         LeaderChange,
+        /// Loads and saves fail on all copies.
+        DatabaseOutage,
+        /// No copy reaches the coordinators, which are healthy.
+        IsolateAll,
     }
 
     /// The user's code.

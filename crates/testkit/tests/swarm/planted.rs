@@ -4,10 +4,11 @@ use quorate_core::mutation::{InternalMutation, plant};
 
 #[test]
 #[ignore = "slow"]
-fn an_ignored_suspension_and_a_bypassed_gate_are_found() {
+fn an_ignored_suspension_a_stale_state_and_a_bypassed_gate_are_found() {
     for (mutation, rule) in [
         (InternalMutation::ActsWhileSuspended, "two owners"),
         (InternalMutation::ResumesUnconfirmed, "two owners"),
+        (InternalMutation::KeepsStaleState, "two owners"),
         (InternalMutation::BypassesGate, "outage by moves"),
     ] {
         mutation.plant();

@@ -1,8 +1,12 @@
 //! What the copies of one seed share: their database, the misbehaviour of their code, and the oracle.
 
 use std::{
-    collections::BTreeMap, future::pending, ops::Range, panic::resume_unwind,
-    sync::atomic::AtomicBool, time::Duration,
+    collections::BTreeMap,
+    future::pending,
+    ops::Range,
+    panic::resume_unwind,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -16,14 +20,18 @@ use crate::{
 };
 
 pub(crate) const SET: &str = "hits";
-pub(crate) const SHARDS: u32 = 4;
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
+/// The parts of a transfer. Concurrent transfers take turns with them.
+const CHUNKS: u32 = 5;
 
 /// The number of hits of each key.
 pub(crate) type Counters = BTreeMap<String, u64>;
 
+/// Whoever holds the lock is sending.
+type Link = Arc<tokio::sync::Mutex<()>>;
+
 pub(crate) fn keys() -> Vec<String> {
-    (0..16).map(|it| format!("key{it}")).collect()
+    (0..32).map(|it| format!("key{it}")).collect()
 }
 
 pub(crate) struct World {
@@ -34,7 +42,20 @@ pub(crate) struct World {
     pub(crate) is_quiet: AtomicBool,
     /// By name, with the highest epoch that has read or written it.
     database: Mutex<BTreeMap<String, (Epoch, Option<Counters>)>>,
+    /// By run, and by whether it carries saves.
+    links: Mutex<BTreeMap<(usize, bool), Link>>,
+    /// How long one load or save needs its link.
+    transfer_time: Duration,
     random: Mutex<StdRng>,
+}
+
+/// Tells the oracle when a call that misbehaves has ended, also by a cancellation.
+struct RunningCall<'a>(&'a World, usize);
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        self.0.oracle.lock().ends(self.1);
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -69,7 +90,36 @@ impl World {
             misbehaviours: Mutex::default(),
             is_quiet: AtomicBool::new(false),
             database: Mutex::default(),
+            links: Mutex::default(),
+            transfer_time: Duration::from_millis(random.random_range(100..1_500)),
             random: Mutex::new(random),
+        }
+    }
+
+    /// Returns the count that the set is created with.
+    pub(crate) fn first_count(&self) -> u32 {
+        if self.has(Feature::ManyShards) { 12 } else { 4 }
+    }
+
+    /// Lets these callbacks fail in `scope`, for `time` or until the repair.
+    pub(crate) fn fail(&self, callbacks: &[Callback], scope: Scope, time: Option<Duration>) {
+        let until = time.map(|time| Instant::now() + time);
+        for &callback in callbacks {
+            let misbehaviour = Misbehaviour { callback, fault: Fault::Fails, scope, until };
+            self.misbehaviours.lock().push(misbehaviour);
+        }
+    }
+
+    /// Returns whether a load or a save is using its link.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.links.lock().values().any(|link| link.try_lock().is_err())
+    }
+
+    async fn transfer(&self, run: usize, is_save: bool) {
+        let link = self.links.lock().entry((run, is_save)).or_default().clone();
+        for _ in 0..CHUNKS {
+            let _turn = link.lock().await;
+            sleep(self.transfer_time / CHUNKS).await;
         }
     }
 
@@ -113,9 +163,14 @@ impl World {
     pub(crate) async fn work(&self, callback: Callback, place: Place) -> Result<(), JobError> {
         let Some(fault) = self.fault(callback, place) else {
             self.rest(1..100).await;
+            if self.has(Feature::SharedLink) && matches!(callback, Callback::Load | Callback::Save)
+            {
+                self.transfer(place.run, callback == Callback::Save).await;
+            }
             return Ok(());
         };
         let call = self.oracle.lock().misbehaves(callback, fault, place);
+        let _running = RunningCall(self, call);
         match fault {
             Fault::Slow | Fault::FailsLate => self.rest(1_000..25_000).await,
             Fault::Hangs => {

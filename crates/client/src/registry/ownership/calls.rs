@@ -1,12 +1,18 @@
 //! The calls of `HolderService`, with what they come to on a cluster below feature level 10.
 
+use std::collections::BTreeMap;
+
 use quorate_core::{
-    Name, PartitionId, SessionId,
-    internal::status::{Abilities, Report},
+    Epoch, Name, PartitionId, SessionId,
+    internal::{
+        policy::{Continuity, Share},
+        status::{Abilities, Report},
+    },
 };
 use quorate_proto::{
     ConvertError, Reason,
-    v1::{self, ReportType},
+    convert::write::{partition_id, required_epoch},
+    v1::{self, ReportType, ShareState},
 };
 use tonic::Code;
 
@@ -48,6 +54,7 @@ impl Operation for Declare {
         let mut request = v1::DeclareRequest::default();
         (request.serves_at_once, request.keeps_standbys) =
             (!self.1.reports_loads, self.1.keeps_standbys);
+        request.keeps_state = self.1.keeps_state;
         (request.session, request.context) = (Some(self.0.into()), carried.context);
         request
     }
@@ -75,6 +82,9 @@ impl Operation for ReportPartitions {
                 Report::Standby(since, true) => (ReportType::StandbyReady, Some(*since)),
                 Report::Standby(since, false) => (ReportType::StandbyUnready, Some(*since)),
                 Report::Lagging(epoch, _) => (ReportType::StandbyLagging, Some(*epoch)),
+                Report::TaskFailed(epoch, _) => (ReportType::TaskFailed, Some(*epoch)),
+                Report::Kept(epoch) => (ReportType::StateKept, Some(*epoch)),
+                Report::StateLost(_) => (ReportType::StateLost, None),
                 Report::Released(..) => {
                     unreachable!("the library releases with `PartitionService.Release`")
                 }
@@ -95,6 +105,55 @@ impl Operation for ReportPartitions {
 
     fn read(&self, _answer: Self::Answer) -> Result<(), ConvertError> {
         Ok(())
+    }
+}
+
+/// Asks whether a worker has its share, and what becomes of the states that it has kept.
+#[derive(Debug, Clone)]
+pub(super) struct GetShare {
+    pub(super) worker: Name,
+    pub(super) session: SessionId,
+    pub(super) kept: Vec<(PartitionId, Epoch)>,
+}
+
+impl Operation for GetShare {
+    /// The map lacks the states that must be discarded.
+    type Output = (Share, BTreeMap<PartitionId, Continuity>);
+    rpc!(Read, holder_service_client::HolderServiceClient.get_share(GetShareRequest) -> GetShareResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::GetShareRequest::default();
+        request.worker = self.worker.to_string();
+        request.session = Some(self.session.into());
+        request.read = Some(carried.read.into());
+        for (id, epoch) in &self.kept {
+            let mut kept = v1::PartitionEpoch::default();
+            kept.partition = id.to_string();
+            kept.epoch = Some((*epoch).into());
+            request.kept.push(kept);
+        }
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<Self::Output, ConvertError> {
+        let share = match answer.state() {
+            ShareState::Unspecified => Share::Unplanned,
+            ShareState::Owed => Share::Owed,
+            ShareState::Settled => Share::Settled,
+            ShareState::Withheld => Share::Withheld,
+        };
+        let mut states = BTreeMap::new();
+        for id in &answer.pending {
+            states.insert(partition_id(id, "pending")?, Continuity::Pending);
+        }
+        for continued in answer.continued {
+            let epoch = required_epoch(continued.epoch, "continued.epoch")?;
+            states.insert(
+                partition_id(&continued.partition, "continued")?,
+                Continuity::Granted(epoch),
+            );
+        }
+        Ok((share, states))
     }
 }
 

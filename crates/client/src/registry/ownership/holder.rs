@@ -1,11 +1,11 @@
 //! Connects a [`Lifecycle`] to the cluster and the clock.
 //!
 //! ```text
-//!   cluster <-> Ownership, Outbox <-> Lifecycle --directives--> host
-//!                                         ^-------answers--------+
+//!   cluster <-> Ownership, Outbox, Inquiry <-> Lifecycle --directives--> host
+//!                                                  ^-------answers--------+
 //! ```
 //!
-//! Invariant: a lost session is closed, and a new one opened, only after the host has stopped all that it held.
+//! Invariant: a lost session is closed, and a new one opened, only after the host has stopped or suspended all that it held.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,6 +22,7 @@ use super::{
     Ownership, OwnershipEvent, Stage,
     calls::{AnnounceStop, end_crashed, if_supported},
     incarnation::Change,
+    inquiry::Inquiry,
     lifecycle::{Directive, Lifecycle, Notice},
     outbox::{Fact, Loads, Outbox},
     partition::has_ended,
@@ -85,14 +86,20 @@ impl Default for HolderOptions {
     }
 }
 
+/// The session under which a worker is registered, with its reports and questions.
+struct Registered {
+    session: Session,
+    outbox: Outbox,
+    inquiry: Inquiry,
+}
+
 /// A worker that holds partitions for a host. Dropping it frees them, so the host must have stopped them or be dead.
 pub struct Holder {
     /// Takes the host's answers.
     pub lifecycle: Lifecycle,
     options: HolderOptions,
     ownership: Ownership,
-    /// The session under which the worker is registered, with its reports.
-    registered: Option<(Session, Outbox)>,
+    registered: Option<Registered>,
     /// A lost session, until the host has stopped its partitions.
     lost: Option<Session>,
     announcing: Option<BoxFuture<'static, bool>>,
@@ -108,6 +115,7 @@ impl Holder {
         let mut ownership = with_run_lock(ownership, options.lock.clone());
         ownership.registration.abilities =
             Abilities::new(options.reports_loads, options.keeps_standbys);
+        ownership.registration.abilities.keeps_state = options.keeps_state;
         Self {
             lifecycle: Lifecycle::new(&options),
             options,
@@ -124,7 +132,7 @@ impl Holder {
     /// Returns the session under which the worker is registered.
     #[must_use]
     pub fn session(&self) -> Option<&Session> {
-        self.registered.as_ref().map(|(session, _)| session)
+        self.registered.as_ref().map(|registered| &registered.session)
     }
 
     /// Returns what the host must do next, if anything.
@@ -139,9 +147,18 @@ impl Holder {
     /// Fails like [`Ownership::next`], but waits for three TTLs while the name is taken. The next call retries.
     pub async fn advance(&mut self, takes_events: bool) -> Result<(), Error> {
         self.notify();
-        if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.holds_any()) {
+        if let Some(lost) = self.lost.take_if(|_| !self.lifecycle.discards_any()) {
             self.ownership.registration.predecessor = Some(lost);
         }
+        // The answer must take the reports into account, so they go first.
+        if let Some(Registered { outbox, inquiry, .. }) = &mut self.registered
+            && outbox.is_empty()
+            && inquiry.is_idle()
+            && let Some(question) = self.lifecycle.question()
+        {
+            inquiry.ask(question);
+        }
+
         let (ownership, retry_at) = (&mut self.ownership, self.retry_at);
         let event = async move {
             if let Some(at) = retry_at {
@@ -149,11 +166,17 @@ impl Holder {
             }
             ownership.next_change().await
         };
-        let refused = self.registered.as_mut().map(|(_, outbox)| outbox.refused());
+        let (refused, answer) =
+            self.registered.as_mut().map(|it| (it.outbox.sent(), it.inquiry.answer())).unzip();
         tokio::select! {
             biased;
             () = when_some(self.lifecycle.wake_at().map(sleep_until)) => self.lifecycle.tick(Instant::now()),
             facts = when_some(refused) => facts.into_iter().for_each(|it| self.do_without(it)),
+            answer = when_some(answer) => {
+                if let Some((question, answer)) = answer {
+                    self.lifecycle.answered(&question, &answer, Instant::now());
+                }
+            }
             is_drained = when_some(self.announcing.as_mut()) => {
                 self.announcing = None;
                 let has_standbys = self.options.expects_standbys
@@ -199,7 +222,9 @@ impl Holder {
         if !self.lifecycle.begin_stop() {
             return;
         }
-        let Some(session) = self.session().map(Session::id) else {
+        // A worker that has announced its stop would not be granted the partitions whose state it keeps.
+        let Some(session) = self.session().map(Session::id).filter(|_| !self.lifecycle.keeps_any())
+        else {
             return self.lifecycle.announced(false, None, Instant::now());
         };
         let (client, worker) = (self.client().clone(), self.worker().clone());
@@ -225,11 +250,15 @@ impl Holder {
     /// # Errors
     /// Fails like [`Ownership::leave`].
     pub async fn leave(mut self) -> Result<(), Error> {
+        if let Stage::Registered(registered) = &self.ownership.stage {
+            registered.holdings.revoke_all();
+        }
+        let is_clean = self.lifecycle.is_finished();
+        let has_lost_state = self.lifecycle.abandon();
         self.notify();
         // The last reports may say that state was lost.
-        if let Some((_, outbox)) = self.registered.as_mut().filter(|_| self.lifecycle.is_finished())
-        {
-            drop(timeout(FLUSH_MAX, outbox.flush()).await);
+        if let Some(registered) = self.registered.as_mut().filter(|_| is_clean || has_lost_state) {
+            drop(timeout(FLUSH_MAX, registered.outbox.flush()).await);
         }
         let left = self.ownership.leave().await;
         if let Some(lost) = self.lost {
@@ -271,7 +300,9 @@ impl Holder {
             OwnershipEvent::Registered(id) => {
                 log::info!(worker = %self.worker(), session = %id, "the worker is registered");
                 let outbox = Outbox::new(self.client().clone(), *id, self.options.loads.clone());
-                self.registered = self.ownership.session().cloned().map(|it| (it, outbox));
+                let inquiry = Inquiry::new(self.client().clone(), self.worker().clone(), *id);
+                let session = self.ownership.session().cloned();
+                self.registered = session.map(|session| Registered { session, outbox, inquiry });
                 if let Some(session) = self.session() {
                     session.lease().allow_suspension(self.options.keeps_state);
                 }
@@ -279,7 +310,7 @@ impl Holder {
             }
             OwnershipEvent::SessionLost(loss) => {
                 log::warn!(worker = %self.worker(), ?loss, "the session and its partitions are lost; registering again");
-                self.lost = self.registered.take().map(|(session, _)| session);
+                self.lost = self.registered.take().map(|registered| registered.session);
             }
             // It was given back, or its session is about to be reported lost.
             OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if has_ended(it) => return,
@@ -319,8 +350,8 @@ impl Holder {
                     (partition.id().clone(), report, Some(partition))
                 }
             };
-            if let Some((_, outbox)) = &mut self.registered {
-                outbox.push(fact);
+            if let Some(registered) = &mut self.registered {
+                registered.outbox.push(fact);
             }
         }
     }

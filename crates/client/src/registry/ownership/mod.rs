@@ -88,6 +88,7 @@ pub(crate) mod event;
 pub(crate) mod holder;
 mod holdings;
 mod incarnation;
+mod inquiry;
 pub(crate) mod lifecycle;
 pub(crate) mod outbox;
 pub(crate) mod partition;

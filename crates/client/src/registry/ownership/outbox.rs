@@ -76,7 +76,7 @@ impl Loads {
     }
 }
 
-/// The reports of one session. They make progress during [`Outbox::refused`].
+/// The reports of one session. They make progress during [`Outbox::sent`].
 pub(super) struct Outbox {
     client: Client,
     session: SessionId,
@@ -96,6 +96,11 @@ impl Outbox {
         self.queue.push_back(fact);
     }
 
+    /// Returns whether all facts are stored or refused.
+    pub(super) fn is_empty(&self) -> bool {
+        self.sending.is_none() && self.queue.is_empty()
+    }
+
     /// Waits until all facts are stored or refused.
     pub(super) async fn flush(&mut self) {
         self.send_next();
@@ -106,28 +111,34 @@ impl Outbox {
     }
 
     fn send_next(&mut self) {
-        if self.sending.is_none() && !self.queue.is_empty() {
-            let batch = self.queue.drain(..self.queue.len().min(REPORTS_MAX)).collect();
+        if self.sending.is_none()
+            && let Some(first) = self.queue.front()
+        {
+            // An older cluster refuses a whole batch for one report that it does not know.
+            let is_alike = |fact: &&Fact| needs_level_12(&fact.1) == needs_level_12(&first.1);
+            let count = self.queue.iter().take(REPORTS_MAX).take_while(is_alike).count();
+            let batch = self.queue.drain(..count).collect();
             self.sending = Some(send(self.client.clone(), self.session, batch).boxed());
         }
     }
 
-    /// Waits until the cluster has refused facts, as one does that is too old for them. Cancel safe.
-    pub(super) async fn refused(&mut self) -> Vec<Fact> {
-        loop {
-            self.send_next();
-            tokio::select! {
-                biased;
-                refused = when_some(self.sending.as_mut()) => {
-                    self.sending = None;
-                    if !refused.is_empty() {
-                        return refused;
-                    }
-                }
-                () = &mut self.loads => unreachable!("loads are sent for ever"),
+    /// Waits until a batch is stored or refused. Returns its facts if the cluster has refused them, as one does that is too
+    /// old for them. Cancel safe.
+    pub(super) async fn sent(&mut self) -> Vec<Fact> {
+        self.send_next();
+        tokio::select! {
+            biased;
+            refused = when_some(self.sending.as_mut()) => {
+                self.sending = None;
+                refused
             }
+            () = &mut self.loads => unreachable!("loads are sent for ever"),
         }
     }
+}
+
+fn needs_level_12(report: &Report) -> bool {
+    matches!(report, Report::TaskFailed(..) | Report::Kept(_) | Report::StateLost(_))
 }
 
 async fn send(client: Client, session: SessionId, batch: Vec<Fact>) -> Vec<Fact> {

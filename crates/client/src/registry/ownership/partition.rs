@@ -56,6 +56,11 @@ impl OwnedPartition {
         Self { record, ..self.clone() }
     }
 
+    /// Returns how often its shard set had been resized at the grant.
+    pub(super) fn splits(&self) -> usize {
+        self.counts.len().saturating_sub(1)
+    }
+
     /// Revokes the permission to act for all handles of this epoch.
     pub(super) fn revoke(&self) {
         self.permit.revoked.send_replace(true);

@@ -67,7 +67,8 @@ impl Registration {
             lock.iter().for_each(|lock| lock.record(&client, session.id()));
             let mut has_replicas =
                 abilities.keeps_standbys || profile.labels.contains_key(RESIZABLE_LABEL.0);
-            let mut is_declared = !abilities.reports_loads && !has_replicas;
+            let mut is_declared =
+                !abilities.reports_loads && !abilities.keeps_state && !has_replicas;
             loop {
                 let retry_at = Instant::now() + RETRY_AFTER;
                 if let Some(lock) = &lock {

@@ -99,6 +99,9 @@ impl Worker {
                     self.unconfirmed += 1;
                     Some(Event::Suspended)
                 }
+                // One that is being saved gets `leaving` with its new epoch instead.
+                Directive::Continue(it) if self.unsaved.contains_key(it.id()) => None,
+                Directive::Continue(it) => self.event(&it, it.epoch(), &Step::Resume)?,
                 Directive::Resume => {
                     self.is_suspended = false;
                     Some(Event::Resumed)
@@ -113,7 +116,9 @@ impl Worker {
             program.send(&Event::Resumed);
         }
 
-        if let Some(until) = self.lease_deadline() {
+        // A new session covers what the program keeps from the last one only once it has confirmed that it does not act.
+        let may_still_act = self.unconfirmed > 0 && self.holder.lifecycle.keeps_any();
+        if let Some(until) = self.lease_deadline().filter(|_| !may_still_act) {
             program.extend(until);
         } else if self.is_suspended && (is_empty || self.unconfirmed == 0) {
             // Short, because the suspension ends only with a lease that covers it.
@@ -224,7 +229,7 @@ impl Worker {
     pub(super) fn ready(&mut self, id: &PartitionId, standby: Option<&str>) {
         let since = self.holder.lifecycle.follows_since(id);
         if standby.zip(since).is_none_or(|(named, since)| named == since.to_string()) {
-            self.holder.lifecycle.prepared(id, Instant::now());
+            self.holder.lifecycle.prepared(id);
         }
     }
 
@@ -266,7 +271,7 @@ impl Worker {
             None if self.latest.contains_key(id) => {
                 return Err(format!("{id} is yours: `failed` needs its `epoch`"));
             }
-            None => self.holder.lifecycle.preload_failed(id, &error, Instant::now()),
+            None => self.holder.lifecycle.preload_failed(id, &error),
         }
         if self.log.is_due() {
             log::warn!(partition = %id, error, "the program has failed with a partition");

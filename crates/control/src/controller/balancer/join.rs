@@ -1,24 +1,29 @@
-//! Gives workers that joined their share as soon as they are due, regardless of cooldowns and move budgets.
+//! Gives each worker the share that it is owed, regardless of cooldowns and move budgets, and records when it has it.
 //!
-//! Plans only while a worker is due ([`Joins`]), and then only after workers or owners have
+//! Plans only while a worker is due ([`Joins`]) or uneven, and then only after workers or owners have
 //! changed. Any other write costs one read of its event.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use quorate_core::{
-    Command, Key, State,
-    internal::policy::digest,
+    Command, Key, Name, Partition, SessionId, State,
+    internal::{
+        owned_by,
+        policy::{PolicyCommand, active, digest, is_served, plans_shares},
+        status::WITH_BREAKERS,
+        unsettled,
+    },
     plan::{Basis, Move},
     rejection::Reason,
 };
-use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners};
+use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, SharePlan};
 
 use super::{act, joins::Joins};
 use crate::{
     activity::MoveCause,
     controller::{
         followed::Followed,
-        runner::{Action, Batch, Outcome},
+        runner::{Action, ActionCount, Batch, Outcome},
     },
 };
 
@@ -29,62 +34,110 @@ const COMMANDS_MAX: usize = 8;
 /// Maximum number of moves that the reason of a command describes.
 const DESCRIBED_MAX: usize = 4;
 
-/// Proposes the moves to newly joined workers.
+/// Proposes the moves to the workers that lack their share.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
     joins: Joins,
     pub(super) joiners: Joiners,
+    /// What the last periodic pass has found, until the next plan takes it.
+    uneven: BTreeSet<Name>,
     views: Followed<FleetViews>,
     /// Whether the last plan was empty and nothing relevant has changed since.
     is_settled: bool,
-    /// The digest of the policy records, if a joiner of the last plan must wait.
+    /// The digest of the policy records, if a worker of the last plan must wait.
     awaited: Option<u64>,
     batch: Batch<MOVES_MAX>,
 }
 
 impl Shares {
-    /// Reads the new events. A joiner that waits is also examined in each periodic pass.
+    /// Reads the new events. A worker that waits is also examined in each periodic pass.
     pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) {
         self.views.follow(state);
-        let changed = self.joins.follow(state, now_ms);
+        let changed = self.joins.follow(state, now_ms, is_periodic);
         let joiners = self.joins.joiners(state, now_ms);
         self.is_settled &= !changed && joiners.due.is_subset(&self.joiners.due);
         self.is_settled &= self.awaited.is_none_or(|it| !is_periodic && it == digest(state));
         self.joiners = joiners;
     }
 
+    /// Lets the next plan even out the fleets of these workers.
+    pub(super) fn correct(&mut self, state: &State, uneven: BTreeSet<Name>) {
+        if plans_shares(state.settings()) {
+            self.uneven = uneven;
+        }
+    }
+
     pub(super) fn has_work(&self) -> bool {
-        !self.is_settled && !self.joiners.due.is_empty()
+        !self.uneven.is_empty() || (!self.is_settled && !self.joiners.due.is_empty())
     }
 
     pub(super) fn plan(&mut self, state: &State, now_ms: u64) -> Vec<Action> {
         self.is_settled = true;
+        self.joiners.uneven = std::mem::take(&mut self.uneven);
         let Some(views) = self.views.current(state) else { return Vec::new() };
-        let mut moves = views.share_with(state, &self.joiners);
-        let mut waiting: Vec<_> = Holds::of(state, now_ms).closed.into_iter().collect();
+        let SharePlan { mut moves, unsettled, .. } = views.share_with(state, &self.joiners);
         if !moves.is_empty() {
             let mut gate = Gate::of(views.cluster(), state, now_ms);
-            let refused = moves.extract_if(.., |it| !gate.accepts(it));
-            waiting.extend(refused.flat_map(|it| it.from.into_iter().chain([it.to])));
+            moves.retain(|planned| gate.accepts(planned));
         }
 
-        waiting.retain(|it| self.joiners.due.contains(it));
-        waiting.iter().for_each(|it| self.joins.postpone(it, now_ms));
-        self.awaited = (!waiting.is_empty()).then(|| digest(state));
-        self.is_settled = moves.is_empty();
+        let mut waiting = unsettled;
+        waiting.extend(Holds::of(state, now_ms).closed);
+        let settled = settled(state, &(&self.joiners.due - &waiting));
+        self.awaited = (settled.len() < self.joiners.due.len()).then(|| digest(state));
+        self.is_settled = moves.is_empty() && (settled.is_empty() || state.level() < WITH_BREAKERS);
 
         let batches = moves.chunks(self.batch.size(state.settings(), 1)).take(COMMANDS_MAX);
-        batches.map(|moves| command(state, moves)).collect()
+        let mut acts: Vec<Action> = batches.map(|moves| command(state, moves)).collect();
+        if state.level() >= WITH_BREAKERS {
+            acts.extend(settled.chunks(MOVES_MAX).map(settle));
+        }
+        acts
     }
 
     pub(super) fn learn(&mut self, command: &Command, outcome: &Outcome) {
-        if *outcome != Outcome::Refused(Reason::StalePlan) {
+        let is_move = matches!(command, Command::MovePartitions { .. });
+        if is_move && *outcome != Outcome::Refused(Reason::StalePlan) {
             self.batch.learn(command, outcome);
         }
     }
 
     pub(super) fn due(&self, state: &State, now_ms: u64) -> Option<Duration> {
         self.joins.next_due_ms(state, now_ms).map(Duration::from_millis)
+    }
+}
+
+/// Returns those of `workers` that serve all that was planned for them.
+fn settled(state: &State, workers: &BTreeSet<Name>) -> Vec<(Name, SessionId)> {
+    let moving = unsettled::<Partition>(state);
+    let targets: BTreeSet<&Name> = moving.filter_map(|(.., it)| it.target.as_ref()).collect();
+    let mut settled = Vec::new();
+    for name in workers.iter().filter(|name| !targets.contains(name)) {
+        let Some(session) = state.worker(name).and_then(|worker| worker.session) else { continue };
+        let mut owned = owned_by(state, name).filter_map(|(key, ..)| key.as_partition()).peekable();
+        let has_share = match owned.peek() {
+            Some(_) => owned.all(|id| is_served(state, &id)),
+            // An empty worker is owed nothing, unless it is empty because it cannot load.
+            None => !has_left_unserved(state, session),
+        };
+        if has_share {
+            settled.push((name.clone(), session));
+        }
+    }
+    settled
+}
+
+/// Returns whether a session has failed with several partitions that are still unserved. A single one may fail everywhere.
+fn has_left_unserved(state: &State, session: SessionId) -> bool {
+    let failed = active(state).filter(|(_, facts)| facts.failures.sessions.contains(&session));
+    failed.filter(|(id, _)| !is_served(state, id)).count() > 1
+}
+
+fn settle(workers: &[(Name, SessionId)]) -> Action {
+    Action {
+        command: Command::Policy(PolicyCommand::Settle(workers.to_vec())),
+        reason: "workers have their shares".to_owned(),
+        tally: ActionCount::Planned(Vec::new()),
     }
 }
 
@@ -99,5 +152,5 @@ fn command(state: &State, moves: &[Move]) -> Action {
         Basis::of(state, workers.chain(moves.iter().map(|it| Key::partition(&it.partition))));
     let moves = moves.iter().map(|it| (it.partition.clone(), it.to.clone(), MoveCause::Balance));
     let act = act(&moves.collect::<Vec<_>>(), basis);
-    Action { reason: format!("{}; after a join: {described}", act.reason), ..act }
+    Action { reason: format!("{}; for their shares: {described}", act.reason), ..act }
 }

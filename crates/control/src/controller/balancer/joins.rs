@@ -1,20 +1,21 @@
-//! Which workers joined recently, and when each is due for its share. Pure; derived from the history.
+//! Which workers are owed their share, and when each is due for it. Pure.
 //!
 //! ```text
-//! registers --- expected: one interval ---------> due: PATIENCE_MS, or until loads are reported ---> ordinary
+//! registers --- expected: one interval ---------> due, until it has its share
 //!           \-- unstable: a backoff, if it keeps restarting --/
 //! ```
 //!
-//! Limit: a new leader knows only the joins and departures that the history still holds.
+//! The state says who is owed. The delays, and the moves of operators, derive from the history. So a new leader knows only those
+//! that the history still holds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Change, Event, Kind, Name, Partition, PartitionId, PartitionState, Record, RecordValue,
-    Revision, Settings, State, Versioned, Worker, WorkerState,
+    Revision, State, Versioned, Worker, WorkerState,
     internal::{
-        policy::service_labels,
-        timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RETRY_MS, TICK_MS, WAIT_MS_MAX, backoff_ms},
+        policy::{is_owed, plans_shares, service_labels},
+        timing::{AVOID_MS, PATIENCE_MS, RETRY_MS, WAIT_MS_MAX, backoff_ms},
     },
 };
 use quorate_plan::internal::Joiners;
@@ -35,12 +36,14 @@ pub(super) struct Joins {
     seen: Revision,
     /// Active workers that joined within [`AVOID_MS`].
     joins: BTreeMap<Name, Join>,
-    /// By worker: the time and the points of each departure within [`AVOID_MS`].
-    departures: BTreeMap<Name, Vec<(u64, u32)>>,
-    /// When an operator moved each partition, within [`PATIENCE_MS`].
+    /// By worker: its departures within [`AVOID_MS`], oldest first.
+    departures: BTreeMap<Name, Vec<Departure>>,
+    /// The active workers that are owed their share.
+    owed: BTreeSet<Name>,
+    /// When an operator moved each partition, within the cooldown.
     pinned: BTreeMap<PartitionId, u64>,
-    /// When a load was last reported.
-    reported_ms: u64,
+    /// Those of them since whose move no worker has come or gone.
+    arranged: BTreeSet<PartitionId>,
 }
 
 #[derive(Debug)]
@@ -48,17 +51,22 @@ struct Join {
     at_ms: u64,
     /// Penalty points of the worker's departures before this join.
     points: u32,
-    /// When it last could not get its share: balancing was stopped, the gate was closed, it could not load, or it was
-    /// kept for probation.
-    postponed_ms: u64,
-    /// When an operator last moved a partition to or from the worker.
-    overruled_ms: u64,
+    /// How long the longer of its last two runs has lasted. A worker that outlives them has stopped flapping.
+    run_ms: u64,
+}
+
+#[derive(Debug)]
+struct Departure {
+    at_ms: u64,
+    points: u32,
+    /// How long the run had lasted. [`AVOID_MS`] if its start is not known.
+    run_ms: u64,
 }
 
 impl Joins {
     /// Reads the new events. Returns whether they may have changed a worker's share or a
     /// partition's owner.
-    pub(super) fn follow(&mut self, state: &State, now_ms: u64) -> bool {
+    pub(super) fn follow(&mut self, state: &State, now_ms: u64, is_periodic: bool) -> bool {
         let from = self.seen.next().max(state.history().oldest());
         let mut changed = from > self.seen.next();
         // Absolute, because the clock may have been set back.
@@ -68,42 +76,43 @@ impl Joins {
             event.changes.iter().for_each(|change| changed |= self.read(event, is_drain, change));
         }
         self.seen = state.revision();
-        self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < PATIENCE_MS);
+
+        let cooldown_ms = state.settings().balance_cooldown_ms.max(PATIENCE_MS);
+        self.pinned.retain(|_, at_ms| now_ms.abs_diff(*at_ms) < cooldown_ms);
+        self.arranged.retain(|id| self.pinned.contains_key(id));
+        let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
         if changed {
-            let is_active = |name: &Name| state.worker(name).is_some_and(|it| is_active(it));
             self.joins.retain(|name, join| is_recent(join.at_ms) && is_active(name));
             self.departures.retain(|_, departures| {
-                departures.retain(|(at_ms, _)| is_recent(*at_ms));
+                departures.retain(|departure| is_recent(departure.at_ms));
                 !departures.is_empty()
             });
         }
+
+        // A failure also makes a worker owed, and no event shows that. Only periodic passes read all workers.
+        if is_periodic {
+            self.owed = state.all::<Worker>().map(|(name, _)| name).collect();
+        }
+        self.owed.retain(|name| is_active(name) && is_owed(state, name));
         changed
     }
 
-    /// Restarts the period in which a worker is due.
-    pub(super) fn postpone(&mut self, name: &Name, now_ms: u64) {
-        self.joins.entry(name.clone()).and_modify(|it| it.postponed_ms = now_ms);
-    }
-
-    /// Classifies the recently joined workers as expected, unstable or due.
+    /// Classifies the workers that are owed their share as expected, unstable or due.
     pub(super) fn joiners(&self, state: &State, now_ms: u64) -> Joiners {
         let mut joiners = Joiners::default();
         joiners.now_ms = now_ms;
         joiners.pinned.extend(self.pinned.keys().cloned());
+        joiners.arranged.clone_from(&self.arranged);
+        if plans_shares(state.settings()) {
+            joiners.due.clone_from(&self.owed);
+        }
         for (name, join, delay_ms) in self.delays(state) {
-            let due_ms = join.at_ms.saturating_add(delay_ms).max(join.postponed_ms);
-            // The period covers an election and the next steps of a rolling restart. A load report ends it, since
-            // balancing by load needs the cooldown.
-            let is_open = now_ms.abs_diff(due_ms) < PATIENCE_MS
-                && !(due_ms.saturating_add(QUICK_MS)..=now_ms).contains(&self.reported_ms)
-                && join.overruled_ms < due_ms;
-            let set = match now_ms.abs_diff(join.at_ms) < delay_ms {
-                true if delay_ms < RETRY_MS => &mut joiners.expected,
-                true => &mut joiners.unstable,
-                false if is_open => &mut joiners.due,
-                false => continue,
-            };
-            set.insert(name.clone());
+            if now_ms.abs_diff(join.at_ms) < delay_ms {
+                joiners.due.remove(name);
+                let set =
+                    if delay_ms < RETRY_MS { &mut joiners.expected } else { &mut joiners.unstable };
+                set.insert(name.clone());
+            }
         }
         joiners
     }
@@ -119,7 +128,7 @@ impl Joins {
     /// Returns how long after its join each worker is due, in milliseconds.
     fn delays(&self, state: &State) -> Vec<(&Name, &Join, u64)> {
         let settings = state.settings();
-        if !serves_joins(settings) {
+        if !plans_shares(settings) {
             return Vec::new();
         }
         let suspect = |join: &Join| join.points >= UNSTABLE_POINTS;
@@ -127,7 +136,7 @@ impl Joins {
         let delay_ms = |name: &Name, join: &Join| {
             let baseline = baselines.as_ref()?.get(&service_labels(state.worker(name)?))?;
             let doublings = join.points.checked_sub(baseline + UNSTABLE_POINTS)?;
-            Some(backoff_ms(RETRY_MS, doublings, WAIT_MS_MAX))
+            Some(backoff_ms(RETRY_MS, doublings, WAIT_MS_MAX).min(join.run_ms + RETRY_MS))
         };
         let delay_ms = |name, join| delay_ms(name, join).unwrap_or(settings.balance_interval_ms);
         self.joins.iter().map(|(name, join)| (name, join, delay_ms(name, join))).collect()
@@ -166,17 +175,7 @@ impl Joins {
                 }
                 true
             }
-            Kind::Setting => {
-                let switches = ["balance_enabled", "balance_interval_ms", "maintenance"];
-                if switches.iter().any(|name| change.key.bytes == name.as_bytes()) {
-                    self.joins.values_mut().for_each(|join| join.postponed_ms = event.time_ms);
-                }
-                true
-            }
-            Kind::Load => {
-                self.reported_ms = event.time_ms;
-                false
-            }
+            Kind::Setting => true,
             _ => false,
         }
     }
@@ -191,14 +190,22 @@ impl Joins {
         match (before.is_some_and(is_active), after.is_some_and(is_active)) {
             (false, true) => {
                 let departures = self.departures.get(&name).into_iter().flatten();
-                let recent = departures.filter(|(left_ms, _)| at_ms.abs_diff(*left_ms) < AVOID_MS);
-                let points = recent.map(|(_, points)| points).sum();
-                self.joins.insert(name, Join { at_ms, points, postponed_ms: 0, overruled_ms: 0 });
+                let recent =
+                    departures.filter(|departure| at_ms.abs_diff(departure.at_ms) < AVOID_MS);
+                let points = recent.clone().map(|departure| departure.points).sum();
+                let run_ms =
+                    recent.rev().take(2).map(|departure| departure.run_ms).max().unwrap_or(0);
+                self.owed.insert(name.clone());
+                self.joins.insert(name, Join { at_ms, points, run_ms });
+                self.arranged.clear();
             }
             (true, false) => {
                 let crashed = after.is_some_and(|worker| worker.state == WorkerState::Down);
                 let points = if crashed { CRASH_POINTS } else { LEAVE_POINTS };
-                self.departures.entry(name).or_default().push((at_ms, points));
+                let run_ms =
+                    self.joins.get(&name).map_or(AVOID_MS, |join| at_ms.abs_diff(join.at_ms));
+                self.departures.entry(name).or_default().push(Departure { at_ms, points, run_ms });
+                self.arranged.clear();
             }
             _ => {}
         }
@@ -216,17 +223,10 @@ impl Joins {
             == (PartitionState::Assigned, PartitionState::Releasing)
             && before.target.is_none();
         if has_new_target || is_asked_for {
+            self.arranged.insert(id.clone());
             self.pinned.insert(id, at_ms);
-            for name in after.owner.iter().map(|owner| &owner.worker).chain(&after.target) {
-                self.joins.entry(name.clone()).and_modify(|it| it.overruled_ms = at_ms);
-            }
         }
     }
-}
-
-/// Returns whether joining workers get their share promptly, as they do with the interval of new clusters.
-fn serves_joins(settings: &Settings) -> bool {
-    settings.balance_interval_ms <= TICK_MS
 }
 
 fn value<T: RecordValue>(record: Option<&Versioned<Record>>) -> Option<&T> {

@@ -114,9 +114,14 @@ impl Ledger {
         counted.collect()
     }
 
-    /// Shortens the cooldown on hot workers. Call it after [`Ledger::rest`]. Returns whether any worker is outside the
-    /// tolerance.
-    pub(super) fn relieve(&mut self, state: &State, timeline: &Timeline, now_ms: u64) -> bool {
+    /// Shortens the cooldown on hot workers. Call it after [`Ledger::rest`]. Returns the workers that are outside
+    /// the tolerance.
+    pub(super) fn relieve(
+        &mut self,
+        state: &State,
+        timeline: &Timeline,
+        now_ms: u64,
+    ) -> BTreeSet<Name> {
         let (loads, settings) = (relative_loads(&self.view), state.settings());
         let is_hot = |(name, ppm): &(&Name, &u64)| {
             **ppm > if self.hot.contains(*name) { RELIEVED_PPM } else { HOT_PPM }
@@ -136,7 +141,11 @@ impl Ledger {
         }
         let tolerated =
             1_000_000 - settings.balance_below_ppm..=1_000_000 + settings.balance_above_ppm;
-        loads.values().any(|ppm| !tolerated.contains(ppm))
+        loads
+            .into_iter()
+            .filter(|(_, ppm)| !tolerated.contains(ppm))
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Marks recently granted partitions as in cooldown. Returns how many the cooldown holds in

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! every balance_interval_ms: state -> moves (pure) -> MovePartitions { moves, basis }
-//! while a joiner is due:     state -> its share (pure) -^
+//! while a worker is owed:    state -> its share (pure) -^
 //! ```
 //!
 //! A plan is computed on one state and rejected if its basis has changed since; it is then
@@ -65,7 +65,7 @@ pub(super) struct Balancer {
     shares: Shares,
     /// Whether the timer has fired since the last pass.
     has_ticked: bool,
-    /// Whether the present pass balances the cluster. The others serve joins.
+    /// Whether the present pass balances the cluster. The others give workers their shares.
     is_periodic: bool,
     timeline: Timeline,
     /// The moves of the last plan.
@@ -120,10 +120,11 @@ impl Controller for Balancer {
         let Joiners { expected, unstable, .. } = &self.shares.joiners;
         let excluded = expected | unstable;
         let is_new = self.leads_since_ms.is_none_or(|it| now.elapsed_ms < it + REPORT_MS);
-        let MovePlan { moves, why, basis, held, is_provisional, .. } =
+        let MovePlan { moves, why, basis, uneven, held, is_provisional, .. } =
             moves::plan(&mut self.ledger, state, &self.timeline, now.unix_ms, &excluded, is_new)?;
         self.settled = (moves.is_empty() && !is_provisional).then(|| state.revision());
         self.policies = policy::digest(state);
+        self.shares.correct(state, uneven);
         if let Some(held) = held.filter(|_| moves.is_empty()) {
             return Err(held);
         }

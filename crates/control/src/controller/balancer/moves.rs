@@ -12,7 +12,7 @@ use quorate_core::{
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},
-    internal::{Gate, Restraints, rebalance_within},
+    internal::{Gate, Restraints, rebalance_within, without_reported_loads},
 };
 use quorate_platform::log;
 
@@ -36,6 +36,8 @@ pub struct MovePlan {
     pub basis: Basis,
     /// Number of partitions held in place only by the cooldown. A later pass may move them.
     pub(crate) cooling_down: u64,
+    /// The workers whose shares are to be corrected despite the cooldown, since it only damps moves that follow reported loads.
+    pub(crate) uneven: BTreeSet<Name>,
     /// What may keep further moves back.
     pub(crate) held: Option<HoldReason>,
     /// Whether a later pass may plan otherwise although nothing has changed.
@@ -107,7 +109,12 @@ pub(super) fn plan(
         }
     };
     let cooling_down = ledger.rest(state, timeline, now_ms);
-    let is_uneven = cooling_down > 0 && ledger.relieve(state, timeline, now_ms);
+    let uneven = match cooling_down {
+        0 => BTreeSet::new(),
+        _ => ledger.relieve(state, timeline, now_ms),
+    };
+    let is_uneven = !uneven.is_empty();
+    let uneven = without_reported_loads(ledger.view(), uneven);
     let in_flight = ledger.in_flight(state, now_ms);
     let mut restraints = Restraints::new(excluded, &in_flight, now_ms);
     restraints.doubts_links = doubts_links;
@@ -132,7 +139,7 @@ pub(super) fn plan(
     let held = reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason));
     let is_provisional =
         held.is_some() || cooling_down > 0 || !in_flight.is_empty() || planned.changes_with_time;
-    Ok(MovePlan { cooling_down, held, is_provisional, ..plan })
+    Ok(MovePlan { cooling_down, uneven, held, is_provisional, ..plan })
 }
 
 /// Plans with the current settings, ignoring anything that pauses or delays the balancer.

@@ -1,10 +1,12 @@
 //! What planned moves, drains and splits may cost when loads fail or hang, or standbys misbehave.
 
+use std::collections::BTreeSet;
+
 use quorate_core::{
     Command, Level, Partition, PartitionId, PartitionState, Replicas,
     fixtures::{empty_state, name, partition},
     internal::{
-        policy::{PolicyCommand, failing_workers, is_served},
+        policy::{PolicyCommand, is_served, suspects},
         replicas::{of_partition, promotable, standbys_of},
     },
 };
@@ -215,9 +217,11 @@ fn an_undrain_ends_the_retries_of_a_drain_that_cannot_save() {
     drain(&mut world, "w0", true);
     world.run(40_000);
     drain(&mut world, "w0", false);
-    let revision = world.state.revision();
-    world.run(120_000);
-    assert_eq!((world.state.revision(), spread(&world)), (revision, vec![8; 3]));
+    let is_releasing = |world: &World| {
+        world.state.all::<Partition>().any(|(_, it)| it.state == PartitionState::Releasing)
+    };
+    world.run_with(120_000, |world| assert!(!is_releasing(world)));
+    assert_eq!(spread(&world), [8; 3]);
 }
 
 #[test]
@@ -230,10 +234,12 @@ fn splits_that_cannot_save_take_turns_and_continue_by_themselves() {
         world.agent(worker).cannot_save = true;
     }
     world.policy(PolicyCommand::Resize(name("s"), 24)).unwrap();
-    world.run(60_000);
+    world.run(120_000);
     assert_eq!(unsplit(&world), 8);
     let holds = describe_holds(&world.state, world.now_ms, |_| true);
-    assert_eq!(holds.iter().filter(|it| it.text.contains("its split is retried")).count(), 8);
+    let explained: BTreeSet<_> =
+        holds.iter().filter(|it| it.text.contains("its split")).map(|it| &it.partition).collect();
+    assert_eq!(explained.len(), 8);
 
     let mut samples = Vec::new();
     world.run_with(200_000, |world| {
@@ -241,7 +247,7 @@ fn splits_that_cannot_save_take_turns_and_continue_by_themselves() {
         samples.push(all.any(|(_, it)| it.state == PartitionState::Releasing));
     });
     let attempts = samples.windows(2).filter(|it| *it == [false, true]).count();
-    assert!((5..=7).contains(&attempts), "{attempts} attempts, instead of one in 30 s");
+    assert!((20..=25).contains(&attempts), "{attempts} attempts, instead of one in 8 s");
 
     world.agent("w1").cannot_save = false;
     world.change_leader();
@@ -259,7 +265,7 @@ fn standbys_that_fail_do_not_make_their_workers_count_as_unable_to_load() {
     set_database(&mut world, false);
     world.kill(&name("w0"), None);
     world.run(60_000);
-    assert_eq!(failing_workers(&world.state).count(), 0);
+    assert_eq!(suspects(&world.state, world.now_ms).len(), 0);
 }
 
 #[test]
@@ -364,15 +370,14 @@ fn a_shard_in_its_retry_pause_is_not_reported_as_fitting_nowhere() {
 fn holds_name_the_worker_that_stays_empty_after_its_warm_ups_failed() {
     let mut world = fleet(1, 4, |it| it.warm_up_ms = Some(10_000));
     world.add("w1", Agent { warms_ms: Some(0), cannot_load: true, ..loader(0) });
-    world.run(60_000);
-    world.agent("w1").cannot_load = false;
-    world.run(120_000);
+    world.run(20_000);
     let holds = describe_holds(&world.state, world.now_ms, |_| true);
-    let named = holds.iter().filter(|it| it.text.ends_with("could not load it: w1"));
-    assert_eq!((named.count(), world.owned_by("w1")), (4, vec![]));
+    let named = holds.iter().filter(|it| it.text.ends_with("have failed with it: w1"));
+    assert_eq!((named.count(), world.owned_by("w1")), (2, vec![]));
 
-    world.policy(PolicyCommand::Resume(world.owned_by("w0"))).unwrap();
-    world.run(320_000);
+    world.run(600_000);
+    world.agent("w1").cannot_load = false;
+    world.run(35_000);
     assert_eq!(spread(&world), [2, 2]);
 }
 

@@ -89,7 +89,9 @@ impl Run {
                     self.open.remove(it.id());
                     continue;
                 }
-                Directive::Suspend | Directive::Resume => unreachable!("its lease never runs out"),
+                Directive::Suspend | Directive::Continue(_) | Directive::Resume => {
+                    unreachable!("its lease never runs out")
+                }
             };
             self.open.insert(id, (Rc::new(directive), None));
         }
@@ -178,7 +180,7 @@ impl World {
             match (&**directive, work) {
                 (Directive::Prepare(it), _) => match (following(it), work) {
                     (Some(_), Work::Follow) if agent.cannot_load => {
-                        lifecycle.preload_failed(id, LOAD_ERROR, now)
+                        lifecycle.preload_failed(id, LOAD_ERROR)
                     }
                     (Some(it), Work::Follow) => {
                         let ready_ms =
@@ -187,17 +189,15 @@ impl World {
                         {
                             return true;
                         }
-                        lifecycle.prepared(id, now);
+                        lifecycle.prepared(id);
                     }
                     (None, Work::Move)
                         if Some(now_ms - *began_ms.get_or_insert(now_ms)) < agent.warms_ms =>
                     {
                         return true;
                     }
-                    (None, Work::Move) if is_unloadable => {
-                        lifecycle.preload_failed(id, LOAD_ERROR, now)
-                    }
-                    (None, Work::Move) => lifecycle.prepared(id, now),
+                    (None, Work::Move) if is_unloadable => lifecycle.preload_failed(id, LOAD_ERROR),
+                    (None, Work::Move) => lifecycle.prepared(id),
                     _ => return true,
                 },
                 (Directive::Own(_, epoch, Step::Load), _) => {
@@ -268,6 +268,7 @@ impl World {
                     }
                     if matches!(report, Report::SaveFailed(..)) {
                         self.oracle.unsaved.insert(id.clone());
+                        self.oracle.save_failed_ms = self.now_ms;
                     }
                     reports.push((id, report));
                 }

@@ -74,6 +74,8 @@ pub(super) struct Oracle {
     given_back: BTreeMap<PartitionId, Name>,
     /// The partitions that their present owners have failed to save.
     pub(super) unsaved: BTreeSet<PartitionId>,
+    /// When a save last failed.
+    pub(super) save_failed_ms: u64,
     /// The sessions that have announced a stop.
     stopping: BTreeSet<SessionId>,
     /// By network: the number of its workers just before each recent exit.
@@ -244,7 +246,9 @@ impl Oracle {
     pub(super) fn check_bounds(&mut self, state: &State, agents: &Agents, now_ms: u64) {
         let mut described = None;
         // A move may wait for an earlier one, but not at an empty gate.
-        let is_gate_in_use = !self.taken.is_empty();
+        // After several failed saves, it pauses for 8 s between two probes.
+        let is_probing = self.unsaved.len() > 1 && now_ms < self.save_failed_ms + 8_000;
+        let is_gate_in_use = !self.taken.is_empty() || is_probing;
         self.taken.retain(|id| !is_served(state, id));
         for (id, wait) in self.waiting.clone() {
             let (partition, options) =

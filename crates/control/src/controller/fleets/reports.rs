@@ -4,7 +4,7 @@ use quorate_core::{
     Command, OwnerState, PartitionId, PartitionState, PartitionStatus,
     fixtures::{name, partition},
     internal::{
-        policy::{PolicyCommand, digest, failing_workers},
+        policy::{PolicyCommand, digest, suspects},
         status::{self, Report},
     },
 };
@@ -44,12 +44,13 @@ fn a_worker_that_cannot_load_gets_no_moves_for_a_while_and_recovers() {
     let mut world = fleet(3, 24, |_| {});
     world.add("bad", bad_release());
     world.run(5_000);
-    let failing: Vec<_> = failing_workers(&world.state).map(|it| (it.0, &*it.1.error)).collect();
+    let failing: Vec<_> =
+        suspects(&world.state, world.now_ms).into_iter().map(|it| (it.worker, it.error)).collect();
     assert_eq!((failing, world.unserved()), (vec![(name("bad"), LOAD_ERROR)], 0));
     assert_eq!(world.run(25_000), 0);
     world.agent("bad").cannot_load = false;
     world.run(900_000);
-    assert_eq!(failing_workers(&world.state).count(), 0);
+    assert_eq!(suspects(&world.state, world.now_ms).len(), 0);
     assert!(world.owned_by("bad").len() >= 5, "{:?}", world.owners());
 }
 
@@ -122,7 +123,7 @@ fn a_partition_that_fails_everywhere_is_retried_with_backoff() {
         let PartitionStatus { state, error, failures, .. } = status(&world, &id);
         assert_eq!((state, &*error), (OwnerState::Failed, LOAD_ERROR));
         assert!((9..=14).contains(&(failures - before)), "{workers}: {before} to {failures}");
-        assert_eq!(failing_workers(&world.state).count(), 0);
+        assert_eq!(suspects(&world.state, world.now_ms).len(), 0);
         world.unloadable.clear();
         world.run(8_000 + TICK_MS);
         assert_eq!(world.unserved(), 0);

@@ -4,7 +4,7 @@
 //! the size of the state. It can be rebuilt from the state, except for one hint: the worker that
 //! was asked to release a partition, which the next grant should avoid.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Grant, Key, KeyRange, Kind, Name, Owner, Partition, PartitionId, PartitionState, Record,
@@ -30,6 +30,9 @@ pub(super) struct Ledger {
     waiting: BTreeMap<PartitionId, Wish>,
     /// The workers that accept partitions.
     active: BTreeMap<Name, SessionId>,
+    /// Their sessions whose keep-alives are overdue. These get nothing: their workers are probably dead or cut off, and a grant
+    /// would cost the state that the last owner may still have.
+    overdue: BTreeSet<SessionId>,
     /// Number of partitions that each worker owns, including those being released.
     owned: BTreeMap<Name, u64>,
     /// Cached input for placement.
@@ -59,6 +62,7 @@ impl Ledger {
             seen: state.revision(),
             waiting: BTreeMap::new(),
             active: BTreeMap::new(),
+            overdue: BTreeSet::new(),
             owned: BTreeMap::new(),
             view: Followed::default(),
             tried: None,
@@ -88,6 +92,22 @@ impl Ledger {
     /// Returns whether a partition is unassigned and a worker accepts partitions.
     pub(super) fn has_work(&self) -> bool {
         !self.waiting.is_empty() && !self.active.is_empty()
+    }
+
+    /// Finds out which of the workers that accept partitions are overdue, if any partition waits.
+    pub(super) fn check_sessions(
+        &mut self,
+        overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>,
+    ) {
+        self.overdue.clear();
+        if self.has_work() {
+            self.overdue.extend(overdue(self.active.values().copied().collect()));
+        }
+    }
+
+    /// Returns whether a partition may be waiting for a worker that is overdue.
+    pub(super) fn awaits_keep_alive(&self) -> bool {
+        self.has_work() && !self.overdue.is_empty()
     }
 
     /// Computes the next grants. `state` must be the one last passed to `follow`. Returns early if
@@ -151,7 +171,8 @@ impl Ledger {
 
     fn candidates(&self, state: &State) -> BTreeMap<Name, Candidate> {
         let settings = state.settings();
-        let candidates = self.active.iter().map(|(name, session)| {
+        let heard = self.active.iter().filter(|(_, session)| !self.overdue.contains(session));
+        let candidates = heard.map(|(name, session)| {
             let owned = self.owned.get(name).copied().unwrap_or(0);
             // A session ends in a single revision, so its records of all kinds are limited.
             let held = state.bound_to(*session).map_or(0, |held| held.len() as u64);

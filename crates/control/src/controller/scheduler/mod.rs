@@ -39,7 +39,7 @@ mod tests;
 use std::time::Duration;
 
 use quorate_core::{
-    Command, Kind, Revision, Settings, State,
+    Command, Kind, Revision, SessionId, Settings, State,
     internal::{
         policy::{self, PolicyCommand, Purpose, has_gate},
         replicas::ReplicaStep,
@@ -107,6 +107,12 @@ impl Controller for Scheduler {
         ledger.has_work() || self.next_ms().is_some_and(|at_ms| at_ms <= now.elapsed_ms)
     }
 
+    fn check_sessions(&mut self, overdue: impl FnOnce(Vec<SessionId>) -> Vec<SessionId>) {
+        if let Some(ledger) = &mut self.ledger {
+            ledger.check_sessions(overdue);
+        }
+    }
+
     fn plan(&mut self, state: &State, _: &Strategies, now: Now) -> Plan {
         let Some(ledger) = &mut self.ledger else { return Ok(Vec::new()) };
         let size = self.others.size(state.settings(), 1);
@@ -170,7 +176,9 @@ impl Controller for Scheduler {
         let held_ms =
             self.ledger.as_ref()?.held_until_ms().map(|it| it.saturating_sub(now.unix_ms));
         let next_ms = self.next_ms().map(|it| it.saturating_sub(now.elapsed_ms));
-        held_ms.into_iter().chain(next_ms).min().map(Duration::from_millis)
+        // A keep-alive changes no state, so nothing else would start a pass.
+        let silent_ms = self.ledger.as_ref()?.awaits_keep_alive().then_some(PLAN_MS);
+        held_ms.into_iter().chain(next_ms).chain(silent_ms).min().map(Duration::from_millis)
     }
 }
 

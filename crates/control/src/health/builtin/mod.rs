@@ -15,12 +15,13 @@
 //! | `security` | a certificate is invalid or [expires soon](docs/operations/certificates.md#expiry), or connections are unprotected without an explicit choice |
 //! | `access_denied` | a client [keeps retrying a call](docs/operations/security.md#denied-calls) that its roles do not allow |
 //! | `token_expiring` | a [token](docs/operations/security.md#rotating-a-token) expires within 14 days, or has expired in the last day |
-//! | `worker_down` | a lost worker has not returned |
+//! | `worker_down` | a lost worker has not returned, and no new worker of its service has replaced it |
 //! | `worker_load`, `worker_partitions` | a worker exceeds the threshold for load or for partitions |
 //! | `partition_unowned` | a partition [has had no owner](docs/operations/runbooks.md#partitions-are-unassigned) for too long |
 //! | `partition_crash_loop` | a partition's [owners keep dying](docs/concepts/ownership.md#crash-loops) |
-//! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network |
-//! | `worker_cannot_load` | a worker [fails more loads than it completes](docs/concepts/ownership.md#loading-serving-failed) |
+//! | `partition_failed` | owners [cannot load, serve or save](docs/concepts/ownership.md#loading-serving-failed) partitions of a network, or their tasks fail |
+//! | `worker_cannot_load` | a worker's [loads or tasks fail](docs/concepts/ownership.md#loading-serving-failed) while those of others succeed |
+//! | `state_lost` | an owner died or gave up with [unsaved state](docs/operations/runbooks.md#state-was-lost) in the last ten minutes |
 //! | `standby_missing` | partitions of a network have too few ready [standbys](docs/guides/standbys.md#operating) |
 //! | `moves_stalled` | failed moves have [closed the gate](docs/operations/balancing.md#the-gate), or a move has waited five minutes for another or for a standby |
 //! | `partition_not_run` | a partition's owner [cannot run it](docs/concepts/ownership.md#workers-that-serve-some-networks) |
@@ -61,6 +62,7 @@ mod quota;
 mod replica;
 mod security;
 mod standby;
+mod state_loss;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -108,6 +110,7 @@ pub(super) fn all(data_dir: &Path) -> Vec<Arc<dyn HealthCheck>> {
         Arc::new(machine::DiskError),
         Arc::new(OfState::new("moves_stalled", moves::stalled)),
         Arc::new(OfState::new("pool_lost", pool::lost)),
+        Arc::new(OfState::new("state_lost", state_loss::recent)),
     ];
     all.extend(pipeline::checks());
     all

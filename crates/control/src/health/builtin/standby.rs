@@ -3,8 +3,8 @@
 use quorate_core::{
     Key, Name, Network, Partition, PartitionId, Replicas, Severity,
     internal::{
-        policy::{self, PartitionFacts, SUSPECT_CRASHES, is_served, ownership_options},
-        replicas::{of_partition, promotable},
+        policy::{self, PartitionFacts, SUSPECT_CRASHES, is_served},
+        replicas::{of_partition, promotable, wanted_standbys},
     },
     network::options_key,
 };
@@ -25,7 +25,7 @@ pub(super) fn missing(context: &HealthContext, ages: &mut Ages) -> Findings {
 
 fn of_network(context: &HealthContext, ages: &mut Ages, network: &Name) -> Option<Finding> {
     let state = context.state();
-    let wanted = Some(ownership_options(state, network).standbys as usize).filter(|it| *it > 0)?;
+    let wanted = Some(wanted_standbys(state, network) as usize).filter(|it| *it > 0)?;
     let error =
         |id: &PartitionId| of_partition(state, id).map(|it| &it.error).filter(|it| !it.is_empty());
     let mut is_old = |id: &PartitionId| {

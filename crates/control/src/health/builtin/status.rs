@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Kind, Name, OwnerState, PartitionId, PartitionStatus, RecordValue as _, Severity,
-    internal::policy::{failing_workers, of_partition},
+    internal::policy::{breaker, of_partition, suspects},
 };
 
 use super::age::Ages;
@@ -31,8 +31,10 @@ pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
         let worker = status.worker.as_ref().map(Name::as_str).unwrap_or_default();
         let trouble = if status.failures >= FAILURES_MAX {
             (Severity::Critical, format!("keeps failing: {error}"))
-        } else if of_partition(state, &id).is_some_and(|it| it.failures.is_unsaved) {
+        } else if is_served && of_partition(state, &id).is_some_and(|it| it.failures.is_unsaved) {
             (Severity::Warning, format!("stays on worker {worker}: {error}"))
+        } else if of_partition(state, &id).is_some_and(|it| it.failures.is_task_failing) {
+            (Severity::Warning, format!("is served on worker {worker}, but its {error}"))
         } else if status.state == OwnerState::Loading
             && ages.of(context, key, record) > LOADING_MS_MAX
         {
@@ -45,7 +47,18 @@ pub(super) fn partitions(context: &HealthContext, ages: &mut Ages) -> Findings {
         };
         troubles.entry(id.network.clone()).or_default().push((id, trouble));
     }
-    troubles.into_iter().map(|(network, all)| (network.to_string(), finding(all))).collect()
+
+    let mut findings = Findings::new();
+    for (network, troubles) in troubles {
+        let mut finding = finding(troubles);
+        if let Some(breaker) = breaker(state, &network, context.now_ms()) {
+            let what = if breaker.fails_saves(context.now_ms()) { "saves" } else { "loads" };
+            finding.message +=
+                &format!(". No {what} succeed, so one move at a time is tried until one does");
+        }
+        findings.insert(network.to_string(), finding);
+    }
+    findings
 }
 
 /// Describes the worst of a network's troubles, of which there is at least one.
@@ -65,12 +78,18 @@ fn finding(mut troubles: Vec<(PartitionId, (Severity, String))>) -> Finding {
     }
 }
 
-/// Finds the workers that fail more loads than they complete.
+/// Finds the workers whose loads or tasks fail while those of others succeed.
 pub(super) fn workers(context: &HealthContext, _: &mut Ages) -> Findings {
-    let findings = failing_workers(context.state()).map(|(name, loads)| {
-        let message = format!("it cannot load partitions, so others keep them: {}", loads.error);
+    let mut findings = Findings::new();
+    for suspect in suspects(context.state(), context.now_ms()) {
+        let what = if suspect.has_failing_tasks { "run the tasks of" } else { "load" };
+        let message =
+            format!("it cannot {what} partitions, so others keep them: {}", suspect.error);
         let finding = Finding::new(Severity::Critical, message);
-        (name.to_string(), Finding { value: loads.failures.into(), ..finding })
-    });
-    findings.collect()
+        findings.insert(
+            suspect.worker.to_string(),
+            Finding { value: suspect.failed_loads.into(), ..finding },
+        );
+    }
+    findings
 }

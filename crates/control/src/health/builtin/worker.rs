@@ -1,15 +1,22 @@
 //! Health checks for workers that are down, overloaded or own too many partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_core::{
-    Key, Kind, LoadId, Name, Record, Severity, Worker, WorkerState, internal::owned_by,
+    Key, Kind, LoadId, Name, Record, Severity, State, Worker, WorkerState,
+    internal::{
+        owned_by,
+        policy::{lifetime, service_labels},
+    },
 };
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};
 
-/// Finds workers that have been down for longer than `health_down_ms_max`.
+/// Finds workers that have been down for longer than `health_down_ms_max`, and were not replaced.
 pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
     let max = context.state().settings().health_down_ms_max;
+    let replaced = replaced(context.state());
     let mut findings = Findings::new();
     for (key, record) in context.state().records_of(Kind::Worker) {
         let Record::Worker(worker) = &record.value else { continue };
@@ -17,7 +24,7 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
             continue;
         }
         let age_ms = ages.of(context, key, record);
-        if age_ms > max {
+        if age_ms > max && key.id::<Worker>().is_none_or(|name| !replaced.contains(&name)) {
             let name = key.text();
             let message = format!(
                 "it is down; start it again, or remove it with `quorate worker leave {name}`"
@@ -27,6 +34,38 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
         }
     }
     findings
+}
+
+/// Returns the workers that are down, and for each of which a worker of the same service has joined under a new name since.
+fn replaced(state: &State) -> BTreeSet<Name> {
+    let mut deaths = Vec::new();
+    for (name, worker) in state.all::<Worker>().filter(|(_, it)| it.state == WorkerState::Down) {
+        deaths.extend(lifetime(state, &name).died_ms.map(|at_ms| (at_ms, name, worker)));
+    }
+    if deaths.is_empty() {
+        return BTreeSet::new();
+    }
+
+    // A replacement that has died counts too, since it is reported in its turn.
+    let mut joins = BTreeMap::<Vec<&str>, Vec<u64>>::new();
+    for (name, worker) in state.all::<Worker>() {
+        joins.entry(service_labels(worker)).or_default().push(lifetime(state, &name).joined_ms);
+    }
+    for times_ms in joins.values_mut() {
+        times_ms.sort_unstable();
+    }
+
+    // The latest join stands in for the latest death before it.
+    deaths.sort_unstable_by_key(|(at_ms, ..)| std::cmp::Reverse(*at_ms));
+    let mut replaced = BTreeSet::new();
+    for (died_ms, name, worker) in deaths {
+        if let Some(times_ms) = joins.get_mut(&service_labels(worker))
+            && times_ms.pop_if(|joined_ms| *joined_ms > died_ms).is_some()
+        {
+            replaced.insert(name);
+        }
+    }
+    replaced
 }
 
 /// Finds workers whose load exceeds `health_load_ppm_max`.

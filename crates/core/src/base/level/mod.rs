@@ -102,7 +102,10 @@ pub const LEVELS: &[(Level, &str)] = &[
          capacity and named units pass from a shrinking grant to a growing one in one command; a pool can be created \
          if it is absent; a granted unit that its pool no longer lists takes none of the capacity; \
          workers can own shards through heartbeats; a transaction can be fenced by a token; the options of a shard set \
-         change in one command; a drained worker that stops is asked again for the partitions that it could not save",
+         change in one command; a drained worker that stops is asked again for the partitions that it could not save; \
+         a worker is owed its share until it has it; failures that a network's partitions share open its circuit breaker; \
+         errors are forgotten after 30 s; the leader moves partitions whose tasks fail; a worker that was cut off can keep its \
+         state; lost state is recorded",
     ),
 ];
 
@@ -199,6 +202,10 @@ pub(crate) const WITH_REMOVED_UNITS: Level = Level(12);
 /// shard set.
 #[doc(hidden)]
 pub const WITH_HEARTBEATS: Level = Level(12);
+/// From this level, the state records which workers are owed a share, which failures a network's partitions have in common, and
+/// whose state was lost.
+#[doc(hidden)]
+pub const WITH_BREAKERS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -3,10 +3,10 @@
 //! Invariant: no match here has a wildcard arm, so every new variant must declare its level.
 
 use super::{
-    Level, WITH_ACCESS, WITH_ACTIONS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS, WITH_DESCRIPTIONS,
-    WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_HEARTBEATS, WITH_JOBS, WITH_LEASES,
-    WITH_LINKS, WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES,
-    WITH_THROUGHPUT,
+    Level, WITH_ACCESS, WITH_ACTIONS, WITH_BREAKERS, WITH_CONNECTION_LOADS, WITH_DEFINITIONS,
+    WITH_DESCRIPTIONS, WITH_ETCD, WITH_EVICTIONS, WITH_EXPIRY, WITH_GATE, WITH_HEARTBEATS,
+    WITH_JOBS, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_POOL_IF_ABSENT, WITH_REPLICAS,
+    WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT,
 };
 use crate::{
     allocations::{grant::PoolCommand, pool::Holder},
@@ -129,11 +129,13 @@ impl PolicyCommand {
             | Self::Enforce(_) => WITH_POLICIES,
             Self::Replicate(_) | Self::Resize(..) => WITH_REPLICAS,
             Self::Admit(_) | Self::Cancel(_) => WITH_GATE,
+            Self::Declare(_, abilities) if abilities.keeps_state => WITH_BREAKERS,
             Self::Declare(..) | Self::Stop { .. } | Self::Crashed(_) => WITH_REPORTS,
             Self::Report(_, reports) => {
                 newest(reports.iter().map(|(_, report)| report.since())).max(WITH_REPORTS)
             }
             Self::Configure(..) => WITH_HEARTBEATS,
+            Self::Settle(_) => WITH_BREAKERS,
         }
     }
 }
@@ -148,6 +150,7 @@ impl Report {
             | Self::Standby(..)
             | Self::Lagging(..) => WITH_REPORTS,
             Self::Released(..) => WITH_HEARTBEATS,
+            Self::TaskFailed(..) | Self::Kept(_) | Self::StateLost(_) => WITH_BREAKERS,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The commands about workers, networks and the ownership of partitions.
 
 mod anti_affinity;
+pub(crate) mod blame;
 pub(crate) mod crash;
 pub(crate) mod handoff;
 pub(crate) mod network;

@@ -26,7 +26,12 @@ use crate::{
     cluster::setting::Settings,
     connections::connection::Connection,
     dataflow::shard::{Shard, logical_name},
-    registry::{constraint, described::DescribedPartitions, network::demand, policy::LostPools},
+    registry::{
+        constraint,
+        described::DescribedPartitions,
+        network::demand,
+        policy::{BreakerOf, LostPools},
+    },
     store::{
         apply::draft::Draft,
         command::ApplyNetwork,
@@ -127,6 +132,7 @@ pub(crate) fn delete(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Reject
     draft.delete(&key);
     resize::remember_counts(draft, name);
     draft.forget(&LostPools(name));
+    draft.forget(&BreakerOf(name));
     draft.delete(&Key::of::<DescribedPartitions>(name));
     let connections = draft.delete_range(&KeyRange::in_network(Kind::Connection, name)).len();
     let range = KeyRange::in_network(Kind::Partition, name);

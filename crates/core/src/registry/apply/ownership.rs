@@ -25,7 +25,7 @@ use std::{
 
 use super::{
     anti_affinity::GroupMembers,
-    handoff,
+    blame, handoff,
     policy::{self, Ending},
     standbys, status,
     worker::{unknown, worker},
@@ -36,7 +36,7 @@ use crate::{
     base::{
         id::{Epoch, SessionId},
         key::{Key, KeyRange, LoadId, PartitionId},
-        level::{WITH_COMPONENTS, WITH_ISOLATION},
+        level::{WITH_BREAKERS, WITH_COMPONENTS, WITH_ISOLATION},
         name::Name,
     },
     dataflow::definition::Spread,
@@ -44,7 +44,10 @@ use crate::{
         component,
         labels::serves,
         plan::{Basis, counts_on},
-        policy::{PROBATION_CRASHES, has_gate, is_served, needs_gate, of_partition as policy_of},
+        policy::{
+            PROBATION_CRASHES, has_announced_stop, has_gate, is_served, needs_gate,
+            of_partition as policy_of,
+        },
         shard_set::shard_set_label,
         standbys::{of_partition as replicas_of, promotable, standbys_of},
         unsettled::{owned_by, unsettled},
@@ -107,11 +110,19 @@ pub(crate) fn assign(draft: &mut Draft<'_>, grants: &[Grant]) -> Result<Reply, R
             policy::note_motion(draft, id, &partition);
         }
         let now_ms = draft.state().time_ms();
-        draft.remember(id, |facts| facts.granted(&owner.worker, now_ms));
+        draft.remember(id, |facts| {
+            facts.granted(&owner.worker, now_ms);
+            let had_state = facts.state_loss.as_ref().and_then(|loss| loss.worker.as_ref());
+            facts.previous_epoch = partition.epoch.filter(|_| had_state == Some(&owner.worker));
+        });
         status::granted(draft, id, owner);
         handoff::end_if_served(draft, id);
 
         if worker.state == WorkerState::Draining {
+            // It joins the drain, and so waits for the gate like the worker's other partitions.
+            let reports = draft.policy(&owner.session).loads.is_reported;
+            let is_gated = reports && !has_announced_stop(draft.state(), &worker);
+            draft.remember_since(WITH_BREAKERS, id, |facts| facts.is_gated = is_gated);
             policy::begin_warm_up(draft, id, &granted_to, None);
         }
 
@@ -205,6 +216,7 @@ pub(crate) fn release(
     epoch: Epoch,
 ) -> Result<Reply, Rejection> {
     guard(draft, id, epoch)?;
+    blame::released(draft, id);
     relinquish(draft, &Key::partition(id), Ending::Released);
     Ok(Reply::Done)
 }

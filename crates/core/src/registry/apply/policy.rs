@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    handoff,
+    blame, handoff,
     ownership::{self, cancel_move, lacks, partition, request_release},
     resize, standbys, status,
     worker::{self, worker},
@@ -14,7 +14,7 @@ use crate::{
     base::{
         id::SessionId,
         key::{Key, PartitionId},
-        level::WITH_REPLICAS,
+        level::{WITH_BREAKERS, WITH_REPLICAS},
         name::Name,
     },
     dataflow::{apply::definition, definition::ownership::ownership_options},
@@ -22,11 +22,12 @@ use crate::{
         labels::serves,
         plan::{Basis, counts_on},
         policy::{
-            Cordon, Motion, PolicyCommand, PolicyStep, Purpose, cordons, due, is_cordoned,
-            is_served, is_stopping, is_warming_up, needs_gate, of_partition, of_partitions,
-            warms_up,
+            Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
+            is_cordoned, is_served, is_stopping, is_warming_up, needs_gate, of_partition,
+            of_partitions, warms_up,
         },
-        standbys::{promotable, successor},
+        standbys::{of_partition as replicas_of, promotable, successor},
+        status::{self as reported, OwnerState},
     },
     sessions::apply::{
         eviction::{self, Eviction},
@@ -90,6 +91,13 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
             }
             Ok(Reply::Changed { changed })
         }
+        PolicyCommand::Settle(workers) => {
+            let mut changed = 0;
+            for (worker, session) in workers {
+                changed += u32::from(blame::settle(draft, worker, *session));
+            }
+            Ok(Reply::Changed { changed })
+        }
         PolicyCommand::Declare(session, abilities) => status::declare(draft, *session, abilities),
         PolicyCommand::Replicate(steps) => {
             let mut changed = 0;
@@ -141,6 +149,7 @@ fn resume(draft: &mut Draft<'_>, ids: &[PartitionId]) -> Result<Reply, Rejection
         let forgot = draft.remember(id, |facts| {
             facts.overrule();
             facts.handoff = None;
+            facts.state_loss = None;
         });
         status::forget_error(draft, id);
         let was_warming_up = end_warm_up(draft, id, &partition);
@@ -311,8 +320,30 @@ pub(crate) fn ownership_ended(
         && draft.options(&id.network).restart_grace_ms.is_some();
     let now_ms = state.time_ms();
     let ttl_ms = state.session(owner.session).map_or(0, |session| session.ttl_ms);
+    // A worker that leaves has saved its state, or says otherwise. One that was evicted just closes its session.
+    let is_abrupt = ending.is_crash()
+        || (ending == Ending::Stopped && eviction::is_evicted(state, owner.session));
+    let was_loading =
+        reported::of_partition(state, &id).is_some_and(|it| it.state == OwnerState::Loading);
+    let had_state = state.policy(&owner.session).is_some_and(|session| session.keeps_state);
+    let is_unsplit = replicas_of(state, &id).is_some_and(|it| it.splits_into.is_some());
 
     draft.remember(&id, |record| {
+        record.previous_epoch = None;
+        if had_state && is_abrupt {
+            let is_final = record.state_loss.as_ref().is_some_and(|earlier| !earlier.was_loading);
+            record.state_loss = Some(StateLoss {
+                worker: Some(owner.worker.clone()),
+                cause: String::new(),
+                at_ms: now_ms,
+                is_final,
+                was_loading: was_loading && !is_final,
+            });
+            // The owner may return with the state of all the shard's keys, so the split must begin again.
+            if is_unsplit && let Some(handoff) = &mut record.handoff {
+                handoff.purpose = Purpose::Move;
+            }
+        }
         if record.has_survived(ttl_ms, now_ms) {
             record.forget_crashes();
         }
@@ -559,9 +590,8 @@ impl Successors {
             *known.or_insert_with(|| state.all().any(could_follow))
         };
 
-        let is_gated = patience == Patience::Gate
-            && needs_gate(state, &id, None)
-            && may_wait_for_successor(false);
+        let needs_gate = patience == Patience::Gate && needs_gate(state, &id, None);
+        let is_gated = needs_gate && may_wait_for_successor(false);
         let waits = (is_gated && is_served(state, &id))
             || standbys::waits_for_standby(draft, &id, &partition)
             || (draft.options(&id.network).warm_up_ms.is_some() && may_wait_for_successor(true));
@@ -573,6 +603,8 @@ impl Successors {
             }
         }
 
+        // A partition that waits for a standby has a successor by the time that it leaves.
+        let is_gated = is_gated || (needs_gate && state.level() >= WITH_BREAKERS);
         draft.remember(&id, |facts| facts.is_gated = is_gated);
         begin_warm_up(draft, &id, &partition, partition.target.as_ref());
         true

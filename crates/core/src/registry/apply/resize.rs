@@ -6,7 +6,8 @@
 //!
 //! Invariant: a shard's keys change only while it has no owner, in the revision that frees its children. So every key is
 //! in exactly one shard that can be owned. Once its split has begun, any end of the ownership completes it, so a crash leaves
-//! nothing to undo. Below feature level 11, any end of an ownership splits.
+//! nothing to undo. The exception is an owner that may return with unsaved state: its shard splits later. Below feature level 11,
+//! any end of an ownership splits.
 
 use super::{network, standbys};
 use crate::{

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{
     handoff,
     ownership::{self, cancel_move, partition, request_release},
-    resize, status,
+    resize,
     worker::worker,
 };
 use crate::{
@@ -182,7 +182,7 @@ pub(crate) fn report(
 
             // Standbys are retried every few seconds, and would soon outweigh all loads of a healthy owner.
             if !has_gate(draft.state()) || record.target.as_ref() == Some(&failed) {
-                status::blame(draft, id, session, report.error());
+                super::blame::preparation_failed(draft, id, session, report.error());
             }
             let now_ms = draft.state().time_ms();
             draft.remember(id, |facts| facts.failures.add(session, now_ms));

@@ -1,11 +1,11 @@
 //! The reports of owners, and the status records that follow from them.
 //!
-//! Invariants: a repeated or outdated report changes nothing. A report ends only its sender's own ownership.
+//! Invariants: an outdated report changes nothing, and a repeated one only shows that an error persists. A report ends only its sender's own ownership.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    handoff,
+    blame, handoff,
     ownership::{self, cancel_move, partition},
     policy::{self, Ending},
     standbys,
@@ -14,11 +14,11 @@ use crate::{
     base::{
         id::{Epoch, Revision, SessionId},
         key::{Key, PartitionId},
-        level::WITH_POSTPONED_MOVES,
+        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES},
         name::Name,
     },
     registry::{
-        policy::has_announced_stop,
+        policy::{StateLoss, has_announced_stop, timing::QUICK_MS},
         status::{
             Abilities, ERROR_BYTES_MAX, OwnerState, PartitionStatus, REPORTS_MAX, Report,
             is_release_known,
@@ -28,7 +28,7 @@ use crate::{
     store::{
         apply::draft::Draft,
         kind::RecordValue as _,
-        record::{Owner, Partition, PartitionState, Record, WorkerState},
+        record::{Owner, Partition, PartitionState, Record, Worker, WorkerState},
         rejection::Rejection,
         reply::Reply,
     },
@@ -44,6 +44,7 @@ pub(crate) fn declare(
     let is_new = draft.remember(&session, |facts| {
         facts.loads.is_reported |= abilities.reports_loads;
         facts.keeps_standbys |= abilities.keeps_standbys;
+        facts.keeps_state |= abilities.keeps_state;
     });
     Ok(Reply::Changed { changed: is_new.into() })
 }
@@ -66,8 +67,16 @@ pub(crate) fn report(
     session::require(draft, session)?;
 
     let mut changed = 0;
+    let mut failed_tasks = BTreeMap::<&Name, (Vec<&PartitionId>, &str)>::new();
     for (id, report) in reports {
-        changed += u32::from(apply(draft, session, id, report));
+        let is_news = apply(draft, session, id, report);
+        changed += u32::from(is_news);
+        if is_news && let Report::TaskFailed(_, error) = report {
+            failed_tasks.entry(&id.network).or_insert((Vec::new(), error)).0.push(id);
+        }
+    }
+    for (ids, error) in failed_tasks.into_values() {
+        blame::tasks_failed(draft, session, &ids, error);
     }
     Ok(Reply::Changed { changed })
 }
@@ -79,10 +88,13 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
     }
 
     let Some(found) = partition(draft, &Key::partition(id)) else { return false };
-    let Some(owner) = &found.owner else { return false };
     if found.state == PartitionState::Deleted && !matches!(report, Report::Released(..)) {
         return false;
     }
+    if let Report::StateLost(cause) = report {
+        return state_lost(draft, id, session, cause);
+    }
+    let Some(owner) = &found.owner else { return false };
 
     // The epoch fence: only the current owner reports on an ownership. The session alone does not
     // prove that, because one session can own the same partition again in a later epoch.
@@ -97,19 +109,36 @@ fn apply(draft: &mut Draft<'_>, session: SessionId, id: &PartitionId, report: &R
     match report {
         // The sender is not a standby any more, or `standbys::report` would have taken this.
         Report::Standby(..) => false,
+        Report::StateLost(_) => unreachable!("it needs no owner"),
         Report::Lagging(_, who) => standbys::lagging(draft, id, who),
-        Report::Serving(_) => serving(draft, id, owner),
+        Report::Serving(_) => {
+            let is_news = serving(draft, id, owner);
+            if is_news {
+                blame::loaded(draft, id, owner);
+            }
+            is_news
+        }
+        Report::Kept(_) => kept(draft, id, owner),
+        Report::TaskFailed(_, error) => task_failed(draft, id, owner, error),
         Report::Released(_, seen) => released(draft, id, &found, *seen),
         Report::Failed(_, error) => failed(draft, id, owner, error),
         Report::SaveFailed(_, error) => save_failed(draft, id, &found, owner, error),
         Report::PreloadFailed(error) => {
             // The target of a move has no epoch yet. Its report counts only during its warm-up.
-            let target = found.target.as_ref().and_then(|name| draft.state().worker(name));
-            let is_from_target = target.is_some_and(|target| target.session == Some(session));
+            let Some(name) = &found.target else { return false };
+            let is_from_target =
+                draft.state().worker(name).is_some_and(|target| target.session == Some(session));
             if !is_from_target || found.state != PartitionState::Assigned {
                 return false;
             }
-            preload_failed(draft, id, &found, owner, session, error)
+            preload_failed(
+                draft,
+                id,
+                &found,
+                owner,
+                &Owner { worker: name.clone(), session },
+                error,
+            )
         }
     }
 }
@@ -120,21 +149,20 @@ fn claimed_epoch(report: &Report) -> Option<Epoch> {
     match report {
         Report::Lagging(epoch, _)
         | Report::Serving(epoch)
+        | Report::Kept(epoch)
+        | Report::TaskFailed(epoch, _)
         | Report::Released(epoch, _)
         | Report::Failed(epoch, _)
         | Report::SaveFailed(epoch, _) => Some(*epoch),
-        Report::Standby(..) | Report::PreloadFailed(_) => None,
+        Report::Standby(..) | Report::PreloadFailed(_) | Report::StateLost(_) => None,
     }
 }
 
 fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     let known = status(draft, id);
-    let now_ms = draft.state().time_ms();
     if known.as_ref().is_some_and(|known| known.state == OwnerState::Serving) {
         return false;
     }
-
-    draft.remember(&owner.session, |facts| facts.loads.succeeded(now_ms));
 
     // The move is complete, so another member of the partition's anti-affinity groups may move.
     if let Some(partition) = draft.state().partition(id)
@@ -152,6 +180,48 @@ fn serving(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
     true
 }
 
+/// The owner's process has survived the end of its last session, so neither a loss nor a crash has happened.
+fn kept(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner) -> bool {
+    let is_news = draft.remember(id, |facts| {
+        if facts.previous_epoch.take().is_some() {
+            facts.state_loss.take_if(|loss| !loss.is_final);
+            facts.forget_crashes();
+        }
+    });
+    let is_loading = status(draft, id).is_some_and(|known| known.state == OwnerState::Loading);
+    (is_loading && serving(draft, id, owner)) || is_news
+}
+
+fn state_lost(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, cause: &str) -> bool {
+    let state = draft.state();
+    let worker = state.bound_to(session).into_iter().flatten().find_map(Key::id::<Worker>);
+    let loss = StateLoss {
+        worker,
+        cause: cause.to_owned(),
+        at_ms: state.time_ms(),
+        is_final: true,
+        was_loading: false,
+    };
+    draft.remember(id, |facts| facts.state_loss = Some(loss))
+}
+
+/// The owner goes on serving. Whether the partition should move is decided once for all that the command reports.
+fn task_failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -> bool {
+    let now_ms = draft.state().time_ms();
+    draft.remember(id, |facts| {
+        facts.failures.is_task_failing = true;
+        facts.failures.last_ms = now_ms;
+    });
+
+    // An error that differs each time must not take a revision each time.
+    let known = status(draft, id).unwrap_or_default();
+    if known.error.is_empty() {
+        let worker = Some(owner.worker.clone());
+        put(draft, id, PartitionStatus { worker, error: error.to_owned(), ..known });
+    }
+    true
+}
+
 fn released(
     draft: &mut Draft<'_>,
     id: &PartitionId,
@@ -162,6 +232,7 @@ fn released(
     let is_known =
         draft.get(&key).is_some_and(|record| is_release_known(partition, record.modified, seen));
     if is_known {
+        blame::released(draft, id);
         ownership::relinquish(draft, &key, Ending::Released);
     }
     is_known
@@ -170,7 +241,7 @@ fn released(
 fn failed(draft: &mut Draft<'_>, id: &PartitionId, owner: &Owner, error: &str) -> bool {
     let was_loading = status(draft, id).is_some_and(|known| known.state == OwnerState::Loading);
     if was_loading {
-        blame(draft, id, owner.session, error);
+        blame::load_failed(draft, id, owner, error);
     }
 
     let now_ms = draft.state().time_ms();
@@ -209,8 +280,12 @@ fn save_failed(
         && facts.may_split(draft.state());
     let is_first = !facts.failures.is_unsaved;
     let is_optional = (is_first || is_split) && is_active(draft, &owner.worker);
-    if is_first || is_optional {
-        let now_ms = draft.state().time_ms();
+    let now_ms = draft.state().time_ms();
+    // A report that follows the last one closely is a duplicate, or adds nothing to it.
+    let persists =
+        draft.state().level() >= WITH_BREAKERS && now_ms >= facts.failures.last_ms + QUICK_MS;
+    let is_news = is_first || is_optional || persists;
+    if is_news {
         draft.remember(id, |facts| {
             facts.failures.is_unsaved = true;
             facts.failures.last_ms = now_ms;
@@ -224,6 +299,9 @@ fn save_failed(
         return is_new;
     }
 
+    if is_news {
+        blame::save_failed(draft, id);
+    }
     let stays = if is_optional {
         cancel_move(draft, &Key::partition(id), partition)
     } else {
@@ -258,28 +336,20 @@ fn preload_failed(
     id: &PartitionId,
     partition: &Partition,
     owner: &Owner,
-    target_session: SessionId,
+    target: &Owner,
     error: &str,
 ) -> bool {
     let key = Key::partition(id);
     let now_ms = draft.state().time_ms();
-    let has_failed = draft.policy(id).failures.sessions.contains(&target_session);
+    let has_failed = draft.policy(id).failures.sessions.contains(&target.session);
 
-    blame(draft, id, target_session, error);
-    draft.remember(id, |facts| facts.failures.add(target_session, now_ms));
+    blame::load_failed(draft, id, target, error);
+    draft.remember(id, |facts| facts.failures.add(target.session, now_ms));
 
     if is_active(draft, &owner.worker) && !has_failed {
         cancel_move(draft, &key, partition)
     } else {
         policy::warmed_up(draft, id, partition)
-    }
-}
-
-/// Counts a failed load against a session, unless the partition has just failed elsewhere too.
-pub(crate) fn blame(draft: &mut Draft<'_>, id: &PartitionId, session: SessionId, error: &str) {
-    if draft.policy(id).failures.count == 0 {
-        let now_ms = draft.state().time_ms();
-        draft.remember(&session, |facts| facts.loads.failed(error, now_ms));
     }
 }
 
@@ -309,7 +379,7 @@ pub(crate) fn forget_error(draft: &mut Draft<'_>, id: &PartitionId) {
     }
 
     let failures = draft.policy(id).failures;
-    if failures.count == 0 && !failures.is_unsaved {
+    if failures.count == 0 && !failures.is_unsaved && !failures.is_task_failing {
         put(draft, id, PartitionStatus { error: String::new(), failures: 0, ..status });
     }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{
-    ownership,
+    blame, ownership,
     policy::{self, Ending, Patience, Successors},
 };
 use crate::{
@@ -70,6 +70,7 @@ pub(crate) fn register(
     if is_new_incarnation {
         let now_ms = draft.state().time_ms();
         draft.remember_since(WITH_REPORTS, &WorkerName(&name), |facts| facts.registered(now_ms));
+        blame::owe_share(draft, &name);
     }
 
     let worker = Worker { address, capacity, labels, state, session: Some(session) };
@@ -105,6 +106,7 @@ pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
     let has_changed = set_state(draft, name, WorkerState::Active);
     if has_changed {
         cancel_drain(draft, name);
+        blame::owe_share(draft, name);
     }
     Ok(Reply::Changed { changed: 0 })
 }

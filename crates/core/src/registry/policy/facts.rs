@@ -8,7 +8,7 @@ use super::timing::{AVOID_MS, PATIENCE_MS, QUICK_MS, RECOVERY_MS, WAIT_MS_MAX, b
 use crate::base::{
     extensible::{Since, extensible},
     id::SessionId,
-    level::{WITH_GATE, WITH_REPORTS},
+    level::{Level, WITH_BREAKERS, WITH_GATE, WITH_REPORTS},
 };
 
 /// The most sessions that a partition remembers as having failed with it.
@@ -55,6 +55,8 @@ extensible! {
         3 => is_unsaved: bool, since WITH_REPORTS;
         /// When the last error was reported.
         4 => last_ms: u64, since WITH_REPORTS;
+        /// Whether its task keeps failing on its owner. If `sessions` has that owner too, the partition should leave it.
+        5 => is_task_failing: bool, since WITH_BREAKERS;
     }
 }
 
@@ -63,9 +65,9 @@ extensible! {
     pub struct Loads {
         /// Whether it reports when it serves a partition.
         1 => is_reported: bool, since WITH_REPORTS;
-        /// The number of loads that succeeded.
+        /// The number of loads that succeeded since one has failed.
         2 => successes: u32, since WITH_REPORTS;
-        /// The number of loads that failed although the partition had no errors before.
+        /// The number of loads that failed since one has succeeded, although the partition had no errors before.
         3 => failures: u32, since WITH_REPORTS;
         /// When the first of them failed.
         4 => first_failed_ms: u64, since WITH_REPORTS;
@@ -77,7 +79,23 @@ extensible! {
 }
 
 extensible! {
-    /// When a worker's name was alive.
+    /// The failures of the tasks that a session runs for its partitions.
+    pub struct Tasks {
+        /// When the present series of failures began.
+        1 => first_failed_ms: u64, since WITH_BREAKERS;
+        /// When the last failure was reported.
+        2 => last_failed_ms: u64, since WITH_BREAKERS;
+        /// Whether most of its tasks failed while those of another worker succeeded.
+        3 => is_blamed: bool, since WITH_BREAKERS;
+        /// When it began to serve a partition as a trial, after it was blamed and had lost all others.
+        4 => tried_ms: u64, since WITH_BREAKERS;
+        /// The last error.
+        5 => error: String, since WITH_BREAKERS;
+    }
+}
+
+extensible! {
+    /// When a worker's name was alive, and whether it has its share.
     pub struct Lifetime {
         /// Since when it belongs to its fleet. A restart within [`WAIT_MS_MAX`] does not change that.
         1 => joined_ms: u64, since WITH_REPORTS;
@@ -85,6 +103,10 @@ extensible! {
         2 => registered_ms: u64, since WITH_REPORTS;
         /// When it was last known to be alive, if it is down.
         3 => died_ms: Option<u64>, since WITH_REPORTS;
+        /// Whether it has yet to get its share: since it registered, was undrained, or failed with its partitions.
+        4 => is_owed: bool, since WITH_BREAKERS;
+        /// When it last got its share.
+        5 => settled_ms: u64, since WITH_BREAKERS;
     }
 }
 
@@ -147,8 +169,17 @@ impl Failures {
         self.last_ms = now_ms;
     }
 
-    /// Forgets the errors that are old enough. Those of a partition that is not served stay.
-    pub(super) fn prune(&mut self, is_served: bool, now_ms: u64) {
+    /// Forgets the errors once the last one is old enough. Those of a partition that was given back stay until it is served,
+    /// and a failed save stays while a move waits for the next attempt.
+    pub(super) fn prune(&mut self, is_served: bool, is_moving: bool, now_ms: u64) {
+        let is_pending = (self.count > 0 && !is_served) || (self.is_unsaved && is_moving);
+        if !is_pending && now_ms.saturating_sub(self.last_ms) >= PATIENCE_MS {
+            *self = Self::default();
+        }
+    }
+
+    /// The rule of [`Failures::prune`] below feature level 12.
+    pub(super) fn prune_slowly(&mut self, is_served: bool, now_ms: u64) {
         let age_ms = now_ms.saturating_sub(self.last_ms);
         if is_served && age_ms >= RECOVERY_MS {
             self.count = 0;
@@ -160,12 +191,12 @@ impl Failures {
 }
 
 impl Loads {
-    pub(crate) fn succeeded(&mut self, now_ms: u64) {
+    pub(crate) fn succeeded(&mut self, level: Level, now_ms: u64) {
         // A session that began below this feature level could not declare itself.
-        (self.is_reported, self.successes) = (true, self.successes.saturating_add(1));
-        if now_ms.saturating_sub(self.last_failed_ms) >= PATIENCE_MS {
-            let (is_reported, successes) = (self.is_reported, self.successes);
-            *self = Self { is_reported, successes, ..Self::default() };
+        self.is_reported = true;
+        self.successes = self.successes.saturating_add(1);
+        if level >= WITH_BREAKERS || now_ms.saturating_sub(self.last_failed_ms) >= PATIENCE_MS {
+            self.forget_failures();
         }
     }
 
@@ -177,18 +208,14 @@ impl Loads {
         (self.last_failed_ms, self.error) = (now_ms, error.to_owned());
     }
 
-    /// Returns whether the worker is to blame for its failures, rather than one partition.
-    #[must_use]
-    pub fn is_failing(&self) -> bool {
-        self.failures > self.successes.max(1)
+    pub(crate) fn forget_failures(&mut self) {
+        *self =
+            Self { is_reported: self.is_reported, successes: self.successes, ..Self::default() };
     }
 
-    /// Returns when a failing worker may try again. The pause grows with the time for which it has been failing.
-    #[must_use]
-    pub fn retry_at_ms(&self) -> Option<u64> {
-        let failing_ms = self.last_failed_ms.saturating_sub(self.first_failed_ms);
-        let pause_ms = failing_ms.clamp(PATIENCE_MS, AVOID_MS);
-        self.is_failing().then(|| self.last_failed_ms.saturating_add(pause_ms))
+    /// Returns whether the worker is to blame for its failures, rather than one partition.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failures > self.successes.max(1)
     }
 }
 

@@ -6,22 +6,30 @@
 //! Invariants: a partition has at most one record, of bounded size, which is deleted with it; so have a worker, a
 //! session and a connection. A name that never returns is forgotten after an hour, unless an operator has pinned or cordoned it.
 
+mod breaker;
 mod facts;
 mod handoff;
 mod motion;
 mod partition;
 mod record;
+mod share;
+mod state_loss;
 pub mod timing;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::record::{Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName};
+pub(crate) use self::record::{
+    BreakerOf, Cordon, DeletedSet, LostPools, PolicyId, Subject, WorkerName,
+};
 pub use self::{
-    facts::{FAILED_SESSIONS_MAX, Lifetime, Loads, Standing},
+    breaker::{Breaker, breaker},
+    facts::{FAILED_SESSIONS_MAX, Lifetime, Standing},
     handoff::{Handoff, Purpose, has_gate, is_served, needs_gate},
     motion::Motion,
     partition::PartitionFacts,
     record::PolicyRecord,
+    share::{Share, Suspect, is_owed, plans_shares, serves_any, share_of, suspects},
+    state_loss::{Continuity, StateLoss, continuity},
 };
 use crate::{
     base::{
@@ -61,7 +69,7 @@ pub enum PolicyCommand {
     Pin(Vec<PartitionId>, Option<Name>),
     /// Removes the pins of partitions.
     Unpin(Vec<PartitionId>),
-    /// Ends the holds of partitions, and forgets their crashes, former owners and places in the gate.
+    /// Ends the holds of partitions, and forgets their crashes, lost state, former owners and places in the gate.
     Resume(Vec<PartitionId>),
     /// The worker of this session has warmed up for a partition.
     Ready(PartitionId, SessionId),
@@ -95,6 +103,8 @@ pub enum PolicyCommand {
     Cancel(Vec<PartitionId>),
     /// Changes some options of a shard set.
     Configure(Name, ShardSetOptions),
+    /// Records that these workers have their share, if they still hold these sessions. Their failures are forgotten.
+    Settle(Vec<(Name, SessionId)>),
 }
 
 /// A step that a partition's policies have made due.
@@ -220,18 +230,6 @@ pub fn has_announced_stop(state: &State, worker: &Worker) -> bool {
 pub fn is_stopping(state: &State, worker: &Worker) -> bool {
     let record = worker.session.and_then(|id| state.policy(&id));
     worker.state == WorkerState::Draining && record.is_some_and(|it| it.is_stopping)
-}
-
-/// Returns the workers that fail to load more partitions than they serve.
-pub fn failing_workers(state: &State) -> impl Iterator<Item = (Name, &Loads)> {
-    let sessions = state.policies.with_prefix(prefix("session:")).filter_map(|(key, record)| {
-        let loads = Some(&PolicyRecord::of(record)?.session.loads).filter(|it| it.is_failing())?;
-        let PolicyId::Session(id) = key.id::<PolicyRecord>()? else { return None };
-        Some((state.bound_to(id)?, loads))
-    });
-    sessions.flat_map(|(keys, loads)| {
-        keys.iter().filter_map(Key::id::<Worker>).map(move |name| (name, loads))
-    })
 }
 
 /// Returns the cordoned names, in order.

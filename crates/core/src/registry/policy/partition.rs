@@ -7,10 +7,17 @@ use super::{
     facts::{Evidence, Failures, StandbyCrashes},
     handoff::{Handoff, Purpose},
     is_warming_up, motion,
-    timing::{MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
+    state_loss::StateLoss,
+    timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, RECOVERY_MS},
 };
 use crate::{
-    base::{extensible::Since, key::PartitionId, level::WITH_POSTPONED_MOVES, name::Name},
+    base::{
+        extensible::Since,
+        id::Epoch,
+        key::PartitionId,
+        level::{WITH_BREAKERS, WITH_POSTPONED_MOVES},
+        name::Name,
+    },
     registry::status::{self, OwnerState},
     store::{
         record::{Partition, PartitionState},
@@ -65,6 +72,10 @@ pub struct PartitionFacts {
     pub handoff: Option<Handoff>,
     /// The deaths of its standbys.
     pub standby_crashes: StandbyCrashes,
+    /// The last loss of its unsaved state.
+    pub state_loss: Option<StateLoss>,
+    /// The epoch before its owner's grant, if that worker may still have the state of that epoch in memory.
+    pub previous_epoch: Option<Epoch>,
 }
 
 impl PartitionFacts {
@@ -72,6 +83,14 @@ impl PartitionFacts {
     #[must_use]
     pub fn handoff_in_progress(&self) -> Option<&Handoff> {
         self.handoff.as_ref().filter(|it| it.ended_ms.is_none())
+    }
+
+    /// Returns its last former owner, if that worker had state in memory when its session ended. It may only have been cut off.
+    #[must_use]
+    pub fn keeper(&self) -> Option<&Name> {
+        let last = self.former.last()?;
+        let loss = self.state_loss.as_ref().filter(|loss| loss.at_ms == last.left_ms)?;
+        loss.worker.as_ref().filter(|worker| loss.cause.is_empty() && **worker == last.worker)
     }
 
     /// Returns whether it is in an operation or in trouble. Former owners, a pin and a single crash do not count: after
@@ -94,6 +113,7 @@ impl PartitionFacts {
             || self.failures != Failures::default()
             || self.crashes > 0 && is_older(self.crashed_ms, RECOVERY_MS)
             || ended_ms.is_some_and(|at_ms| is_older(at_ms, RECOVERY_MS))
+            || self.state_loss.as_ref().is_some_and(|loss| is_older(loss.at_ms, AVOID_MS))
             || self.former.iter().any(|it| is_older(it.left_ms, MEMORY_MS))
             || self.standby_crashes.count > 0
                 && is_older(self.standby_crashes.crashed_ms, MEMORY_MS)
@@ -112,6 +132,7 @@ impl PartitionFacts {
         self.former.truncate(claim.unwrap_or(FORMER_MAX));
         (self.may_wait, self.moving_ms, self.failures.is_unsaved) = (false, None, false);
         self.is_gated = false;
+        self.failures.is_task_failing = false;
         self.granted_ms = (self.crashes > 0).then_some(now_ms);
     }
 
@@ -190,9 +211,15 @@ impl PartitionFacts {
         pruned.moved_ms.take_if(|at_ms| {
             now_ms.saturating_sub(*at_ms) >= motion::stage_ms(state, id, partition)
         });
+        pruned.state_loss.take_if(|loss| now_ms.saturating_sub(loss.at_ms) >= AVOID_MS);
         if self.failures != Failures::default() {
             let status = status::of_partition(state, id);
-            pruned.failures.prune(status.is_none_or(|it| it.state == OwnerState::Serving), now_ms);
+            let is_served = status.is_none_or(|it| it.state == OwnerState::Serving);
+            if state.level() >= WITH_BREAKERS {
+                pruned.failures.prune(is_served, pruned.moving_ms.is_some(), now_ms);
+            } else {
+                pruned.failures.prune_slowly(is_served, now_ms);
+            }
         }
         pruned
     }
@@ -204,6 +231,7 @@ impl PartitionFacts {
         former
             .chain(handoff.flat_map(|it| it.ended_ms.iter_mut().chain([&mut it.began_ms])))
             .chain(&mut self.standby_crashes.added_ms)
+            .chain(self.state_loss.iter_mut().map(|loss| &mut loss.at_ms))
             .chain([&mut self.standby_crashes.crashed_ms])
             .chain(optional.into_iter().flatten())
             .chain([&mut self.failures.last_ms, &mut self.crashed_ms])

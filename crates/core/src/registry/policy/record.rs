@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::{
     all,
-    facts::{Lifetime, Loads},
+    breaker::Breaker,
+    facts::{Lifetime, Loads, Tasks},
     partition::PartitionFacts,
 };
 use crate::{
@@ -17,8 +18,8 @@ use crate::{
         id::SessionId,
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
-            WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS, WITH_POLICIES,
-            WITH_REPLICAS, WITH_REPORTS, WITH_TEAMS,
+            WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
+            WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -69,6 +70,8 @@ pub struct PolicyRecord {
     pub shard_counts: Vec<u32>,
     /// Of a network: the pools that its team may no longer use.
     pub lost_pools: BTreeSet<Name>,
+    /// Of a network: the failures that its partitions have in common.
+    pub breaker: Breaker,
 }
 
 /// What the policies remember of a session.
@@ -83,6 +86,10 @@ pub struct SessionFacts {
     pub keeps_standbys: bool,
     /// Whether its worker has announced that it stops while it was drained. It is not expected back, unlike one that is stopping.
     pub stops_while_drained: bool,
+    /// Whether its worker has state in memory, which is lost unless it is saved.
+    pub keeps_state: bool,
+    /// How its tasks fail.
+    pub tasks: Tasks,
 }
 
 extensible! {
@@ -110,6 +117,11 @@ extensible! {
         21 => standby_crashes in partition, since WITH_GATE;
         22 => lost_pools, since WITH_TEAMS;
         23 => stops_while_drained in session, since WITH_HEARTBEATS;
+        24 => keeps_state in session, since WITH_BREAKERS;
+        25 => tasks in session, since WITH_BREAKERS;
+        26 => breaker, since WITH_BREAKERS;
+        27 => state_loss in partition, since WITH_BREAKERS;
+        28 => previous_epoch in partition, since WITH_BREAKERS;
     }
 }
 
@@ -125,6 +137,7 @@ pub(crate) trait Subject {
 pub(crate) struct WorkerName<'a>(pub(crate) &'a Name);
 pub(crate) struct Cordon<'a>(pub(crate) &'a Name);
 pub(crate) struct LostPools<'a>(pub(crate) &'a Name);
+pub(crate) struct BreakerOf<'a>(pub(crate) &'a Name);
 pub(crate) struct DeletedSet<'a>(pub(crate) &'a Name);
 
 macro_rules! subjects {
@@ -155,15 +168,28 @@ subjects! {
     WorkerName<'_>, |it| PolicyId::Worker(it.0.clone()), lifetime: Lifetime;
     Cordon<'_>, |it| PolicyId::Cordon(it.0.clone()), is_marked: bool;
     LostPools<'_>, |it| PolicyId::Network(it.0.clone()), lost_pools: BTreeSet<Name>;
+    BreakerOf<'_>, |it| PolicyId::Network(it.0.clone()), breaker: Breaker;
     DeletedSet<'_>, |it| PolicyId::DeletedSet(it.0.clone()), shard_counts: Vec<u32>;
 }
 
 impl PolicyRecord {
     /// Moves times that are later than `to_ms` back to it.
     pub(crate) fn set_back(&mut self, to_ms: u64) {
-        let Lifetime { joined_ms, registered_ms, died_ms } = &mut self.lifetime;
+        let Lifetime { joined_ms, registered_ms, died_ms, settled_ms, .. } = &mut self.lifetime;
         let Loads { first_failed_ms, last_failed_ms, .. } = &mut self.session.loads;
-        let others = [joined_ms, registered_ms, first_failed_ms, last_failed_ms];
+        let tasks = &mut self.session.tasks;
+        let others = [
+            joined_ms,
+            registered_ms,
+            settled_ms,
+            first_failed_ms,
+            last_failed_ms,
+            &mut tasks.first_failed_ms,
+            &mut tasks.last_failed_ms,
+            &mut tasks.tried_ms,
+            &mut self.breaker.failed_ms,
+            &mut self.breaker.closed_ms,
+        ];
         for at_ms in self.partition.times().chain(died_ms).chain(others) {
             *at_ms = to_ms.min(*at_ms);
         }

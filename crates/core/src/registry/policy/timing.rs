@@ -14,13 +14,16 @@ pub const QUICK_MS: u64 = 3_000;
 pub const REPORT_MS: u64 = 5_000;
 /// The pause before a worker is tried again with a partition that it has failed with.
 pub const RETRY_MS: u64 = 8_000;
-/// How long a step is left alone before another way is tried: a release, a standby's start, a save, a failing worker.
+/// How long a worker that was cut off may need to reconnect: it must first find out that its old connections are dead.
+pub const RECONNECT_MS: u64 = 15_000;
+/// How long a step is left alone before another way is tried, such as a release or a standby's start. An error that does not
+/// recur for this long is forgotten.
 pub const PATIENCE_MS: u64 = 30_000;
-/// A partition that has been served for this long is healthy again.
+/// An owner that lives this long clears a partition of suspicion.
 pub const RECOVERY_MS: u64 = 60_000;
 /// The longest wait for workers or other partitions. After it, the wait ends or an alert is raised.
 pub const WAIT_MS_MAX: u64 = 300_000;
-/// How long errors and restarts count against a worker.
+/// How long restarts count against a worker, and lost state is reported.
 pub const AVOID_MS: u64 = 600_000;
 /// How long a former owner is remembered.
 pub const MEMORY_MS: u64 = 3_600_000;

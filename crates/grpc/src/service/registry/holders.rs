@@ -1,45 +1,51 @@
-//! `HolderService`: what holders report about themselves.
+//! `HolderService`: what holders report about themselves, and what they ask about their shares.
 
 use quorate_core::{
-    Command, LinkReport, PartitionId,
+    Command, Key, KeyRange, LinkReport, Need, PartitionId, Reason, Rejection,
     internal::{
         link::LinkCommand,
-        policy::PolicyCommand,
-        status::{Abilities, Report},
+        policy::{Continuity, PolicyCommand, Share, continuity, share_of},
+        status::{Abilities, Report, WITH_BREAKERS},
     },
 };
 use quorate_proto::{
-    ConvertError,
+    ConvertError, ErrorDetails,
     convert::{
         self,
         write::{partition_id, required_epoch, required_session},
     },
-    v1::{self, ReportType, holder_service_server::HolderService},
+    v1::{self, ReportType, ShareState, holder_service_server::HolderService},
 };
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::service::call::{
-    caller::Caller,
+    caller::{Caller, owns_sessions},
+    read::Reader,
     write::{Sender, Writer},
 };
 
 /// Implements `HolderService`.
-pub(crate) struct Holders(pub(crate) Writer);
+pub(crate) struct Holders {
+    pub(crate) reader: Reader,
+    pub(crate) writer: Writer,
+}
 
 type Applied = Result<Response<v1::HolderResponse>, Status>;
 
 #[async_trait]
 impl HolderService for Holders {
     async fn declare(&self, request: Request<v1::DeclareRequest>) -> Applied {
-        let (request, caller) = self.0.open(request);
-        let abilities = Abilities::new(!request.serves_at_once, request.keeps_standbys);
+        let (request, caller) = self.writer.open(request);
+        let mut abilities = Abilities::new(!request.serves_at_once, request.keeps_standbys);
+        abilities.keeps_state =
+            request.keeps_state && self.reader.coordinator().view().state.level() >= WITH_BREAKERS;
         let command =
             PolicyCommand::Declare(required_session(request.session, "session")?, abilities);
         self.commit(Command::Policy(command), request.context, caller).await
     }
 
     async fn report(&self, request: Request<v1::ReportPartitionsRequest>) -> Applied {
-        let (request, caller) = self.0.open(request);
+        let (request, caller) = self.writer.open(request);
         let session = required_session(request.session, "session")?;
         let reports = request.reports.into_iter().enumerate().map(|(at, it)| report(at, it));
         let command = PolicyCommand::Report(session, reports.collect::<Result<_, _>>()?);
@@ -47,7 +53,7 @@ impl HolderService for Holders {
     }
 
     async fn report_links(&self, request: Request<v1::ReportLinksRequest>) -> Applied {
-        let (request, caller) = self.0.open(request);
+        let (request, caller) = self.writer.open(request);
         let session = required_session(request.session, "session")?;
         let reports = request.reports.into_iter().enumerate().map(|(at, it)| {
             LinkReport::try_from(it).map_err(|error| error.within(&format!("reports[{at}]")))
@@ -57,7 +63,7 @@ impl HolderService for Holders {
     }
 
     async fn stop(&self, request: Request<v1::StopRequest>) -> Applied {
-        let (request, caller) = self.0.open(request);
+        let (request, caller) = self.writer.open(request);
         let command = PolicyCommand::Stop {
             worker: convert::name(&request.worker, "worker")?,
             session: required_session(request.session, "session")?,
@@ -67,9 +73,55 @@ impl HolderService for Holders {
     }
 
     async fn crashed(&self, request: Request<v1::CrashedRequest>) -> Applied {
-        let (request, caller) = self.0.open(request);
+        let (request, caller) = self.writer.open(request);
         let command = PolicyCommand::Crashed(required_session(request.session, "session")?);
         self.commit(Command::Policy(command), request.context, caller).await
+    }
+
+    async fn get_share(
+        &self,
+        request: Request<v1::GetShareRequest>,
+    ) -> Result<Response<v1::GetShareResponse>, Status> {
+        let (request, caller) = self.reader.open(request);
+        let name = convert::name(&request.worker, "worker")?;
+        let session = required_session(request.session, "session")?;
+        let mut kept = Vec::new();
+        for (at, message) in request.kept.into_iter().enumerate() {
+            let id = partition_id(&message.partition, &format!("kept[{at}].partition"))?;
+            kept.push((id, required_epoch(message.epoch, &format!("kept[{at}].epoch"))?));
+        }
+
+        let keys = kept.iter().map(|(id, _)| Key::partition(id)).chain([Key::worker(&name)]);
+        let needs: Vec<Need> = keys.map(|key| Need::read(KeyRange::Single(key))).collect();
+        let (view, header) = self.reader.view(request.read, &caller, &needs).await?;
+        let state = &view.state;
+        owns_sessions(&caller.identity, state, &[session])?;
+        let Some(worker) = state.worker(&name).filter(|it| it.session == Some(session)) else {
+            let message = format!("worker {name} is not registered by session {session}");
+            return Err(ErrorDetails::from(Rejection::new(Reason::NotFound, message)).into());
+        };
+
+        let mut response = v1::GetShareResponse::default();
+        response.header = Some(header.into());
+        response.set_state(match share_of(state, &name, worker, state.time_ms()) {
+            Share::Unplanned => ShareState::Unspecified,
+            Share::Owed => ShareState::Owed,
+            Share::Settled => ShareState::Settled,
+            Share::Withheld => ShareState::Withheld,
+        });
+        for (id, epoch) in kept {
+            match continuity(state, (&name, session), &id, epoch) {
+                Continuity::Granted(epoch) => {
+                    let mut continued = v1::PartitionEpoch::default();
+                    continued.partition = id.to_string();
+                    continued.epoch = Some(epoch.into());
+                    response.continued.push(continued);
+                }
+                Continuity::Pending => response.pending.push(id.to_string()),
+                Continuity::Broken => {}
+            }
+        }
+        Ok(Response::new(response))
     }
 }
 
@@ -82,7 +134,7 @@ impl Holders {
     ) -> Applied {
         let sender = Sender::new(context, &command, caller)?;
         let mut response = v1::HolderResponse::default();
-        response.header = Some(self.0.commit(command, &sender).await?.0.into());
+        response.header = Some(self.writer.commit(command, &sender).await?.0.into());
         Ok(Response::new(response))
     }
 }
@@ -98,6 +150,9 @@ fn report(at: usize, message: v1::PartitionReport) -> Result<(PartitionId, Repor
         ReportType::StandbyReady => Report::Standby(epoch?, true),
         ReportType::StandbyUnready => Report::Standby(epoch?, false),
         ReportType::StandbyLagging => Report::Lagging(epoch?, message.standby),
+        ReportType::TaskFailed => Report::TaskFailed(epoch?, message.error),
+        ReportType::StateKept => Report::Kept(epoch?),
+        ReportType::StateLost => Report::StateLost(message.error),
         ReportType::Unspecified => return Err(ConvertError::new(field("type"), "required")),
     };
     Ok((partition_id(&message.partition, &field("partition"))?, report))

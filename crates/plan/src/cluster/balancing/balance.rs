@@ -130,7 +130,7 @@ fn next(draft: &Draft<'_>, cache: &mut CandidateCache) -> Option<(u32, u32)> {
 }
 
 /// Returns the best partition to move from `from` to `to`: first by how far the larger load stays
-/// above the ceiling, then one with a standby there, then one whose group is at rest,
+/// above the ceiling, then one that is not returning to `from`, then one with a standby there, then one whose group is at rest,
 /// then one that is away from a former owner anyway, then one that evens out its network, then by
 /// the smallest increase in traffic cost.
 pub(crate) fn between(
@@ -166,7 +166,18 @@ pub(crate) fn between(
             !usage.view.is_tied(partition, |tie| tie.standbys.iter().any(|it| it.0 == to));
         let must_wait =
             usage.view.groups.hard(partition).any(|it| draft.moved_groups.contains(&it));
-        Some((over, is_cold, must_wait, is_resident, kin, price, Reverse(brings), partition))
+        let is_returning = usage.view.is_tied(partition, |tie| tie.claims.contains(&from));
+        Some((
+            over,
+            is_returning,
+            is_cold,
+            must_wait,
+            is_resident,
+            kin,
+            price,
+            Reverse(brings),
+            partition,
+        ))
     };
     let given = cache.of(draft, from);
     given.into_iter().filter_map(rank).min().map(|(.., partition)| partition)

@@ -1,8 +1,10 @@
-//! The moves that give workers that joined their share, all in one plan.
+//! The moves that give workers the share that they are owed, all in one plan.
 //!
 //! ```text
 //! State -> one view per fleet with a joiner -> joiners take their own, then up to their share -> any excess goes to others
 //! ```
+//!
+//! Where no loads are reported, a share does not fluctuate. So there, any worker that has too little takes what it lacks.
 //!
 //! Invariants: every move settles a claim, spreads a group or lowers the larger of two loads, so planning
 //! again converges. Partitions that are being moved count at their target, and those without an owner count where
@@ -33,8 +35,10 @@ const PPM: u64 = 1_000_000;
 const MISSES_MAX: usize = 8_000;
 /// Number of such pairs that each joiner may try, regardless of `MISSES_MAX`.
 const MISSES_MIN: usize = 8;
+/// Number of most loaded workers that are searched for a partition that a worker cannot get yet.
+const SOURCES_MAX: usize = 8;
 
-/// Workers that registered recently.
+/// The workers that lack their share.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Joiners {
@@ -45,17 +49,31 @@ pub struct Joiners {
     pub expected: BTreeSet<Name>,
     /// Workers that keep restarting. They get nothing.
     pub unstable: BTreeSet<Name>,
-    /// Partitions that an operator has just moved. No joiner takes or returns them.
+    /// Workers that have had their share, and now have too much or too little.
+    pub uneven: BTreeSet<Name>,
+    /// Partitions that an operator has recently moved. No joiner takes or returns them.
     pub pinned: BTreeSet<PartitionId>,
+    /// Those of them since whose move no worker has come or gone. Their fleets are left as the operator has arranged them.
+    pub arranged: BTreeSet<PartitionId>,
     /// The time of this classification, in Unix milliseconds.
     pub now_ms: u64,
 }
 
-/// Plans the moves that can start now, from scratch. [`FleetViews`] plans the same incrementally.
+/// What the workers that lack their share get now.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SharePlan {
+    /// The moves that can start now.
+    pub moves: Vec<Move>,
+    /// The workers that have more to get or to give, now or once a hold has ended.
+    pub unsettled: BTreeSet<Name>,
+}
+
+/// Plans the shares from scratch. [`FleetViews`] plans the same incrementally.
 ///
 /// # Errors
 /// Never fails for a state whose invariants hold.
-pub fn share_with(state: &State, joiners: &Joiners) -> Result<Vec<Move>, ClusterError> {
+pub fn share_with(state: &State, joiners: &Joiners) -> Result<SharePlan, ClusterError> {
     Ok(FleetViews::of(state)?.share_with(state, joiners))
 }
 
@@ -95,10 +113,11 @@ fn even_count(view: &ClusterView) -> Option<RangeInclusive<usize>> {
 }
 
 /// Plans the moves within one fleet.
-pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
+pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners) -> SharePlan {
     let mut draft = Draft::new(view, policy);
     draft.place_unowned();
-    let is_calm = draft.moves.is_empty() && joiners.pinned.is_empty() && view.observed.is_none();
+    let is_arranged = joiners.arranged.iter().any(|id| view.partition(id).is_some());
+    let is_calm = draft.moves.is_empty() && !is_arranged && view.observed.is_none();
     let thresholds = Thresholds::of(&draft);
     let numbers = |names: &BTreeSet<Name>| -> BTreeSet<u32> {
         names.iter().filter_map(|name| view.worker(name)).filter(|it| view.is_active(*it)).collect()
@@ -111,14 +130,19 @@ pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
     draft.spread(is_joiner);
     let even = even_count(view);
     let count = |draft: &Draft<'_>, worker: u32| draft.usage.members(worker).len();
-    let is_short = |it: &u32| {
-        draft.usage.load(*it) < thresholds.start
-            && even.as_ref().is_none_or(|even| count(&draft, *it) < *even.start())
+    let is_short = |draft: &Draft<'_>, worker: u32| {
+        draft.usage.load(worker) < thresholds.start
+            && even.as_ref().is_none_or(|even| count(draft, worker) < *even.start())
     };
-    let takers = due.union(&expected).copied().filter(is_short).collect();
+    let unstable = &numbers(&joiners.unstable) | &blamed;
+    let mut takers = &due | &expected;
+    // Failures, returns to former owners and failovers to standbys disregard shares, and can leave any worker short.
+    if is_calm && expected.is_empty() {
+        takers.extend(draft.by_load().filter(|it| !unstable.contains(it)));
+    }
+    let takers = takers.into_iter().filter(|it| is_short(&draft, *it)).collect();
     let mut cache = CandidateCache::default();
     take(&mut draft, &mut cache, takers, thresholds.stop);
-    let unstable = &numbers(&joiners.unstable) | &blamed;
     for &joiner in &due {
         if draft.usage.load(joiner) > thresholds.excess
             && even.as_ref().is_none_or(|even| count(&draft, joiner) > *even.end())
@@ -126,17 +150,36 @@ pub(crate) fn plan(view: &ClusterView, policy: BalancePolicy, joiners: &Joiners)
             give_back(&mut draft, &mut cache, joiner, &unstable);
         }
     }
-    // Returns to former owners and failovers to standbys disregard shares, and can leave an older worker short.
-    if is_calm && expected.is_empty() {
-        let floor = mul_ppm(draft.fair, PPM.saturating_sub(policy.tolerance.below_ppm.into()));
-        let short =
-            draft.by_load().filter(|it| draft.usage.load(*it) < floor && !unstable.contains(it));
-        let short = short.collect();
-        take(&mut draft, &mut cache, short, thresholds.stop);
-    }
+
+    let ends = draft.moves.iter().flat_map(|step| step.from.into_iter().chain([step.to]));
+    let kept_short =
+        due.iter().copied().filter(|it| is_short(&draft, *it) && is_kept_short(&draft, *it));
+    let unsettled =
+        ends.chain(kept_short).map(|it| view.workers[it as usize].name.clone()).collect();
+
     let mut steps = draft.moves;
     steps.retain(|step| step.reason == MoveReason::Balance && !expected.contains(&step.to));
-    order::waves(view, steps).into_iter().next().unwrap_or_default()
+    let moves = order::waves(view, steps).into_iter().next().unwrap_or_default();
+    SharePlan { moves, unsettled }
+}
+
+/// Returns whether a worker would take another partition, but for a failure that will be forgotten.
+fn is_kept_short(draft: &Draft<'_>, to: u32) -> bool {
+    let usage = &draft.usage;
+    let view = usage.view;
+    let is_withheld = |partition: u32| {
+        let is_tied = view.is_tied(partition, |tie| tie.is_pinned || tie.probation.is_some());
+        let has_failed =
+            view.is_tied(partition, |tie| tie.must_stay) || view.aversion(partition, to) > 0;
+        has_failed && !is_tied && !view.ties.broken.contains(&partition)
+    };
+    draft.by_load().rev().take(SOURCES_MAX).any(|from| {
+        usage.members(from).iter().any(|&partition| {
+            is_withheld(partition)
+                && usage.load_with(to, partition) < usage.load(from)
+                && usage.fits(partition, to)
+        })
+    })
 }
 
 /// The least loaded taker repeatedly takes from the most loaded worker that has something for it.

@@ -1,8 +1,8 @@
 //! Plans the moves from the current placement to the desired one.
 //!
 //! ```text
-//! unowned and evacuated -> labels -> anti-affinity -> overload -> return -> links -> spread -> balance -> traffic
-//! \------------------------ mandatory -----------------------/    \----------------- optional ------------------/
+//! unowned and evacuated -> labels -> anti-affinity -> overload -> tasks -> return -> links -> spread -> balance -> traffic
+//! \------------------------ mandatory -----------------------/    \--------------------- optional -----------------------/
 //! ```
 //!
 //! Each phase makes one move at a time, and each move respects the workers' capacities, so every
@@ -81,6 +81,7 @@ pub(crate) fn rebalance_with(
     }
     let mut is_out_of_budget = false;
     if policy.moves == MoveScope::Worthwhile {
+        draft.move_failing_tasks();
         draft.return_home(|_| true);
         is_out_of_budget = draft.open_budgets(in_flight);
         detour(&mut draft);
@@ -278,7 +279,9 @@ impl<'a> Draft<'a> {
         });
         let which = |is_ready| standbys.iter().filter(move |it| it.1 == is_ready).map(|it| it.0);
         let settled = target.filter(|it| !standbys.contains(&(*it, false)));
-        let preferred = probation.into_iter().chain(settled).chain(which(true)).chain(target);
+        let keeper = tie.and_then(|it| it.keeper).filter(|_| which(true).next().is_none());
+        let preferred =
+            probation.into_iter().chain(keeper).chain(settled).chain(which(true)).chain(target);
         let preferred = preferred.chain(self.parents_worker(partition));
         let behind = which(false).filter(|it| self.usage.rank(partition, *it).is_sound());
         let preferred = preferred.chain(claims.chain(behind).filter(|it| Some(*it) != avoid));

@@ -82,3 +82,19 @@ pub fn relative_loads(view: &ClusterView) -> BTreeMap<Name, u64> {
     };
     draft.by_load().filter_map(relative).collect()
 }
+
+/// Returns those of `workers` in whose fleets no partition has a reported load.
+#[must_use]
+pub fn without_reported_loads(view: &ClusterView, mut workers: BTreeSet<Name>) -> BTreeSet<Name> {
+    if view.observed.is_some() && !workers.is_empty() {
+        let reported = view
+            .partition_numbers()
+            .filter(|it| view.partitions[*it as usize].observed_ppm.is_some());
+        let hosts = reported.filter_map(|partition| view.worker_of[partition as usize]);
+        let fleets: BTreeSet<usize> = hosts.map(|worker| view.fleets[worker as usize]).collect();
+        workers.retain(|name| {
+            view.worker(name).is_some_and(|it| !fleets.contains(&view.fleets[it as usize]))
+        });
+    }
+    workers
+}

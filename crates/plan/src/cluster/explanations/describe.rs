@@ -13,7 +13,7 @@ use quorate_core::{
         },
         replicas::{self, is_replicated, promotable},
         status,
-        timing::{AVOID_MS, MEMORY_MS, WAIT_MS_MAX},
+        timing::{AVOID_MS, MEMORY_MS, PATIENCE_MS, WAIT_MS_MAX},
     },
 };
 
@@ -81,6 +81,7 @@ pub fn describe_holds(
         add(id, avoided(state, id, record));
         add(id, without_standbys(&holds, id, record));
         add(id, claim(record));
+        add(id, state_loss(record));
     }
     for (id, record) in state.all::<Replicas>().filter(|(id, _)| wanted(id)) {
         let Some(parent) = record.parent else { continue };
@@ -183,11 +184,9 @@ fn unsaved<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> E
     let owner = &state.partition(id)?.owner.as_ref().filter(|_| record.failures.is_unsaved)?.worker;
     let must_split = replicas::of_partition(state, id).is_some_and(|it| it.splits_into.is_some());
     let effect = match record.moving_ms {
-        _ if must_split && record.may_split(state) => {
-            "its split is retried in turn, 30 s after the set's last failed save"
-        }
+        _ if must_split && record.may_split(state) => "its split is retried after 30 s",
         Some(_) => "its move waits until a save succeeds",
-        None => "the balancer leaves it there for ten minutes",
+        None => "the balancer leaves it there for 30 s",
     };
     let text = format!("worker {owner} could not save it, so {effect}");
     Some(("unsaved", Some(owner), None, text))
@@ -201,8 +200,8 @@ fn avoided<'a>(state: &'a State, id: &PartitionId, record: &PartitionFacts) -> E
     let names: Vec<_> = keys.filter_map(Key::id::<Worker>).map(|it| it.to_string()).collect();
 
     let text =
-        format!("it does not move to the workers that could not load it: {}", names.join(", "));
-    let until_ms = record.failures.last_ms.saturating_add(AVOID_MS);
+        format!("it does not move to the workers that have failed with it: {}", names.join(", "));
+    let until_ms = record.failures.last_ms.saturating_add(PATIENCE_MS);
     (!names.is_empty()).then_some(("failed", None, Some(until_ms), text))
 }
 
@@ -238,6 +237,12 @@ fn operation<'a>(
         Step::Group(other) => {
             let text = format!("it moves once {other} of its group is served again");
             Some(("group", None, Some(operation.since_ms.saturating_add(WAIT_MS_MAX)), text))
+        }
+        Step::Probe => {
+            let text = format!(
+                "{what} waits at the gate, which admits one partition at a time until one succeeds after the recent failures"
+            );
+            Some(("gate", target, None, text))
         }
         Step::Gate(Blocked { is_closed: true, by, .. }) => {
             let text = format!(
@@ -306,4 +311,15 @@ fn claim(record: &PartitionFacts) -> Effect<'_> {
     let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
     let text = format!("it returns to worker {} when that has room", first.worker);
     Some(("affinity", Some(&first.worker), Some(first.left_ms.saturating_add(MEMORY_MS)), text))
+}
+
+fn state_loss(record: &PartitionFacts) -> Effect<'_> {
+    let loss = record.state_loss.as_ref().filter(|loss| !loss.was_loading)?;
+    let owner =
+        loss.worker.as_ref().map_or("its owner".to_owned(), |name| format!("worker {name}"));
+    let text = match loss.cause.as_str() {
+        "" => format!("it may have lost unsaved changes, because {owner} died or was cut off"),
+        cause => format!("it lost unsaved changes on {owner}: {cause}"),
+    };
+    Some(("state_lost", loss.worker.as_ref(), Some(loss.at_ms.saturating_add(AVOID_MS)), text))
 }

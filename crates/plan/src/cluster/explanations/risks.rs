@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Name, OwnerState, Partition, PartitionId, PartitionState, State, WorkerState,
     internal::{
-        policy::{of_partition, ownership_options},
-        replicas::{promotable, standbys_of},
+        policy::of_partition,
+        replicas::{promotable, standbys_of, wanted_standbys},
         status,
     },
     plan::Plan,
@@ -52,7 +52,7 @@ pub fn risks(state: &State, lost: &BTreeSet<Name>, plan: &Plan) -> BTreeMap<Part
         let known = has_standbys.entry(id.network.clone());
         if loses_copy
             && !survives
-            && *known.or_insert_with(|| ownership_options(state, &id.network).standbys > 0)
+            && *known.or_insert_with(|| wanted_standbys(state, &id.network) > 0)
         {
             risks.insert(id.clone(), "no ready copy would be left".to_owned());
         }

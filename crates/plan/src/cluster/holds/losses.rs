@@ -9,7 +9,7 @@ use quorate_core::{
     internal::{
         owned_by,
         policy::{Standing, expects_worker, lifetime},
-        timing::{QUICK_MS, TICK_MS, WAIT_MS_MAX},
+        timing::{QUICK_MS, RECONNECT_MS, TICK_MS, WAIT_MS_MAX},
     },
 };
 
@@ -96,7 +96,23 @@ impl Holds {
     /// Keeps workers that have just registered from the partitions of others that are likely to follow.
     pub(crate) fn find_outages(&mut self, state: &State, unowned: &[Remembered<'_>], now_ms: u64) {
         self.find_rejoins(state, unowned, now_ms);
-        let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + QUICK_MS;
+
+        // A worker that may still have a partition's state is worth a longer wait.
+        let (kept, others): (Vec<_>, Vec<_>) =
+            unowned.iter().cloned().partition(|it| it.2.keeper().is_some());
+        self.await_returns(state, &kept, RECONNECT_MS, now_ms);
+        self.await_returns(state, &others, QUICK_MS, now_ms);
+    }
+
+    /// Holds partitions for up to `wait_ms` after the first worker of their fleet has returned.
+    fn await_returns(
+        &mut self,
+        state: &State,
+        unowned: &[Remembered<'_>],
+        wait_ms: u64,
+        now_ms: u64,
+    ) {
+        let is_new = |name: &Name| now_ms < lifetime(state, name).registered_ms + wait_ms;
         if unowned.is_empty() || !state.all::<Worker>().any(|(name, _)| is_new(&name)) {
             return;
         }
@@ -127,7 +143,7 @@ impl Holds {
                 for (id, _) in orphans {
                     // With an older worker the fleet is live, so the partition does not wait.
                     match old.is_empty() {
-                        true => self.hold(id, Cause::Outage, first_ms + QUICK_MS, now_ms),
+                        true => self.hold(id, Cause::Outage, first_ms + wait_ms, now_ms),
                         false => drop(self.orphans.insert(id.clone())),
                     }
                 }
@@ -136,7 +152,8 @@ impl Holds {
     }
 }
 
-/// Returns the partitions whose former owners are all away, each with the first of them. One that was handed off after
+/// Returns the partitions whose former owners are all away, each with the first of them. If the last one may have its
+/// state, only that one counts. A partition that was handed off after
 /// `first_ms`, when a worker was there to take it, is part of a deploy and not of an outage.
 fn orphans<'a>(
     state: &State,
@@ -148,9 +165,15 @@ fn orphans<'a>(
         let (first, last) = record.former.first().zip(record.former.last())?;
         let mut claimants = record.former.iter().map(|it| &it.worker).chain(&record.pinned);
         let is_left = last.left_ms <= first_ms || is(&last.worker, WorkerState::Down);
-        let is_wanted = partition.target.as_ref().is_some_and(|it| is(it, WorkerState::Active))
-            || claimants.any(|it| is(it, WorkerState::Active));
-        (is_left && !is_wanted).then_some((id, &first.worker))
+        let is_wanted = match record.keeper() {
+            Some(keeper) if record.pinned.is_none() => is(keeper, WorkerState::Active),
+            _ => {
+                partition.target.as_ref().is_some_and(|it| is(it, WorkerState::Active))
+                    || claimants.any(|it| is(it, WorkerState::Active))
+            }
+        };
+        let home = record.keeper().unwrap_or(&first.worker);
+        (is_left && !is_wanted).then_some((id, home))
     };
     partitions.filter_map(orphan).collect()
 }

@@ -12,10 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Name, OwnerState, Partition, PartitionId, State,
     internal::{
-        owned_by,
         policy::{
-            PROBATION_CRASHES, PartitionFacts, active, failing_workers, is_cordoned, is_enabled,
-            is_stopping, of_partition, ownership_options,
+            PROBATION_CRASHES, PartitionFacts, active, is_cordoned, is_enabled, is_stopping,
+            of_partition, ownership_options, serves_any, suspects,
         },
         replicas::promotable,
         setting_table, status,
@@ -84,9 +83,9 @@ pub struct Holds {
     pub(super) orphans: BTreeSet<PartitionId>,
     /// The partitions on probation, with the worker that each has to itself or is to move to.
     pub probation: BTreeMap<PartitionId, Name>,
-    /// The workers that get other partitions only if no other worker can: those kept for probation, and those whose loads fail or hang.
+    /// The workers that get other partitions only if no other worker can: those kept for probation, and those whose loads or tasks fail or hang.
     pub closed: BTreeSet<Name>,
-    /// Those of them whose loads fail.
+    /// Those of them whose loads or tasks fail.
     pub(super) failing: BTreeSet<Name>,
     /// The links that connections are kept off.
     pub(super) links: AvoidedLinks,
@@ -166,11 +165,11 @@ impl Holds {
             self.without_standbys.insert(id.clone(), facts.standby_crashes.retry_at_ms());
             self.expect(facts.standby_crashes.retry_at_ms());
         }
-        for (name, loads) in failing_workers(state) {
-            if let Some(at_ms) = loads.retry_at_ms().filter(|at_ms| now_ms < *at_ms) {
-                self.closed.insert(name.clone());
-                self.failing.insert(name);
-                self.expect(at_ms);
+        for suspect in suspects(state, now_ms) {
+            if now_ms < suspect.paused_until_ms {
+                self.closed.insert(suspect.worker.clone());
+                self.failing.insert(suspect.worker);
+                self.expect(suspect.paused_until_ms);
             }
         }
         for (name, hangs_ms) in first_loaders(state) {
@@ -199,14 +198,6 @@ pub(super) fn first_loaders(state: &State) -> BTreeMap<&Name, u64> {
     }
     loaders.retain(|worker, _| !serves_any(state, worker));
     loaders
-}
-
-/// Returns whether a worker has loaded any of its partitions.
-pub(super) fn serves_any(state: &State, worker: &Name) -> bool {
-    let is_loaded = |id: PartitionId| {
-        status::of_partition(state, &id).is_none_or(|it| it.state == OwnerState::Serving)
-    };
-    owned_by(state, worker).filter_map(|(key, ..)| key.as_partition()).any(is_loaded)
 }
 
 /// Returns the unowned partitions that have had an owner.

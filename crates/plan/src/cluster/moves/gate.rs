@@ -6,6 +6,9 @@
 //!
 //! A worker gets only one of the added places until it has had such a success itself.
 //!
+//! While a network's circuit breaker is open, its operations pass one at a time, with a pause after each that fails. So do those
+//! to a worker that has failed with other partitions.
+//!
 //! Drains count only each other. A shard that has yet to split weighs as much as its children.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +17,11 @@ use quorate_core::{
     Name, PartitionId, PartitionState, Replicas, State, WorkerState,
     internal::{
         policy::{
-            Handoff, Motion, Purpose, active, failing_workers, has_gate, is_served, needs_gate,
-            of_partition,
+            Handoff, Motion, Purpose, active, breaker, has_gate, is_served, needs_gate,
+            of_partition, suspects,
         },
         replicas::{self, standbys_of},
+        timing::RETRY_MS,
     },
     mutation::InternalMutation,
     plan::{EvacuationCause, Move, MoveReason},
@@ -43,8 +47,12 @@ pub struct Gate<'a> {
     fleets: Fleets<'a>,
     /// By fleet, and by the purpose of the operations that ask.
     windows: BTreeMap<(usize, Purpose), Window>,
-    /// The workers whose first loads hang, or that cannot load and are not due for a retry.
+    /// The workers whose first loads hang, or that have failed and are not due for a retry.
     failing: BTreeSet<Name>,
+    /// The workers that have failed, and are due for a retry.
+    on_trial: BTreeSet<Name>,
+    /// The networks with a handoff in progress that has not failed.
+    moving: BTreeSet<Name>,
     /// The fleets with a resize that can proceed. Balancing waits for it.
     resizing: BTreeSet<usize>,
     /// The shards that are ready to split.
@@ -97,7 +105,8 @@ impl<'a> Gate<'a> {
     #[must_use]
     pub fn of(view: &'a ClusterView, state: &'a State, now_ms: u64) -> Self {
         let now_ms = now_ms.max(state.time_ms());
-        let paused = failing_workers(state).filter(|(_, it)| Some(now_ms) < it.retry_at_ms());
+        let (paused, due): (Vec<_>, Vec<_>) =
+            suspects(state, now_ms).into_iter().partition(|it| now_ms < it.paused_until_ms);
         let hung = first_loaders(state).into_iter().filter(|(_, at_ms)| *at_ms <= now_ms);
         let hung = hung.map(|(name, _)| name.clone());
         let mut gate = Self {
@@ -106,7 +115,9 @@ impl<'a> Gate<'a> {
             now_ms,
             fleets: Fleets::new(&view.workers, view.requirements.keys()),
             windows: BTreeMap::new(),
-            failing: paused.map(|(name, _)| name).chain(hung).collect(),
+            failing: paused.into_iter().map(|suspect| suspect.worker).chain(hung).collect(),
+            on_trial: due.into_iter().map(|suspect| suspect.worker).collect(),
+            moving: BTreeSet::new(),
             resizing: BTreeSet::new(),
             splits: Vec::new(),
             motion: Motion::of(state),
@@ -163,6 +174,17 @@ impl<'a> Gate<'a> {
     pub(crate) fn is_futile(&self, id: &PartitionId, target: &Name) -> bool {
         self.failing.contains(target)
             || self.window(id, Purpose::Move).is_some_and(Window::is_closed)
+    }
+
+    /// Returns whether an operation must wait for a probe, or for the pause after one that has failed.
+    pub(crate) fn awaits_probe(&self, id: &PartitionId, purpose: Purpose) -> bool {
+        let Some(window) = self.window(id, purpose) else { return false };
+        let is_tried =
+            |target: &Name| self.on_trial.contains(target) && window.awaited.contains(target);
+        let is_resting =
+            self.moving.contains(&id.network) || self.now_ms < window.reset_ms + RETRY_MS;
+        self.next_owner(id).is_some_and(is_tried)
+            || is_resting && breaker(self.state, &id.network, self.now_ms).is_some()
     }
 
     /// Gives a place to an operation that has waited since `since_ms`.
@@ -226,8 +248,11 @@ impl<'a> Gate<'a> {
         let weight = self.weight(id);
         let next_owner = self.next_owner(id);
         let owner = self.state.partition(id).and_then(|it| it.owner.as_ref());
-        if handoff.purpose == Purpose::Split && handoff.ended_ms.is_none() && !handoff.has_failed {
-            self.resizing.insert(fleet);
+        if handoff.ended_ms.is_none() && !handoff.has_failed {
+            self.moving.insert(id.network.clone());
+            if handoff.purpose == Purpose::Split {
+                self.resizing.insert(fleet);
+            }
         }
         let first = handoff.purpose.min(Purpose::Split);
         for ((_, asking), window) in self.windows.range_mut((fleet, first)..=(fleet, Purpose::Move))

@@ -38,6 +38,8 @@ pub enum Step {
     Prepare,
     /// It waits until this member of its anti-affinity group is served.
     Group(PartitionId),
+    /// It waits while one partition at a time shows whether a failure has ended.
+    Probe,
     /// It waits for a place.
     Gate(Blocked),
     /// The scheduler cancels it, since it would fail. The balancer plans again later.
@@ -65,13 +67,14 @@ pub fn may_have_operations(state: &State) -> bool {
 pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operation> {
     let now_ms = now_ms.max(state.time_ms());
     let mut gate = Gate::of(view, state, now_ms);
-    let splits: BTreeSet<PartitionId> = std::mem::take(&mut gate.splits).into_iter().collect();
+    let splits = std::mem::take(&mut gate.splits);
+    let splitting: BTreeSet<&PartitionId> = splits.iter().collect();
     let mut options = BTreeMap::new();
     // With whether each must pass the gate.
     let mut all = Vec::new();
 
     for (id, facts) in active(state).filter(|(_, it)| is_in_operation(it)) {
-        let Some(partition) = state.partition(id).filter(|_| !splits.contains(id)) else {
+        let Some(partition) = state.partition(id).filter(|_| !splitting.contains(id)) else {
             continue;
         };
         let Some(mut operation) = of_partition(state, id, partition, facts) else { continue };
@@ -100,6 +103,8 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
         let Operation { partition: id, purpose, since_ms, step } = operation;
         if let Some(other) = gate.motion.awaited(state, id, now_ms) {
             *step = Step::Group(other);
+        } else if *is_gated && gate.awaits_probe(id, *purpose) {
+            *step = Step::Probe;
         } else if *is_gated && let Err(blocked) = gate.admit(id, *purpose, *since_ms) {
             *step = Step::Gate(blocked);
         } else {

@@ -22,13 +22,12 @@ pub(crate) fn resizing_sets<'a>(view: &'a ClusterView, state: &State) -> Vec<&'a
     samples.into_iter().map(|id| &id.network).collect()
 }
 
-/// Returns the shards of a set that can split now. Those that no owner can serve come last, since they may be too
-/// large, and so do those that could not be saved.
+/// Returns the shards of a set that can split now, in the order of their turns. Those that no owner can serve come last, since
+/// they may be too large.
 pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> {
     let mut served = Vec::new();
     let mut broken = Vec::new();
-    let mut unsaved = Vec::new();
-    let mut retry_ms = 0;
+    let mut last_failure = None;
     for (id, record) in state.all_in::<Replicas>(set).filter(|(_, it)| it.splits_into.is_some()) {
         let facts = of_partition(state, &id).cloned().unwrap_or_default();
         let Some(owner) = record.owner.as_ref().and_then(|it| state.worker(it)) else {
@@ -36,28 +35,25 @@ pub(crate) fn ready(state: &State, set: &Name, now_ms: u64) -> Vec<PartitionId> 
             broken.extend(is_broken.then_some(id));
             continue;
         };
-        if facts.failures.is_unsaved {
-            retry_ms = retry_ms.max(facts.failures.last_ms + PATIENCE_MS);
+        if let Some(handoff) = facts.handoff.as_ref().filter(|handoff| handoff.has_failed) {
+            last_failure = last_failure.max(Some((handoff.began_ms, id.clone())));
         }
 
         // A split replaces a move that is stuck.
         let is_moving = facts.moving_ms.is_some_and(|at_ms| now_ms < at_ms + PATIENCE_MS);
-        let stays = owner.state == WorkerState::Active && !is_moving;
+        let is_held = facts.failures.is_unsaved && now_ms < facts.failures.last_ms + PATIENCE_MS;
+        let stays = owner.state == WorkerState::Active && !is_moving && !is_held;
         if stays && facts.may_split(state) && is_served(state, &id) {
-            match facts.failures.is_unsaved {
-                true => unsaved.push((facts.failures.last_ms, id)),
-                false => served.push(id),
-            }
+            served.push(id);
         }
     }
-    if !served.is_empty() {
-        return served;
-    }
 
-    // The whole set pauses after a failed save, so that an outage of its storage does not keep the gate occupied.
-    let oldest = unsaved.into_iter().min().filter(|_| now_ms >= retry_ms);
-    broken.extend(oldest.map(|(_, id)| id));
-    broken
+    // The turn passes on from the last shard that has failed, so that those which cannot be saved block no others.
+    if let Some((_, failed)) = last_failure {
+        let next = served.partition_point(|id| *id <= failed);
+        served.rotate_left(next);
+    }
+    if served.is_empty() { broken } else { served }
 }
 
 impl Draft<'_> {

@@ -15,7 +15,7 @@ use quorate_core::{
     internal::{
         policy::{self, is_served, is_warming_up},
         replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},
-        timing::{RETRY_MS, TICK_MS},
+        timing::{PATIENCE_MS, RETRY_MS, TICK_MS},
     },
 };
 
@@ -59,8 +59,16 @@ pub fn place_standbys(
                 && let Some(owner) =
                     placer.usage.of(number).filter(|_| partition.state == PartitionState::Assigned)
             {
+                // A suspect that its owner has survived for a while does not kill whoever reads it.
+                let granted_ms =
+                    policy::of_partition(state, &id).and_then(|facts| facts.granted_ms);
+                let trusted_ms =
+                    view.suspicion(number).and(granted_ms).map_or(0, |at_ms| at_ms + PATIENCE_MS);
+                if now_ms < trusted_ms {
+                    placer.expect(trusted_ms);
+                }
                 let may_grow = is_served(state, &id)
-                    && view.suspicion(number).is_none()
+                    && now_ms >= trusted_ms
                     && !holds.without_standbys.contains_key(&id);
                 placer.place(&Subject { id: &id, partition, number, owner, options, may_grow });
             }

@@ -9,6 +9,7 @@ use quorate_core::{
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
             Standing, active, is_served, lifetime, of_partition, of_partitions, ownership_options,
+            serves_any,
         },
         replicas, status,
     },
@@ -18,12 +19,15 @@ use quorate_core::{
 use super::links::Avoided;
 use crate::cluster::{
     balancing::rebalance::{Draft, mul_ppm},
-    holds::{Cause, Holds, serves_any},
+    holds::{Cause, Holds},
     view::ClusterView,
 };
 
 /// The weight of a suspect that stands out: those are kept apart first.
 const PRIME_SUSPICION: usize = 1 << 16;
+
+/// A partition whose task has failed on this many workers is to blame itself, and stays where it is.
+const TASK_TRIALS_MAX: usize = 3;
 
 /// The reasons for a partition to avoid a worker. Each outweighs all lesser ones together.
 const JUST_RETURNED: usize = 1;
@@ -70,11 +74,15 @@ struct Loader {
 pub(crate) struct Tie {
     /// The workers that it belongs to, strongest claim first.
     pub(crate) claims: Vec<u32>,
+    /// Its last owner, if it is unowned and that worker may still have its state in memory.
+    pub(crate) keeper: Option<u32>,
     /// Whether it is away from a former owner, which need not exist now.
     pub(crate) is_guest: bool,
     pub(crate) is_pinned: bool,
     /// Whether a move would fail: its owner could not save it, or its standbys keep dying.
     pub(crate) must_stay: bool,
+    /// Whether its task fails on its owner, and might not on another worker.
+    pub(crate) has_failing_task: bool,
     /// How much it weighs among the suspects of a worker. 0 if it has not been in enough crashes.
     pub(crate) suspicion: usize,
     /// The worker that it is to have to itself.
@@ -210,10 +218,18 @@ impl ClusterView {
         let split = record.handoff_in_progress().filter(|it| it.purpose == Purpose::Split);
         Tie {
             claims: claims.filter_map(|name| self.worker(name)).collect(),
+            keeper: record
+                .keeper()
+                .filter(|_| has_affinity && owner().is_none())
+                .and_then(|name| self.worker(name)),
             is_guest: !record.former.is_empty(),
             is_pinned,
             must_stay: record.failures.is_unsaved
                 || holds.without_standbys.contains_key(id) && probation.is_none(),
+            has_failing_task: record.failures.is_task_failing
+                && record.moving_ms.is_none()
+                && sessions.len() < TASK_TRIALS_MAX
+                && owner().is_some_and(|owner| sessions.contains(&owner)),
             split_on: split.filter(|_| !is_pinned).and_then(|it| self.worker(it.from.as_ref()?)),
             suspicion: match record.evidence.standing {
                 Standing::Unremarkable => usize::from(record.crashes >= SUSPECT_CRASHES),
@@ -289,6 +305,22 @@ fn loader(state: &State, worker: &Name) -> Option<Loader> {
 }
 
 impl Draft<'_> {
+    /// Moves the partitions whose tasks fail, if a worker fits that has not failed. Cooldowns and budgets do not apply: the gate
+    /// paces these moves.
+    pub(crate) fn move_failing_tasks(&mut self) {
+        let view = self.usage.view;
+        for (&partition, tie) in &view.ties.of {
+            let may_move = !self.moved[partition as usize] && !tie.must_stay && !tie.is_pinned;
+            if tie.has_failing_task
+                && may_move
+                && let Some(to) = self.choose(partition)
+                && view.aversion(partition, to) == 0
+            {
+                self.shift(partition, to, MoveReason::Balance);
+            }
+        }
+    }
+
     /// Returns partitions to those of the `takers` that have a claim, up to their share. A pin or probation needs no share. Cooldowns and
     /// budgets do not apply: a grant settles the claim, so each is used once.
     pub(crate) fn return_home(&mut self, takers: impl Fn(u32) -> bool) {

@@ -9,14 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Key, Load, LoadId, Name, State, Throughput, plan::Move};
+use quorate_core::{Key, Load, LoadId, Name, State, Throughput};
 
 use super::{
     ClusterError, ClusterView, CountedAt, PartitionSpec, WorkerSpec, adjacency::Adjacency,
     fleets::Fleets, follow::Extent, number, observed::Observed, sums::Sums,
 };
 use crate::cluster::{
-    balancing::join::{self, Joiners},
+    balancing::join::{self, Joiners, SharePlan},
     holds::Holds,
     policy::BalancePolicy,
 };
@@ -95,9 +95,9 @@ impl FleetViews {
 
     /// Plans the moves that can start now. `state` must be the one that was last followed.
     #[must_use]
-    pub fn share_with(&mut self, state: &State, joiners: &Joiners) -> Vec<Move> {
+    pub fn share_with(&mut self, state: &State, joiners: &Joiners) -> SharePlan {
         let (cluster, holds) = (&self.cluster, Holds::of(state, joiners.now_ms));
-        let mut moves = Vec::new();
+        let mut all = SharePlan::default();
         for (membership, workers) in due_fleets(cluster, joiners, &holds) {
             self.fleets.retain(|it, _| {
                 *it == membership || it.requirements.is_disjoint(&membership.requirements)
@@ -112,10 +112,12 @@ impl FleetViews {
             for part in [weighed, counted].into_iter().filter(|it| !it.members.is_empty()) {
                 part.normalize_loads(cluster);
                 part.view.tie(state, &holds);
-                moves.extend(part.plan(BalancePolicy::of(state.settings()), joiners));
+                let plan = part.plan(BalancePolicy::of(state.settings()), joiners);
+                all.moves.extend(plan.moves);
+                all.unsettled.extend(plan.unsettled);
             }
         }
-        moves
+        all
     }
 }
 
@@ -196,14 +198,14 @@ impl Part {
         view.sums = Sums::of(view);
     }
 
-    fn plan(&mut self, policy: BalancePolicy, joiners: &Joiners) -> Vec<Move> {
+    fn plan(&mut self, policy: BalancePolicy, joiners: &Joiners) -> SharePlan {
         let view = &mut self.view;
         let pinned = joiners.pinned.iter().filter_map(|id| Some(view.partition(id)? as usize));
         let pinned: Vec<usize> = pinned.filter(|at| !view.partitions[*at].rests).collect();
         pinned.iter().for_each(|at| view.partitions[*at].rests = true);
-        let moves = join::plan(view, policy, joiners);
+        let plan = join::plan(view, policy, joiners);
         pinned.iter().for_each(|at| view.partitions[*at].rests = false);
-        moves
+        plan
     }
 }
 
@@ -214,7 +216,7 @@ fn copy(cluster: &ClusterView, partition: u32, observed_ppm: Option<u64>) -> Par
     PartitionSpec { observed_ppm, rests: spec.rests && spec.leaving.is_none(), ..spec.clone() }
 }
 
-/// Returns the fleets that have partitions and a due joiner, each with its workers.
+/// Returns the fleets that have partitions and a worker that is due or uneven, each with its workers.
 fn due_fleets<'a>(
     cluster: &'a ClusterView,
     joiners: &Joiners,
@@ -241,7 +243,8 @@ fn due_fleets<'a>(
     for (at, worker) in workers.into_iter().enumerate() {
         found.entry(fleets.of_worker(at)).and_modify(|(_, workers)| workers.push(worker));
     }
-    found.retain(|_, (_, workers)| workers.iter().any(|it| joiners.due.contains(&it.name)));
+    let lacks_share = |name: &Name| joiners.due.contains(name) || joiners.uneven.contains(name);
+    found.retain(|_, (_, workers)| workers.iter().any(|it| lacks_share(&it.name)));
     found.into_values().collect()
 }
 

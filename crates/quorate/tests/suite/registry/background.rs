@@ -55,7 +55,7 @@ async fn a_task_hears_of_the_handoff_at_once_and_ends_before_the_save() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn a_task_that_keeps_failing_gives_its_shard_back_and_a_lost_one_is_cancelled() {
+async fn a_task_that_keeps_failing_moves_its_shard_and_a_lost_one_is_cancelled() {
     let cluster = SimCluster::serving(3).await;
     let (log, mut runs) = mpsc::unbounded_channel();
     let failing = connect(&cluster).shards("jobs", 1).with_task(move |shard| {
@@ -76,8 +76,8 @@ async fn a_task_that_keeps_failing_gives_its_shard_back_and_a_lost_one_is_cancel
     });
     let _healthy = healthy.serve_at("b:80").await.unwrap();
     let ended = soon("the move", alive.recv()).await.unwrap();
-    assert_eq!([runs.try_recv(), runs.try_recv()], [Ok(first), Ok(first)]);
-    assert!(runs.try_recv().is_err());
+    let restarts: Vec<_> = std::iter::from_fn(|| runs.try_recv().ok()).collect();
+    assert!((2..10).contains(&restarts.len()) && restarts.iter().all(|epoch| *epoch == first));
 
     program.isolate();
     timeout(TAKEOVER_MAX, ended).await.unwrap().unwrap_err();

@@ -75,7 +75,7 @@ async fn a_drain_waits_for_a_save_that_hangs_and_the_owner_serves_meanwhile() {
 }
 
 #[tokio::test(crate = "simulated")]
-async fn failing_tasks_make_a_copy_unready_and_move_nothing_that_cannot_be_saved() {
+async fn tasks_that_fail_on_the_only_copy_leave_it_ready_and_serving() {
     let cluster = SimCluster::serving(1).await;
     let (set_up, is_up) = watch::channel(false);
     let database = move || std::future::ready(is_up.borrow().then_some(()).ok_or("down".into()));
@@ -84,11 +84,12 @@ async fn failing_tasks_make_a_copy_unready_and_move_nothing_that_cannot_be_saved
         connect(&cluster).shards("s", 4).with_state(async |_, _| Ok(()), move |_, _| database());
     let shards = set.with_task(move |_, _| task()).serve_at("a").await.unwrap();
     sleep(30 * SECOND).await;
-    assert!(!shards.is_ready() && shards.owned().len() == 4);
-    assert_eq!(error_of(&cluster, "s/0").await, "save failed: down, after its task failed: down");
+    assert!(shards.is_ready() && shards.owned().len() == 4);
+    assert_eq!(error_of(&cluster, "s/0").await, "task failed: down");
 
     set_up.send_replace(true);
-    until("it is ready again", async || shards.is_ready()).await;
+    sleep(35 * SECOND).await;
+    assert_eq!(error_of(&cluster, "s/0").await, "");
     shards.stop().await.unwrap();
 }
 

@@ -6,5 +6,6 @@ mod outages;
 mod policies;
 mod scenarios;
 mod shards;
+mod shared_failures;
 mod standbys;
 mod stateful;

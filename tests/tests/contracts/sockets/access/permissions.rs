@@ -168,6 +168,7 @@ fn of_holders(all: &mut Requests) {
         // The same on the wire as the requests of HolderService.
         "Holder/Crashed": CloseSessionRequest { session: session() };
         "Holder/Declare": CloseSessionRequest { session: session() };
+        "Holder/GetShare": LeaveWorkerRequest { name: n(), session: session() };
         "Holder/ReportLinks": CloseSessionRequest { session: session() };
         "Holder/Stop": LeaveWorkerRequest { name: n(), session: session() };
     }

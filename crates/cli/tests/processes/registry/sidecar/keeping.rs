@@ -1,5 +1,6 @@
 //! A program that keeps its state through outages and slow saves.
 
+use quorate_testkit::{Faults, Proxy};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -35,6 +36,32 @@ fn a_program_outlives_an_outage_only_if_it_confirms_its_suspension() {
     owner.receives("suspended");
     assert!(!owner.sidecar.running.ended().success() && !runs(owner.sidecar.program()));
     signal(cluster.running.child.id(), Signal::CONT);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_program_that_was_cut_off_keeps_its_state_under_a_new_epoch() {
+    let mut cluster = Cluster::start();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let member = cluster.endpoints.split(',').next().unwrap().to_owned();
+    let proxy = runtime.block_on(Proxy::start(member)).unwrap();
+    let direct = std::mem::replace(&mut cluster.endpoints, proxy.endpoint());
+    let (mut owner, gained) = keeper(&cluster, "");
+    cluster.endpoints = direct;
+    owner.reply("serving", gained.clone());
+
+    proxy.set(Faults::Blackhole);
+    owner.reply("suspended", owner.receives("suspended"));
+    // Ten pings take more than the TTL.
+    (0..10).for_each(|_| assert!(owner.ping()["deadline_ms"].is_null()));
+    proxy.set(Faults::None);
+    let continued = owner.receives("gained");
+    owner.receives("resumed");
+    assert!(continued["token"].as_i64() > gained["token"].as_i64());
+
+    owner.sidecar.signal(Signal::TERM);
+    owner.reply("released", owner.receives("leaving"));
+    assert!(owner.sidecar.running.ended().success());
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! What a host tells the lifecycle about the partitions that it owns. Outdated answers are ignored.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::{
     Epoch, PartitionId,
-    internal::status::{Report, error_text},
+    internal::{
+        status::{Report, error_text},
+        timing::QUICK_MS,
+    },
 };
 use tokio::time::Instant;
 
@@ -15,8 +18,15 @@ const ATTEMPTS: u32 = 3;
 /// The pause after the first failed attempt. Each further one doubles it.
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// How long a partition with a failing task is served after a failed save, before the next handoff.
-const UNSAVED_STAY: Duration = Duration::from_secs(60);
+/// The pause between two reports of failing tasks.
+const TASK_REPORTS_EVERY: Duration = Duration::from_millis(QUICK_MS);
+
+/// The failures of tasks that the cluster has yet to hear of. They are reported together, so that it sees how many there are.
+#[derive(Debug, Default)]
+pub(super) struct FailingTasks {
+    errors: BTreeMap<PartitionId, Report>,
+    reported_at: Option<Instant>,
+}
 
 impl Lifecycle {
     /// The host has loaded the partition, and serves it.
@@ -30,7 +40,7 @@ impl Lifecycle {
         let interrupted_at = entry.since.take();
         let began = entry.loading.take().map(|(at, _)| at).or(interrupted_at);
         self.progress.record(began, now);
-        self.readiness.served(id, now);
+        self.readiness.served(id);
         self.notices.push(Notice::Report(id.clone(), Report::Serving(epoch)));
         if interrupted_at.is_some() {
             self.hand_off(id, now);
@@ -50,13 +60,13 @@ impl Lifecycle {
             }
             Phase::Saving if counts => self.save_failed(id, error, now),
             Phase::Saving => self.retry(id, now),
-            Phase::Lost => self.end(id),
+            Phase::Lost => self.end(id, now),
             phase => {
                 entry.departure = Some(Departure::GiveBack(error));
                 if phase == Phase::Loading {
-                    self.readiness.failed(id, now);
+                    self.readiness.failed(id);
                 }
-                self.end(id);
+                self.end(id, now);
             }
         }
     }
@@ -71,17 +81,48 @@ impl Lifecycle {
         }
     }
 
-    /// The partition's task keeps failing. It is given back if it can be saved.
+    /// The partition's task keeps failing. It is still served, and the cluster decides whether it moves.
     pub fn task_failed(&mut self, id: &PartitionId, epoch: Epoch, error: &str, now: Instant) {
-        let counts = !self.is_suspended;
-        let Some(entry) = self.current(id, epoch).filter(|_| counts) else { return };
-        if entry.phase == Phase::Serving
-            && entry.unsaved_at.is_none_or(|at| at + UNSAVED_STAY <= now)
-        {
-            entry.departure = Some(Departure::TaskFailed(error_text(error)));
-            self.hand_off(id, now);
+        if self.serves(id, epoch) {
+            let report = Report::TaskFailed(epoch, error_text(error));
+            self.failing_tasks.errors.insert(id.clone(), report);
+            self.report_tasks(now);
         }
-        self.readiness.task_failed(id, now);
+    }
+
+    /// The host cannot save a partition that it goes on serving, so a move would fail too.
+    pub fn periodic_save_failed(&mut self, id: &PartitionId, epoch: Epoch, error: &str) {
+        if self.serves(id, epoch) {
+            self.entries.entry(id.clone()).and_modify(|entry| entry.is_unsaved = true);
+            self.notices
+                .push(Notice::Report(id.clone(), Report::SaveFailed(epoch, error_text(error))));
+        }
+    }
+
+    /// The host has lost unsaved state of a partition.
+    pub fn state_lost(&mut self, id: &PartitionId, cause: &str) {
+        self.notices.push(Notice::Report(id.clone(), Report::StateLost(error_text(cause))));
+    }
+
+    /// Reports the failing tasks, or sets the timer for that.
+    pub(super) fn report_tasks(&mut self, now: Instant) {
+        if self.failing_tasks.errors.is_empty() {
+            return;
+        }
+        let due_at = self.failing_tasks.reported_at.map_or(now, |at| at + TASK_REPORTS_EVERY);
+        if now < due_at {
+            return self.wake(due_at);
+        }
+
+        self.failing_tasks.reported_at = Some(now);
+        self.readiness.failures += 1;
+        for (id, report) in std::mem::take(&mut self.failing_tasks.errors) {
+            self.notices.push(Notice::Report(id, report));
+        }
+    }
+
+    fn serves(&mut self, id: &PartitionId, epoch: Epoch) -> bool {
+        !self.is_suspended && self.current(id, epoch).is_some_and(|it| it.phase == Phase::Serving)
     }
 
     /// The partition's state is intact, but may have shut itself down. It is released if it can be saved.
@@ -110,7 +151,7 @@ impl Lifecycle {
         if since.is_some() {
             self.progress.record(since, now);
         }
-        self.end(id);
+        self.end(id, now);
         true
     }
 
@@ -119,18 +160,15 @@ impl Lifecycle {
         self.progress.record(None, now);
     }
 
-    fn save_failed(&mut self, id: &PartitionId, mut error: String, now: Instant) {
+    fn save_failed(&mut self, id: &PartitionId, error: String, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         if entry.is_given_up {
             entry.attempts = entry.attempts.next_multiple_of(ATTEMPTS);
         }
         // The report is repeated, since the cluster may have asked again in a way that the stream did not show.
         if entry.attempts.is_multiple_of(ATTEMPTS) && !entry.may_stay() {
-            if let Some(Departure::TaskFailed(cause)) = &entry.departure {
-                error = error_text(&format!("{error}, after its {cause}"));
-            }
             entry.departure.take_if(|it| !matches!(it, Departure::GiveBack(_)));
-            entry.unsaved_at = Some(now);
+            entry.is_unsaved = true;
             self.notices.push(Notice::Report(id.clone(), Report::SaveFailed(entry.epoch, error)));
         }
         if self.stop.is_none() && entry.may_stay() {

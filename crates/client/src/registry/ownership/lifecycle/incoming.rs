@@ -6,7 +6,6 @@ use quorate_core::{
     Epoch, PartitionId,
     internal::status::{Report, error_text},
 };
-use tokio::time::Instant;
 
 use super::{Directive, IncomingPartition, Lifecycle, Notice, OwnedPartition};
 
@@ -18,9 +17,9 @@ impl Lifecycle {
     }
 
     /// The host has warmed up for a partition, or caught up with its owner.
-    pub fn prepared(&mut self, id: &PartitionId, now: Instant) {
+    pub fn prepared(&mut self, id: &PartitionId) {
         let Some(incoming) = self.incoming.get(id) else { return };
-        self.readiness.prepared(id, now);
+        self.readiness.ended(id);
         self.notices.push(match incoming.since() {
             Some(since) => Notice::Report(id.clone(), Report::Standby(since, true)),
             None => Notice::Ready(id.clone()),
@@ -42,12 +41,13 @@ impl Lifecycle {
     }
 
     /// The host cannot warm up for a partition, or cannot follow it any more.
-    pub fn preload_failed(&mut self, id: &PartitionId, error: &str, now: Instant) {
+    pub fn preload_failed(&mut self, id: &PartitionId, error: &str) {
         let Some(incoming) = self.incoming.get(id) else { return };
         // A host may serve well and follow badly, which must not take it out of service.
         if incoming.following.is_none() || !self.readiness.is_ready() {
-            self.readiness.failed(id, now);
+            self.readiness.failed(id);
         }
+        self.readiness.ended(id);
         self.notices.push(Notice::Report(id.clone(), Report::PreloadFailed(error_text(error))));
     }
 
@@ -65,9 +65,8 @@ impl Lifecycle {
 
     /// Ends the warm-up of a partition that was granted. Returns it, if the load can use it.
     pub(super) fn promote(&mut self, partition: &OwnedPartition) -> Option<IncomingPartition> {
-        let splits = |counts: &[u32]| counts.len().saturating_sub(1);
         let incoming = self.incoming.remove(partition.id())?;
-        if splits(&incoming.counts) == splits(&partition.counts) {
+        if incoming.counts.len().saturating_sub(1) == partition.splits() {
             return Some(incoming);
         }
         self.directives.push_back(Directive::Cancel(incoming));

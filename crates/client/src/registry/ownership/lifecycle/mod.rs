@@ -17,6 +17,7 @@
 
 mod answers;
 mod incoming;
+mod kept;
 mod readiness;
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,8 @@ use std::{
 use quorate_core::{Epoch, PartitionId, internal::status::Report};
 use tokio::time::Instant;
 
-use self::{readiness::Readiness, timers::Progress};
+pub(super) use self::kept::{Answer, Question};
+use self::{answers::FailingTasks, kept::Kept, readiness::Readiness, timers::Progress};
 use super::{IncomingPartition, OwnedPartition, OwnershipEvent, holder::HolderOptions};
 
 /// Longer timeouts mean never, and could overflow the clock.
@@ -71,7 +73,10 @@ pub enum Directive {
     Own(OwnedPartition, Epoch, Step),
     /// The lease has run out. Stop acting, and keep everything. `Resume` follows, or `Step::Discard` for each partition.
     Suspend,
-    /// The session has survived.
+    /// The session has ended during the suspension, but nobody else was granted this partition. Keep its state under this new
+    /// epoch, and abandon any step in progress.
+    Continue(OwnedPartition),
+    /// The host has a valid lease again.
     Resume,
 }
 
@@ -117,12 +122,14 @@ struct Entry {
     /// Whether the last directive was `Step::GiveUp`.
     is_given_up: bool,
     departure: Option<Departure>,
-    /// When a handoff last failed to save it.
-    unsaved_at: Option<Instant>,
+    /// Whether a handoff has failed to save it.
+    is_unsaved: bool,
     /// The directive that waits for the end of a suspension.
     deferred: Option<Step>,
     /// The warm-up or standby that a deferred load will consume. The host still has it, so a discard must cancel it.
     prepared: Option<IncomingPartition>,
+    /// Set if its epoch belongs to a session that has ended.
+    kept: Option<Kept>,
 }
 
 /// Why the host wants a partition gone.
@@ -130,8 +137,6 @@ struct Entry {
 enum Departure {
     /// It insists, because of this error.
     GiveBack(String),
-    /// Its task fails with this error. It stays unless it can be saved.
-    TaskFailed(String),
     /// It should be loaded again. It stays unless it can be saved.
     Reload,
 }
@@ -160,7 +165,12 @@ pub struct Lifecycle {
     is_drained: bool,
     /// Whether the host leaves even at the cost of its state.
     insists: bool,
+    /// Whether the host was told to suspend. That outlasts `has_no_lease` while it waits for the partitions that it keeps.
     is_suspended: bool,
+    has_no_lease: bool,
+    /// When that wait ends.
+    regrant_until: Option<Instant>,
+    failing_tasks: FailingTasks,
     progress: Progress,
     /// No timer is due before this.
     wake_at: Option<Instant>,
@@ -182,6 +192,9 @@ impl Lifecycle {
             is_drained: false,
             insists: false,
             is_suspended: false,
+            has_no_lease: false,
+            regrant_until: None,
+            failing_tasks: FailingTasks::default(),
             progress: Progress::default(),
             wake_at: None,
             readiness: Readiness::default(),
@@ -223,7 +236,9 @@ impl Lifecycle {
     /// Returns whether a deploy may count on this host.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.stop.is_none() && (!self.reports_loads || self.readiness.is_ready())
+        self.stop.is_none()
+            && !self.readiness.is_blamed()
+            && (!self.reports_loads || self.readiness.is_ready())
     }
 
     /// Returns whether the host waits for the cluster to confirm its session.
@@ -254,25 +269,30 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn suspend(&mut self) {
-        self.is_suspended = true;
-        self.directives.push_back(Directive::Suspend);
+    /// The host leaves without a handoff. Returns whether that costs any state.
+    pub(super) fn abandon(&mut self) -> bool {
+        let with_state =
+            self.entries.iter().filter(|(_, entry)| self.keeps_state && entry.has_state());
+        let lost: Vec<_> = with_state.map(|(id, _)| id.clone()).collect();
+        for id in &lost {
+            self.state_lost(id, "its worker left without a handoff");
+        }
+        !lost.is_empty()
     }
 
-    /// Ends a suspension. All timeouts start again.
-    pub(super) fn resume(&mut self, now: Instant) {
-        self.is_suspended = false;
-        self.directives.push_back(Directive::Resume);
-
-        for entry in self.entries.values_mut() {
-            entry.since = entry.since.map(|_| now);
-            entry.loading = entry.loading.map(|(_, is_reported)| (now, is_reported));
-            entry.prepared = None;
-            let deferred = entry.deferred.take();
-            self.directives.extend(deferred.map(|it| entry.directive(it)));
+    /// The lease has run out.
+    pub(super) fn suspend(&mut self) {
+        self.has_no_lease = true;
+        self.regrant_until = None;
+        if !std::mem::replace(&mut self.is_suspended, true) {
+            self.directives.push_back(Directive::Suspend);
         }
+    }
 
-        self.wake(now);
+    /// The host has a valid lease again.
+    pub(super) fn resume(&mut self, now: Instant) {
+        self.has_no_lease = false;
+        self.try_resume(now);
     }
 
     /// The announcement of the stop has ended. If the cluster has it, the handoffs may wait this long for warm-ups.
@@ -284,7 +304,7 @@ impl Lifecycle {
                 self.wake(now + wait);
                 // The cluster postpones the move of what could not be saved, and a stop has no time for that.
                 for id in self.ids() {
-                    if self.entries[&id].unsaved_at.is_some() {
+                    if self.entries[&id].is_unsaved {
                         self.hand_off(&id, now);
                     }
                 }
@@ -294,9 +314,19 @@ impl Lifecycle {
     }
 
     pub(super) fn apply(&mut self, event: OwnershipEvent, now: Instant) {
+        match self.postpone(event) {
+            Some(event) => self.apply_now(event, now),
+            None => self.try_resume(now),
+        }
+    }
+
+    fn apply_now(&mut self, event: OwnershipEvent, now: Instant) {
         let holds = |it: &OwnedPartition| self.entries.contains_key(it.id());
         match event {
-            OwnershipEvent::Registered(_) => self.readiness.registered(now),
+            OwnershipEvent::Registered(_) => {
+                self.readiness.registered(now);
+                self.resume(now);
+            }
             OwnershipEvent::Assigned(it) | OwnershipEvent::Changed(it) if holds(&it) => {
                 self.changed(it, false, now);
             }
@@ -315,14 +345,7 @@ impl Lifecycle {
             OwnershipEvent::Lost(it) if holds(&it) => self.lose(it, ENDED, now),
             // Even if it was never loaded: it lists processes that left another partition.
             OwnershipEvent::Deleted(it) => self.lose(it, "it was deleted from the registry", now),
-            OwnershipEvent::SessionLost(_) => {
-                self.is_suspended = false;
-                let all: Vec<_> = self.entries.values().map(|it| it.partition.clone()).collect();
-                for partition in all {
-                    self.lose(partition, "its session ended without a handoff", now);
-                }
-                self.cancel_warm_ups();
-            }
+            OwnershipEvent::SessionLost(loss) => self.session_lost(loss, now),
             OwnershipEvent::WarmUp(it) if self.stop.is_none() => self.prepare(it),
             OwnershipEvent::WarmUpCancelled(id) => self.cancel_warm_up(&id),
             _ => {}
@@ -423,7 +446,7 @@ impl Lifecycle {
     fn hand_off(&mut self, id: &PartitionId, now: Instant) {
         let Some(entry) = self.entries.get(id) else { return };
         match entry.phase {
-            Phase::Loading if entry.retry_at.is_some() => self.end(id),
+            Phase::Loading if entry.retry_at.is_some() => self.end(id, now),
             // The host has not been told of it yet.
             Phase::Loading if entry.deferred == Some(Step::Load) => {
                 self.discard(id, ENDED.to_owned(), now)
@@ -473,12 +496,18 @@ impl Lifecycle {
     }
 
     /// Lets go of a partition that the host has stopped.
-    fn end(&mut self, id: &PartitionId) {
+    fn end(&mut self, id: &PartitionId, now: Instant) {
         let Some(entry) = self.entries.remove(id) else { return };
         self.readiness.released(id);
+        if let Some(kept) = entry.kept {
+            for event in kept.events {
+                self.apply_now(event, now);
+            }
+            return self.try_resume(now);
+        }
 
         match entry.departure {
-            Some(Departure::GiveBack(error) | Departure::TaskFailed(error)) => {
+            Some(Departure::GiveBack(error)) => {
                 self.notices.push(Notice::GiveBack(entry.partition, error))
             }
             _ if entry.is_requested || self.stop.is_none() || self.is_drained => {
@@ -505,9 +534,10 @@ impl Entry {
             loading: None,
             is_given_up: false,
             departure: None,
-            unsaved_at: None,
+            is_unsaved: false,
             deferred: None,
             prepared: None,
+            kept: None,
         }
     }
 

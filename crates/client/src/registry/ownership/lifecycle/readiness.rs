@@ -1,79 +1,101 @@
 //! Whether a deploy may count on a host that loads its partitions. Pure.
 //!
-//! A new host is ready once its first loads have ended, or if it gets nothing to load. It is unready while it has failed
-//! with more partitions than it has served, while it fails and serves none, and while most of its tasks fail. A single
-//! partition never makes it unready, since that may fail everywhere.
+//! A new host is ready once it has served a partition and its first loads have ended, or once the cluster says that it is owed
+//! none. It is unready while it fails to load and serves nothing, and while the cluster blames it for its tasks. Until it has had
+//! its share, it is also unready while it has failed with more partitions than it serves. A single partition never makes it
+//! unready, since that may fail everywhere.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
-use quorate_core::PartitionId;
+use quorate_core::{PartitionId, internal::policy::Share};
 use tokio::time::Instant;
 
-/// How long a new host waits for partitions to prove itself with. A worker gets its share a second after it joins.
-const SETTLE: Duration = Duration::from_secs(3);
-/// A load that succeeds this long after the last failure shows that the cause is gone.
-const RECOVERY: Duration = Duration::from_secs(10);
-/// How long the failure of a task counts.
-const TASK_MEMORY: Duration = Duration::from_secs(30);
+/// How long a new host waits for partitions in a cluster that does not say whether it is owed any.
+const UNPLANNED_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Readiness {
     /// Whether the start is over. It stays true.
     has_started: bool,
-    /// When the start is over, unless something is pending then.
-    settles_at: Option<Instant>,
-    /// The loads and warm-ups of the start that have not ended.
+    /// Whether it has ever had its share.
+    has_settled: bool,
+    has_served: bool,
+    /// Whether the cluster blames it for its tasks.
+    is_blamed: bool,
+    registered_at: Option<Instant>,
+    /// The loads and warm-ups that have not ended.
     pending: BTreeSet<PartitionId>,
-    /// The partitions that it has ever served, and those that it still has.
-    served: BTreeSet<PartitionId>,
     pub(super) serving: BTreeSet<PartitionId>,
-    /// The partitions whose tasks keep failing, and until when each counts.
-    failing_tasks: BTreeMap<PartitionId, Instant>,
     /// The partitions whose last load or warm-up here has failed.
     failed: BTreeSet<PartitionId>,
-    failed_at: Option<Instant>,
+    /// The number of its failures, and how many of them the cluster's last answer has taken into account.
+    pub(super) failures: u64,
+    answered: u64,
 }
 
 impl Readiness {
     pub(super) fn is_ready(&self) -> bool {
-        let successes = if self.serving.is_empty() { 0 } else { self.served.len() };
-        self.has_started
-            && self.failed.len() <= successes.max(1)
-            && self.failing_tasks.len() <= (self.serving.len() / 2).max(1)
+        let is_proven = self.has_settled && !self.serving.is_empty();
+        self.has_started && (is_proven || self.failed.len() <= self.serving.len().max(1))
+    }
+
+    pub(super) fn is_blamed(&self) -> bool {
+        self.is_blamed
+    }
+
+    /// Returns whether an answer of the cluster could change it. `reports_loads` is false for a host that is ready from the start.
+    pub(super) fn has_question(&self, reports_loads: bool) -> bool {
+        let is_starting = reports_loads && !(self.has_settled && self.has_started);
+        is_starting || self.is_blamed || !self.failed.is_empty() || self.answered < self.failures
+    }
+
+    /// Takes the answer to a question that was asked after this number of failures.
+    pub(super) fn answered(
+        &mut self,
+        share: Share,
+        failures: u64,
+        is_warming_up: bool,
+        now: Instant,
+    ) {
+        self.answered = failures;
+        self.is_blamed = share == Share::Withheld;
+        let has_share = match share {
+            Share::Settled => true,
+            Share::Owed | Share::Withheld => false,
+            Share::Unplanned => {
+                let has_waited = self.registered_at.is_some_and(|at| at + UNPLANNED_WAIT <= now);
+                has_waited && !is_warming_up && self.failed.len() <= self.serving.len().max(1)
+            }
+        };
+        if !has_share || failures < self.failures {
+            return;
+        }
+
+        self.has_settled = true;
+        self.has_started |= self.pending.is_empty();
+        if share == Share::Settled || !self.serving.is_empty() {
+            self.failed.retain(|id| self.pending.contains(id));
+        }
     }
 
     pub(super) fn registered(&mut self, now: Instant) {
-        self.settles_at = Some(now + SETTLE);
+        self.registered_at = Some(now);
     }
 
     pub(super) fn began(&mut self, id: &PartitionId) {
-        if !self.has_started {
-            self.pending.insert(id.clone());
-        }
+        self.pending.insert(id.clone());
     }
 
-    /// The grant follows a warm-up as soon as the owner has saved.
-    pub(super) fn prepared(&mut self, id: &PartitionId, now: Instant) {
-        self.settles_at = Some(now + SETTLE);
-        self.pending.remove(id);
-    }
-
-    pub(super) fn served(&mut self, id: &PartitionId, now: Instant) {
+    pub(super) fn served(&mut self, id: &PartitionId) {
+        self.has_served = true;
         self.failed.remove(id);
-        if self.failed_at.is_some_and(|at| now >= at + RECOVERY) {
-            self.failed.clear();
-        }
-        self.served.insert(id.clone());
         self.serving.insert(id.clone());
         self.ended(id);
     }
 
-    pub(super) fn failed(&mut self, id: &PartitionId, now: Instant) {
+    pub(super) fn failed(&mut self, id: &PartitionId) {
+        self.failures += 1;
         self.failed.insert(id.clone());
-        (self.failed_at, self.settles_at) = (Some(now), Some(now + SETTLE));
         self.ended(id);
     }
 
@@ -84,10 +106,6 @@ impl Readiness {
         }
     }
 
-    pub(super) fn task_failed(&mut self, id: &PartitionId, now: Instant) {
-        self.failing_tasks.insert(id.clone(), now + TASK_MEMORY);
-    }
-
     pub(super) fn released(&mut self, id: &PartitionId) {
         self.serving.remove(id);
         self.ended(id);
@@ -95,19 +113,6 @@ impl Readiness {
 
     pub(super) fn ended(&mut self, id: &PartitionId) {
         self.pending.remove(id);
-        self.has_started |= self.pending.is_empty() && !self.served.is_empty();
-    }
-
-    pub(super) fn wake_at(&self) -> Option<Instant> {
-        self.failing_tasks.values().copied().chain(self.start_ends_at()).min()
-    }
-
-    fn start_ends_at(&self) -> Option<Instant> {
-        self.settles_at.filter(|_| !self.has_started && self.pending.is_empty())
-    }
-
-    pub(super) fn tick(&mut self, now: Instant) {
-        self.failing_tasks.retain(|_, until| now < *until);
-        self.has_started |= self.start_ends_at().is_some_and(|at| at <= now);
+        self.has_started |= self.pending.is_empty() && self.has_served;
     }
 }

@@ -10,11 +10,14 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use quorate_core::{PartitionId, internal::status::error_text};
+use quorate_core::{
+    PartitionId,
+    internal::status::{Report, error_text},
+};
 use quorate_platform::log;
 use tokio::time::Instant;
 
-use super::{Departure, Entry, Lifecycle, Phase, Step, Stop};
+use super::{Departure, Entry, Lifecycle, Notice, Phase, Step, Stop};
 
 /// A load that takes longer is logged.
 const SLOW_LOAD: Duration = Duration::from_secs(60);
@@ -49,12 +52,11 @@ impl Progress {
 impl Lifecycle {
     /// Returns when [`Self::tick`] may have work.
     pub(in crate::registry::ownership) fn wake_at(&self) -> Option<Instant> {
-        self.wake_at.into_iter().chain(self.readiness.wake_at()).min()
+        self.wake_at
     }
 
     /// Starts the retries that are due, and ends the waits that have timed out.
     pub(in crate::registry::ownership) fn tick(&mut self, now: Instant) {
-        self.readiness.tick(now);
         if self.wake_at.take_if(|at| *at <= now).is_none() {
             return;
         }
@@ -63,6 +65,9 @@ impl Lifecycle {
             Some(Stop::WarmingUp(until)) => self.wake(until),
             _ => {}
         }
+        self.report_tasks(now);
+        self.try_resume(now);
+
         let busy = self.entries.iter().filter(|(_, it)| it.phase != Phase::Serving);
         let busy: Vec<_> = busy.map(|(id, _)| id.clone()).collect();
         let timeout_max = self.handoff_timeout.max(self.load_timeout.unwrap_or_default());
@@ -125,7 +130,7 @@ impl Lifecycle {
         if is_overdue {
             let cause = "load did not finish within the load timeout";
             entry.departure = Some(Departure::GiveBack(cause.to_owned()));
-            self.readiness.failed(id, now);
+            self.readiness.failed(id);
             self.discard(id, cause.to_owned(), now);
         } else if is_slow {
             log::warn!(partition = %id, after = ?SLOW_LOAD, "a partition is still loading");
@@ -155,6 +160,8 @@ impl Lifecycle {
                 if entry.error.is_some() || self.keeps_state {
                     let error = error_text(&format!("its unsaved state is lost: {cause}"));
                     entry.departure = Some(Departure::GiveBack(error));
+                    let lost = Report::StateLost(error_text(&cause));
+                    self.notices.push(Notice::Report(id.clone(), lost));
                 }
                 // Force would cost a host in another process the state of all its partitions.
                 if entry.retry_at.is_some() || self.keeps_state && !entry.is_given_up {

@@ -153,7 +153,7 @@ fn shards_spread_over_workers_that_join_one_by_one() {
         let mut joiners = Joiners::default();
         joiners.due.insert(name(&worker));
         let mut rounds = 0..5;
-        while let moves @ [_, ..] = &share_with(&cluster.state, &joiners).unwrap()[..] {
+        while let moves @ [_, ..] = &share_with(&cluster.state, &joiners).unwrap().moves[..] {
             let moves =
                 moves.iter().map(|it| (it.partition.clone(), Some(it.to.clone()))).collect();
             cluster.run(&Command::MovePartitions { moves, basis: Basis::default() });

@@ -8,6 +8,7 @@
 mod access;
 mod actions;
 mod bounds;
+mod breakers;
 mod connections;
 mod definition;
 mod etcd;
@@ -463,6 +464,7 @@ fn stored_bytes_stay_the_same() {
     links::add(&mut golden);
     replicas::add(&mut golden);
     heartbeats::add(&mut golden);
+    breakers::add(&mut golden);
     last_write::add(&mut golden);
     actions::add(&mut golden);
     gate::add(&mut golden);

@@ -313,6 +313,7 @@ fn of_networks(world: &World) -> Vec<Row> {
 fn of_workers(world: &World) -> Vec<Row> {
     let [own, foreign] = [&world.shop.session, &world.payroll.session];
     let failed = json!({ "partition": "payroll/0", "type": "failed", "epoch": world.epoch });
+    let kept = json!({ "partition": "payroll/0", "epoch": world.epoch });
     rows! {
         Accounts "worker/list" {}
         Owner "sender/authorize" { "network": "payroll" }
@@ -329,6 +330,8 @@ fn of_workers(world: &World) -> Vec<Row> {
         Owner "holder/report-links" { "session": foreign }
         Operators "holder/stop" { "worker": "wb", "session": own }
         Owner "holder/stop" { "worker": "wb", "session": foreign }
+        Owner "holder/get-share" { "worker": "wb", "session": foreign }
+        Operators "holder/get-share" { "worker": "wb", "session": own, "kept": [kept] }
         Operators "holder/crashed" { "session": foreign }
         Accounts "ownership/cordons" {}
         Owner "ownership/cordon" { "name": "wb" }

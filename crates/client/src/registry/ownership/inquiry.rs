@@ -1,0 +1,85 @@
+//! Asks the cluster about a worker's share, for as long as the lifecycle has a question.
+//!
+//! A worker that has its share and no failures asks nothing.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use quorate_core::{Name, SessionId, internal::policy::Share};
+use quorate_platform::log;
+use quorate_proto::Reason;
+use tokio::time::sleep;
+use tonic::Code;
+
+use super::{
+    calls::GetShare,
+    is_in_doubt,
+    lifecycle::{Answer, Question},
+};
+use crate::{
+    call::{Call, log_limit::LogLimit},
+    client::Client,
+    error::Error,
+    internal::when_some,
+};
+
+/// The pause before a question is repeated. It doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The questions of one session.
+pub(super) struct Inquiry {
+    client: Client,
+    worker: Name,
+    session: SessionId,
+    asking: Option<BoxFuture<'static, (Question, Result<Answer, Error>)>>,
+    pause: Duration,
+    log: LogLimit,
+}
+
+impl Inquiry {
+    pub(super) fn new(client: Client, worker: Name, session: SessionId) -> Self {
+        Self { client, worker, session, asking: None, pause: PAUSE_MIN, log: LogLimit::default() }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.asking.is_none()
+    }
+
+    pub(super) fn ask(&mut self, question: Question) {
+        let client = self.client.clone();
+        let call = GetShare {
+            worker: self.worker.clone(),
+            session: self.session,
+            kept: question.kept.clone(),
+        };
+        let pause = self.pause;
+        self.pause = (2 * pause).min(PAUSE_MAX);
+
+        let asking = async move {
+            sleep(pause).await;
+            let found = Call::new(&client, call).await;
+            (question, found.map(|found| Answer { share: found.value.0, states: found.value.1 }))
+        };
+        self.asking = Some(asking.boxed());
+    }
+
+    /// Waits for the end of the question in flight. Returns `None` if it must be asked again. Cancel safe.
+    pub(super) async fn answer(&mut self) -> Option<(Question, Answer)> {
+        let (question, answer) = when_some(self.asking.as_mut()).await;
+        self.asking = None;
+        let error = match answer {
+            Ok(answer) => return Some((question, answer)),
+            Err(error) => error,
+        };
+
+        // The worker is not found if its session has ended, which the holder is about to learn.
+        if is_in_doubt(&error) || error.reason() == Some(Reason::NotFound) {
+            return None;
+        }
+        if error.code() != Code::Unimplemented && self.log.is_due() {
+            log::warn!(worker = %self.worker, %error, "cannot ask for the worker's share");
+        }
+        Some((question, Answer { share: Share::Unplanned, states: BTreeMap::new() }))
+    }
+}
