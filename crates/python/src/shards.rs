@@ -60,6 +60,7 @@ pub(crate) struct ShardOptions {
     pub(crate) warm_up: Option<f64>,
     release_deadline: Option<f64>,
     pub(crate) load_timeout: Option<f64>,
+    pub(crate) save_every: Option<f64>,
     pub(crate) has_task: bool,
     resizable: bool,
     pub(crate) standbys: Option<u32>,

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use pyo3::prelude::*;
 use quorate::{
     JobError, ShardGuard, ShardSet,
-    internal::{guard_of, paced_by},
+    internal::{guard_of, lease_ends, loaded_in, paced_by},
     store::Epoch,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -25,7 +25,7 @@ use crate::{
 
 type Outcome = Result<State, String>;
 
-/// The saves and tasks that Python runs, by their kind, shard and epoch.
+/// The saves and tasks that Python runs, by their kind, their shard, and the epoch in which that was loaded.
 type Running = watch::Sender<BTreeSet<(&'static str, u32, Epoch)>>;
 
 /// Lasts until a save or task has returned in Python, where a cancelled one may continue. Until then the shard is not handed
@@ -38,7 +38,7 @@ struct Turn {
 
 impl Turn {
     async fn take(running: &Running, kind: &'static str, shard: &quorate::Shard) -> Self {
-        let key = (kind, shard.number(), shard.epoch());
+        let key = (kind, shard.number(), loaded_in(shard));
         while !running.send_if_modified(|it| it.insert(key)) {
             drop(running.subscribe().wait_for(|it| !it.contains(&key)).await);
         }
@@ -49,7 +49,7 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.running.send_if_modified(|it| {
-            it.remove(&(self.kind, self.shard.number(), self.shard.epoch()))
+            it.remove(&(self.kind, self.shard.number(), loaded_in(&self.shard)))
         });
     }
 }
@@ -79,6 +79,8 @@ pub(crate) struct StateCall {
     pending: InRuntime<Mutex<Option<Pending>>>,
     /// Cancelled when Rust no longer waits for the call.
     dropped: CancellationToken,
+    /// Cancelled when Python has been told to cancel the call because the lease has run out.
+    interrupted: CancellationToken,
 }
 
 /// The receiving side of the queue of calls.
@@ -125,11 +127,30 @@ impl Calls {
         self.call("task", Subject::Shard(shard), state).await.map(drop)
     }
 
+    /// Rust pauses a callback during a suspension by not polling this future. Python goes on, so it cancels the call instead, and
+    /// this repeats it once it is polled again.
     async fn call(
         self,
         kind: &'static str,
         subject: Subject,
         state: Option<State>,
+    ) -> Result<State, JobError> {
+        loop {
+            let interrupted = CancellationToken::new();
+            let outcome =
+                self.attempt(kind, subject.clone(), state.clone(), interrupted.clone()).await;
+            if outcome.is_ok() || !interrupted.is_cancelled() {
+                return outcome;
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        kind: &'static str,
+        subject: Subject,
+        state: Option<State>,
+        interrupted: CancellationToken,
     ) -> Result<State, JobError> {
         let (reply, outcome) = oneshot::channel();
         let turn = match (&subject, kind) {
@@ -142,7 +163,8 @@ impl Calls {
         let pending = InRuntime::new(Mutex::new(Some(Pending { reply, turn })));
         let dropped = CancellationToken::new();
         let _waiting = dropped.clone().drop_guard();
-        let call = StateCall { face: self.face, kind, subject, state, pending, dropped };
+        let call =
+            StateCall { face: self.face, kind, subject, state, pending, dropped, interrupted };
         self.queue.send(call).await.map_err(|_| "the shards were dropped")?;
         Ok(outcome.await??)
     }
@@ -180,11 +202,23 @@ impl StateCall {
         Ok(())
     }
 
-    /// Waits until Rust no longer waits for the call.
+    /// Waits until Rust no longer waits for the call, or the lease of a load or save has run out.
     fn cancelled(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let dropped = self.dropped.clone();
+        let interrupted = self.interrupted.clone();
+        let leased = match self.subject.checked()? {
+            Subject::Shard(shard) if self.kind != "task" => Some(shard.clone()),
+            _ => None,
+        };
         self.face.run(py, async move {
-            dropped.cancelled().await;
+            match leased {
+                Some(shard) => {
+                    if dropped.run_until_cancelled(lease_ends(&shard)).await.is_some() {
+                        interrupted.cancel();
+                    }
+                }
+                None => dropped.cancelled().await,
+            }
             Ok(())
         })
     }
@@ -221,7 +255,7 @@ impl StatefulShards {
         options: ShardOptions,
         face: CallAdapter,
     ) -> PyResult<impl Future<Output = Result<(Self, CallQueue), CallError>>> {
-        let ShardOptions { warm_up, load_timeout, has_task, standbys, .. } = options;
+        let ShardOptions { warm_up, load_timeout, save_every, has_task, standbys, .. } = options;
         let (calls, queue) = Calls::new(face);
         let [load, save, preload, follow, probe] = [(); 5].map(|()| calls.clone());
         let set = options.apply(set)?.with_state(
@@ -237,6 +271,9 @@ impl StatefulShards {
         let mut set = paced_by(set.clone_preloaded(), Arc::new(probe));
         if let Some(timeout) = load_timeout {
             set = set.load_timeout(seconds(timeout)?);
+        }
+        if let Some(interval) = save_every {
+            set = set.save_every(seconds(interval)?);
         }
         if let Some(timeout) = warm_up {
             set = set.warm_up(seconds(timeout)?, move |number| {
@@ -274,6 +311,19 @@ impl StatefulShards {
     #[getter]
     fn is_ready(&self) -> bool {
         self.shards.checked().is_ok_and(|shards| shards.is_ready())
+    }
+
+    /// Yields the shards that have lost their state and a cause, or `None` once this copy has left.
+    fn lost(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        let shards = Arc::clone(self.shards.checked()?);
+        let ended = self.ended.clone();
+        self.face.run(py, async move {
+            match ended.run_until_cancelled(shards.lost()).await {
+                Some(quorate::Error::StateLost { shards, cause, .. }) => Ok(Some((shards, cause))),
+                Some(other) => Err(other.into()),
+                None => Ok(None),
+            }
+        })
     }
 
     fn stop(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {

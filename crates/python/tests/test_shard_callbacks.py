@@ -3,6 +3,8 @@
 import asyncio
 import threading
 
+import quorate
+from quorate.testing import cluster
 from test_shards import until
 from test_worker import PATIENCE_S, eventually
 
@@ -115,3 +117,68 @@ def test_a_load_that_exceeds_its_timeout_is_cancelled_and_tried_again(run):
             await until(shards.owned)
 
     run(work)
+
+
+def test_periodic_saves_run_beside_requests(run):
+    async def work(client):
+        database = {}
+
+        async def load(*_):
+            return []
+
+        async def save(shard, state):
+            database[shard.number] = list(state)
+
+        async with client.shards("periodic", 1, address="a:1").with_state(load, save, save_every=0.05) as shards:
+            async with shards.router.route("key") as route:
+                route.state.append("unsaved")
+                await until(lambda: database.get(0) == ["unsaved"])
+
+    run(work)
+
+
+def test_a_loss_is_returned_once_and_the_wait_ends_with_the_copy(run):
+    async def work(client):
+        errors = [OSError("the disk is full")]
+
+        async def save(*_):
+            if errors:
+                raise errors[0]
+
+        async with client.shards("lossy", 1, address="a:1", handoff_timeout=1).with_state(nothing, save) as shards:
+            await until(shards.owned)
+            shards.owned()[0].give_back("planted")
+            loss = await shards.lost()
+            assert loss.shards == [0]
+            assert "the disk is full" in loss.cause
+            errors.clear()
+            waiting = asyncio.create_task(shards.lost())
+        assert await waiting is None
+
+    run(work)
+
+
+def test_a_save_stops_when_the_lease_runs_out_and_is_repeated_after_the_suspension():
+    async def work(own):
+        events = []
+
+        async def save(*_):
+            events.append("began")
+            if len(events) == 1:
+                own.pause(1)
+                try:
+                    await asyncio.sleep(PATIENCE_S)
+                except asyncio.CancelledError:
+                    events.append("cancelled")
+                    raise
+
+        async with quorate.Client(own.endpoints, timeout=20.0) as client:
+            copy = client.shards("paused", 1, address="a:1", handoff_timeout=60).with_state(nothing, save, save_every=1)
+            async with copy as shards:
+                await until(lambda: "cancelled" in events)
+                assert not shards.owned()
+                own.resume(1)
+                await until(lambda: events[:3] == ["began", "cancelled", "began"])
+
+    with cluster(1) as own:
+        asyncio.run(asyncio.wait_for(work(own), 180))

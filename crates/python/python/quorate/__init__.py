@@ -29,7 +29,7 @@ from quorate.network import Network
 from quorate.pool_values import Allocation, Pool, Revocation, Tenant
 from quorate.sessions import Leadership, Lock, Session
 from quorate.shard_sets import ShardSet
-from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
+from quorate.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, StateLoss, WarmUp
 from quorate.singletons import Singleton, SingletonContext
 from quorate.tables import LiveTable, RouteTable
 from quorate.watches import Changes, States
@@ -80,6 +80,7 @@ __all__ = [
     "Singleton",
     "SingletonContext",
     "Standby",
+    "StateLoss",
     "StatefulShards",
     "States",
     "Step",

@@ -269,10 +269,21 @@ async def _run(call: _native.StateCall, function: Callable[..., Any] | None) -> 
         logging.getLogger("quorate").warning("the %s of shard %d failed", call.kind, call.number, exc_info=True)
 
 
+@dataclass(frozen=True)
+class StateLoss:
+    """Shards whose unsaved state was discarded. See `StatefulShards.lost`."""
+
+    shards: list[int]
+    """Their numbers, sorted."""
+    cause: str
+    """Why the first of them was not saved."""
+
+
 class StatefulShards:
     """This copy's share of a shard set with state, within a `with`. See `Shards.with_state`.
 
-    The end of the `with` saves every shard. It raises `Unavailable` if any state was lost, then or earlier.
+    The end of the `with` saves every shard. It raises `Unavailable` if any state was lost, then or earlier, unless `lost` has
+    returned that loss.
     """
 
     def __init__(self, serve: Callable[[], Any], functions: dict[str, Callable[..., Any]]) -> None:
@@ -296,12 +307,20 @@ class StatefulShards:
 
     @property
     def is_ready(self) -> bool:
-        """For a readiness probe: false until the first loads have ended, while most loads or tasks fail, and outside `with`."""
+        """For a readiness probe: true once it serves its first shards, or is owed none.
+
+        It is false while it cannot load any, while its tasks fail and those of other copies do not, and outside `with`.
+        """
         return self._native is not None and self._native.is_ready
 
     def owned(self) -> list[Shard]:
         """The loaded shards that this copy serves now, by number."""
         return [Shard(it) for it in self._get().owned()]
+
+    async def lost(self) -> StateLoss | None:
+        """Waits until shards have ended without being saved, and returns each loss once. Returns None when this copy has left."""
+        loss = await self._get().lost()
+        return StateLoss(*loss) if loss else None
 
     def _get(self) -> _native.StatefulShards:
         if self._native is None:
@@ -328,7 +347,7 @@ class Shards:
     def __init__(
         self, client: _native.Client, name: str, count: int, address: str, ttl: float, handoff_timeout: float, **options: object
     ) -> None:
-        defaults = {"has_task": False, "resizable": False, "standbys": None, "load_timeout": None}
+        defaults = {"has_task": False, "resizable": False, "standbys": None, "load_timeout": None, "save_every": None}
         options = {"ttl": ttl, "handoff_timeout": handoff_timeout, **defaults, **options}
         self._client, self._options = client, (name, count, address, options)
         self._joined: tuple[_native.Shards, Router] | None = None
@@ -374,8 +393,8 @@ class Shards:
         """Runs `task(shard)` for each owned shard. Call it before the `with`.
 
         The task returns once `shard.leaving()` is true, and the handoff waits for that, up to `handoff_timeout`. After that
-        time, or if the shard is lost, it is cancelled, unless it runs in a thread. If it raises, it starts again; the third
-        exception within a minute gives the shard back, unless its state cannot be saved.
+        time, or if the shard is lost, it is cancelled, unless it runs in a thread. If it raises, it starts again. The third
+        exception within a minute raises an alert, and the shard moves if tasks work on other copies.
         """
         if self._joined is not None:
             raise RuntimeError("call with_task before the `with`")
@@ -394,6 +413,7 @@ class Shards:
         standbys: int | None = None,
         follow: Callable[[Standby], Any] | None = None,
         load_timeout: float | None = None,
+        save_every: float | None = None,
     ) -> StatefulShards:
         """Gives each shard a state in memory. Enter the result instead of this object.
 
@@ -403,6 +423,9 @@ class Shards:
         state also survives an outage of the coordinators. With the option `warm_up`,
         `preload(number)` runs before a planned move, and `load` brings its result up to date; otherwise `preloaded` is None.
         `task(shard, state)` runs between `load` and `save`, as in `with_task`.
+
+        With `save_every`, `save` also runs at that interval in seconds while requests continue, so that a crash loses only the
+        changes since then. It must then take a consistent snapshot, and leave the state usable.
 
         With `standbys`, 0 to 4, that many other copies run `follow(standby)` for each shard. It builds the state, keeps it
         current, calls `standby.set_ready()`, and returns it once `standby.ended()`. After a promotion, that is `preloaded`.
@@ -423,6 +446,7 @@ class Shards:
         for name, function in functions.items():
             check_job(function, name, "a shard")
         options = {**self._options[3], "has_task": "task" in functions, "standbys": standbys, "load_timeout": load_timeout}
+        options["save_every"] = save_every
         return StatefulShards(lambda: self._client.serve_stateful_shards(*self._options[:3], options), functions)
 
     async def warm_ups(self) -> AsyncIterator[WarmUp]:

@@ -3,7 +3,7 @@
 from quorate.sync.client import Client
 from quorate.sync.grants import Grant
 from quorate.sync.sessions import Leadership, Lock, Session
-from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, WarmUp
+from quorate.sync.sharding import Route, Router, Shard, ShardEvent, Shards, Standby, StatefulShards, StateLoss, WarmUp
 from quorate.sync.singletons import Singleton, SingletonContext
 from quorate.sync.tables import LiveTable, RouteTable
 from quorate.sync.watches import Changes, States
@@ -25,6 +25,7 @@ __all__ = [
     "Singleton",
     "SingletonContext",
     "Standby",
+    "StateLoss",
     "StatefulShards",
     "States",
     "WarmUp",
