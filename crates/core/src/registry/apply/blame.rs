@@ -27,11 +27,11 @@ struct Holdings<'a> {
     with_failing_tasks: Vec<PartitionId>,
 }
 
-/// Counts a failed standby against a session, unless the partition has just failed elsewhere too. Returns whether it counts.
+/// Counts a failed standby against its worker, unless the partition has just failed elsewhere too. Returns whether it counts.
 pub(crate) fn preparation_failed(
     draft: &mut Draft<'_>,
     id: &PartitionId,
-    session: SessionId,
+    Owner { worker, session }: &Owner,
     error: &str,
 ) -> bool {
     let now_ms = draft.state().time_ms();
@@ -39,7 +39,12 @@ pub(crate) fn preparation_failed(
     if is_shared || draft.policy(id).failures.count > 0 {
         return false;
     }
-    draft.remember(&session, |facts| facts.loads.failed(error, now_ms));
+
+    draft.remember(session, |facts| facts.loads.failed(error, now_ms));
+    // The suspicion ends when it has its share, even if that takes no further load.
+    if draft.policy(session).loads.is_failing() {
+        owe_share(draft, worker);
+    }
     true
 }
 
@@ -48,7 +53,7 @@ pub(crate) fn load_failed(draft: &mut Draft<'_>, id: &PartitionId, loader: &Owne
     let state = draft.state();
     let serves_others = serves_any(state, &loader.worker);
     let is_proven = serves_others || draft.policy(&loader.session).loads.successes > 0;
-    let counts = preparation_failed(draft, id, loader.session, error);
+    let counts = preparation_failed(draft, id, loader, error);
     if state.level() < WITH_BREAKERS {
         return;
     }

@@ -23,7 +23,7 @@ use crate::{
     store::{
         apply::draft::Draft,
         kind::RecordValue as _,
-        record::{Partition, PartitionState, Record, Worker},
+        record::{Owner, Partition, PartitionState, Record, Worker},
     },
 };
 
@@ -182,7 +182,8 @@ pub(crate) fn report(
 
             // Standbys are retried every few seconds, and would soon outweigh all loads of a healthy owner.
             if !has_gate(draft.state()) || record.target.as_ref() == Some(&failed) {
-                super::blame::preparation_failed(draft, id, session, report.error());
+                let standby = Owner { worker: failed.clone(), session };
+                super::blame::preparation_failed(draft, id, &standby, report.error());
             }
             let now_ms = draft.state().time_ms();
             draft.remember(id, |facts| facts.failures.add(session, now_ms));

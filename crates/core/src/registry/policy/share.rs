@@ -29,7 +29,7 @@ use crate::{
 /// What the cluster tells a worker about its share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Share {
-    /// The cluster does not plan shares, so partitions may come much later or never.
+    /// The cluster does not plan shares, or the worker is drained before it has had one. So partitions may come much later or never.
     Unplanned,
     /// Partitions are still to move to it.
     Owed,
@@ -82,10 +82,12 @@ pub fn share_of(state: &State, name: &Name, worker: &Worker, now_ms: u64) -> Sha
         || settings.balance_enabled == 0
     {
         Share::Unplanned
-    } else if worker.state == WorkerState::Active && is_owed(state, name) {
+    } else if !is_owed(state, name) {
+        Share::Settled
+    } else if worker.state == WorkerState::Active {
         Share::Owed
     } else {
-        Share::Settled
+        Share::Unplanned
     }
 }
 
