@@ -6,7 +6,8 @@ use quorate_core::{
     Key, Kind, LoadId, Name, Record, Severity, State, Worker, WorkerState,
     internal::{
         owned_by,
-        policy::{lifetime, service_labels},
+        policy::{Lifetime, lifetime, service_labels},
+        timing::PATIENCE_MS,
     },
 };
 
@@ -36,11 +37,16 @@ pub(super) fn down(context: &HealthContext, ages: &mut Ages) -> Findings {
     findings
 }
 
-/// Returns the workers that are down, and for each of which a worker of the same service has joined under a new name since.
+/// Returns the workers that are down, and for each of which a worker of the same service has joined under a new name.
 fn replaced(state: &State) -> BTreeSet<Name> {
     let mut deaths = Vec::new();
     for (name, worker) in state.all::<Worker>().filter(|(_, it)| it.state == WorkerState::Down) {
-        deaths.extend(lifetime(state, &name).died_ms.map(|at_ms| (at_ms, name, worker)));
+        // A replacement may start shortly before the death, whose time is also known only roughly after an election. One that
+        // has started along with the worker is its peer.
+        let Lifetime { joined_ms, died_ms, .. } = lifetime(state, &name);
+        let Some(died_ms) = died_ms else { continue };
+        let earliest_ms = died_ms.saturating_sub(PATIENCE_MS).max(joined_ms + PATIENCE_MS);
+        deaths.push((earliest_ms.min(died_ms), name, worker));
     }
     if deaths.is_empty() {
         return BTreeSet::new();
@@ -58,9 +64,9 @@ fn replaced(state: &State) -> BTreeSet<Name> {
     // The latest join stands in for the latest death before it.
     deaths.sort_unstable_by_key(|(at_ms, ..)| std::cmp::Reverse(*at_ms));
     let mut replaced = BTreeSet::new();
-    for (died_ms, name, worker) in deaths {
+    for (earliest_ms, name, worker) in deaths {
         if let Some(times_ms) = joins.get_mut(&service_labels(worker))
-            && times_ms.pop_if(|joined_ms| *joined_ms > died_ms).is_some()
+            && times_ms.pop_if(|joined_ms| *joined_ms > earliest_ms).is_some()
         {
             replaced.insert(name);
         }
