@@ -97,7 +97,12 @@ impl Moves {
         }
         for (id, _, status) in changes::<PartitionStatus>(event).filter(|it| is_shard(&it.0)) {
             let shard = self.shards.entry(id.index).or_default();
-            let is_given_back = status.is_some_and(|status| status.state == OwnerState::Failed);
+            // A worker that stops must give up its shards, whether or not it can save them.
+            let stays =
+                |worker: &Name| self.active.contains(worker) || self.drained.contains(worker);
+            let is_given_back = status.is_some_and(|status| {
+                status.state == OwnerState::Failed && status.worker.as_ref().is_some_and(stays)
+            });
             if is_given_back && shard.is_assigned && shard.is_loaded && !shard.is_ordered {
                 shard.taken_by = Some(Cause::Move);
             }

@@ -62,6 +62,8 @@ pub(crate) async fn run(seed: u64) -> Verdict {
     operator.until("the first loads", Operator::serves_all).await;
     if world.plan.actions.contains(&Action::Outage) {
         operator.check_calm_outage().await;
+        // A lease can still run out just after the outage, before the next keep-alive is acknowledged.
+        operator.pass(3 * SECOND).await;
     }
     operator.check_shared_failure().await;
     for _ in 0..8 {

@@ -2,6 +2,8 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
+use quorate_core::internal::policy::{PROBATION_CRASHES, of_partitions};
+
 use crate::{operator::Operator, world::SECOND};
 
 /// The longest recovery that a user accepts, not counting the time that their own loads and saves take.
@@ -21,6 +23,8 @@ impl Operator {
         let mut counted = Duration::ZERO;
         let mut recovery = Duration::ZERO;
         let mut rested = Duration::ZERO;
+        // After three crashes in a row, a shard has a worker to itself for a minute. Only time can show that it was not their cause.
+        let mut on_probation = Duration::ZERO;
         let mut last_symptom = String::new();
 
         while rested < REST_MIN && waited < WAIT_MAX && !self.needs_restart() {
@@ -29,8 +33,12 @@ impl Operator {
             waited += SECOND / 2;
             if world.oracle.lock().has_running_faults() {
                 counted = Duration::ZERO;
+                on_probation = Duration::ZERO;
             } else if !self.waits_for_transfer() {
                 counted += SECOND / 2;
+                if self.has_probation() {
+                    on_probation += SECOND / 2;
+                }
             }
 
             let has_moved = world.oracle.lock().counted("loads") != loads;
@@ -49,12 +57,17 @@ impl Operator {
         }
 
         world.oracle.lock().recovered(recovery);
-        if recovery > RECOVERY_MAX || rested < REST_MIN {
+        if recovery > RECOVERY_MAX + on_probation || rested < REST_MIN {
             let holds = self.client.list_holds(None).await.map(|found| found.value);
             tracing::info!(?holds);
             let finding = format!("{recovery:?} after {fault}, {last_symptom}");
             world.oracle.lock().find("slow recovery", finding);
         }
+    }
+
+    fn has_probation(&self) -> bool {
+        let view = self.cluster.nodes().next().unwrap().coordinator().view();
+        of_partitions(&view.state).any(|(_, facts)| facts.crashes >= PROBATION_CRASHES)
     }
 
     /// Periodic saves use the links too, but nothing waits for them.
