@@ -148,9 +148,9 @@ pub mod restore {
 
 /// What change streams ask of a state.
 pub mod watch {
+    pub use crate::store::work::visited;
     pub use crate::streams::watch::{
-        Candidates, Deletions, Projection, Selection, Topic, for_each_subject_hash, missed_nothing,
-        subject_hash,
+        Candidates, Deletions, Facet, Projection, Selection, Subject, Topic, missed_nothing,
     };
 }
 
@@ -217,7 +217,7 @@ pub mod deployment {
 pub mod etcd {
     pub use crate::keys::etcd::{
         Compare, EtcdCommand, EtcdReply, Fault, KeyValue, Op, Operand, Relation, Selection,
-        SortField, Txn, can_start_at, imported, key_value, lease_id, leases, oldest_start,
+        SortField, Txn, imported, is_compacted, key_value, lease_id, leases, oldest_start,
         oldest_start_in, read, session_of_lease, with_raised_revision,
     };
 }

@@ -14,7 +14,7 @@ use prost::Message as _;
 use quorate_core::{
     Change, KeyRange, Revision, State,
     internal::{
-        etcd::{can_start_at, key_value, oldest_start_in},
+        etcd::{is_compacted, key_value, oldest_start_in},
         gaps::first_retained,
         watch::{Candidates, Topic, missed_nothing},
     },
@@ -62,10 +62,20 @@ pub struct Watches<P> {
 #[derive(Debug)]
 struct Watch {
     keys: KeyRange,
+    topic: Topic,
     request: pb::WatchCreateRequest,
     next: Revision,
     /// Whether the watch was sent no event since the last periodic progress notification.
     is_quiet: bool,
+}
+
+/// How much work a step may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effort {
+    /// As much as a thread that also renews sessions can spare.
+    Light,
+    /// It may catch up with the history.
+    Heavy,
 }
 
 /// What a stream does next.
@@ -150,15 +160,17 @@ impl<P: Subscription> Watches<P> {
             0 => now.next(),
             start => Revision(u64::try_from(start).unwrap_or(0)),
         };
-        if !can_start_at(state, &keys, next) {
+        // If the history has lost that revision, the first step decides whether the watch has missed anything.
+        if is_compacted(state, next) {
             return self.ready.push_back(compacted(id, &keys, state));
         }
-        let next = next.max(first_retained(state));
-        let subscription = subscribe(Topic::Ranges(vec![keys.clone()]), id);
+        let topic = Topic::of_range(keys.clone());
+        let subscription = subscribe(topic.clone(), id);
         if next <= subscription.candidates().through {
             self.awake.insert(id);
         }
-        self.watches.insert(id, (Watch { keys, request, next, is_quiet: true }, subscription));
+        self.watches
+            .insert(id, (Watch { keys, topic, request, next, is_quiet: true }, subscription));
         if self.progress.take().is_some() {
             self.request_progress(state);
         }
@@ -223,46 +235,54 @@ impl<P: Subscription> Watches<P> {
 
     /// Returns the stream's next action. Revisions after `due` are left for a later step, even if
     /// the state has reached them, and so are events unless their size `fits`.
+    ///
+    /// Returns `None` if a watch must catch up, which exceeds the `effort`.
     pub fn step_within(
         &mut self,
         state: &State,
         due: Revision,
+        effort: Effort,
         mut fits: impl FnMut(usize) -> bool,
-    ) -> Step {
+    ) -> Option<Step> {
         let (through, mut scanned) = (self.progress.unwrap_or(due).min(state.revision()), 0);
         while self.ready.is_empty() && scanned < SCANNED_MAX {
             let later = self.awake.range((Bound::Excluded(self.last_served), Bound::Unbounded));
             let mut in_turn = later.chain(self.awake.range(..=self.last_served));
             let Some(&id) = in_turn.find(|id| self.watches[id].0.next <= through) else {
                 let progress = self.progress.take().map(|revision| notice(NO_ID, revision));
-                return progress.map_or(Step::Idle, Step::Send);
+                return Some(progress.map_or(Step::Idle, Step::Send));
             };
             let (watch, subscription) = self.watches.get_mut(&id).expect("an awake watch exists");
             let (candidates, first) = (subscription.candidates(), first_retained(state));
             watch.skip(&candidates, through);
+            if effort == Effort::Light
+                && !candidates.is_light(state, &watch.topic, watch.next, through)
+            {
+                return None;
+            }
             if watch.next <= through && watch.next < state.history().oldest() {
                 if !missed_nothing(state, [watch.keys.clone()], watch.next) {
                     let response = compacted(id, &watch.keys, state);
                     self.remove(id);
-                    return Step::Send(response);
+                    return Some(Step::Send(response));
                 }
                 if watch.next < first {
                     watch.next = first;
-                    return Step::Again;
+                    return Some(Step::Again);
                 }
             }
             let before = (watch.next, watch.is_quiet);
             let ready = watch.advance(id, state, (&candidates, through), &mut scanned);
             if !fits(ready.iter().map(pb::WatchResponse::encoded_len).sum()) {
                 (watch.next, watch.is_quiet) = before;
-                return Step::Again;
+                return Some(Step::Again);
             }
             if watch.next > through.max(candidates.through) {
                 self.awake.remove(&id);
             }
             (self.ready, self.last_served) = (ready, id);
         }
-        self.ready.pop_front().map_or(Step::Again, Step::Send)
+        Some(self.ready.pop_front().map_or(Step::Again, Step::Send))
     }
 }
 
@@ -281,9 +301,8 @@ impl Watch {
         scanned: &mut usize,
     ) -> VecDeque<pb::WatchResponse> {
         let (mut events, mut bytes) = (Vec::new(), 0);
-        let topic = Topic::Ranges(vec![self.keys.clone()]);
         for event in candidates.events(state, self.next, through) {
-            let (before, changes) = (events.len(), topic.changes(state, event));
+            let (before, changes) = (events.len(), self.topic.changes(state, event));
             events.extend(changes.filter_map(|it| self.event(it, event.revision, state)));
             let added: usize = events[before..].iter().map(mvccpb::Event::encoded_len).sum();
             if before > 0 && bytes + added > RESPONSE_BYTES {
@@ -356,7 +375,7 @@ mod tests {
         /// Steps without an index.
         pub(crate) fn step(&mut self, state: &State, due: Revision) -> Step {
             self.awake.extend(self.watches.keys());
-            self.step_within(state, due, |_| true)
+            self.step_within(state, due, Effort::Heavy, |_| true).unwrap()
         }
     }
 
@@ -410,7 +429,8 @@ mod tests {
         watch(&mut watches, &state, 0, false);
         drain(&mut watches, &state);
         put(&mut state, &["a"], 1_000);
-        assert_eq!(watches.step_within(&state, state.revision(), |it| it < 1_000), Step::Again);
+        let step = watches.step_within(&state, state.revision(), Effort::Light, |it| it < 1_000);
+        assert_eq!(step, Some(Step::Again));
         assert_eq!(drain(&mut watches, &state), "1@1:1 0@1:1");
     }
 

@@ -157,7 +157,7 @@ impl Etcd {
         caller: &Caller,
     ) -> Result<pb::ResponseHeader, Status> {
         let (mut ticks, mut ahead) = (self.watches.ticks(), None::<Place>);
-        let _interest = ticks.subscribe(Topic::Ranges(vec![queue.clone()]), 0);
+        let _interest = ticks.subscribe(Topic::of_range(queue.clone()), 0);
         loop {
             ticks.take()?;
             let view = self.context.coordinator.view();
@@ -189,7 +189,7 @@ impl Etcd {
         caller: &Caller,
     ) -> Result<election::LeaderResponse, Status> {
         let mut ticks = self.watches.ticks();
-        let interest = ticks.subscribe(Topic::Ranges(vec![queue.clone()]), 0);
+        let interest = ticks.subscribe(Topic::of_range(queue.clone()), 0);
         loop {
             ticks.take()?;
             *next = interest.candidates().first_from(*next);

@@ -1,13 +1,13 @@
 //! `Watch`: a stream of many watches, each of which counts against `limits.watchers_max`.
 
-use std::time::Duration;
+use std::{mem, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, stream::BoxStream};
 use prost::Message as _;
 use quorate_core::{Need, Revision, State, internal::watch::Candidates};
 use quorate_etcd_api::{
     etcdserverpb::{self as pb, watch_request::RequestUnion, watch_server::Watch},
-    watch::{self, Step, Subscription, Watches},
+    watch::{self, Effort, Step, Subscription, Watches},
 };
 use quorate_grpc::{
     identity::Identity,
@@ -99,7 +99,7 @@ impl Stream {
             {
                 self.take(request).await?;
             }
-            let (step, lacking) = self.step(due)?;
+            let (step, lacking) = self.step(due).await?;
             if let Some(bytes) = lacking {
                 self.share.wait_for_next(bytes, &self.identity).await;
             }
@@ -126,14 +126,19 @@ impl Stream {
     }
 
     /// Advances the watches by one step. Also returns the size of events that must wait for memory.
-    fn step(&mut self, due: Revision) -> Result<(Step, Option<usize>), Status> {
+    async fn step(&mut self, due: Revision) -> Result<(Step, Option<usize>), Status> {
         let view = self.etcd.context.coordinator.view();
         self.authorize(&view.state)?;
-        let mut lacking = None;
-        let mut step = self.watches.step_within(&view.state, due, |bytes| {
-            lacking = (!self.share.try_reserve_next(bytes)).then_some(bytes);
-            lacking.is_none()
-        });
+        let mut stepped = step(&mut self.watches, &view.state, due, Effort::Light, &self.share);
+        if stepped.is_none() {
+            let mut watches = mem::take(&mut self.watches);
+            let (view, share) = (Arc::clone(&view), self.share.clone());
+            let catch_up =
+                move || (step(&mut watches, &view.state, due, Effort::Heavy, &share), watches);
+            (stepped, self.watches) = self.etcd.watches.in_turn(&self.identity, catch_up).await?;
+        }
+
+        let (mut step, lacking) = stepped.expect("a heavy step may do any work");
         if let Step::Send(response) = &mut step {
             let revision = response.header.map_or(0, |it| it.revision);
             response.header =
@@ -151,9 +156,7 @@ impl Stream {
     /// longer read.
     fn authorize(&mut self, state: &State) -> Result<(), Status> {
         self.identity.attribution(state)?;
-        if std::mem::replace(&mut self.authorized_at, state.access_changed())
-            != state.access_changed()
-        {
+        if mem::replace(&mut self.authorized_at, state.access_changed()) != state.access_changed() {
             let check = |(id, keys): (i64, &quorate_core::KeyRange)| {
                 Some((id, self.identity.check(state, &[Need::read(keys.clone())]).err()?))
             };
@@ -208,6 +211,22 @@ impl Stream {
         }
         Ok(())
     }
+}
+
+/// Takes one step, unless it exceeds the effort. Also returns the size of events that must wait for memory.
+fn step(
+    watches: &mut Watches<Admitted>,
+    state: &State,
+    due: Revision,
+    effort: Effort,
+    share: &Share,
+) -> Option<(Step, Option<usize>)> {
+    let mut lacking = None;
+    let step = watches.step_within(state, due, effort, |bytes| {
+        lacking = (!share.try_reserve_next(bytes)).then_some(bytes);
+        lacking.is_none()
+    })?;
+    Some((step, lacking))
 }
 
 /// Formats a status as Go does, because etcd's Go client compares the text.

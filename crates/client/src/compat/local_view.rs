@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use quorate_core::{
-    Change, ConnectionId, Filter, Key, KeyRange, Kind, Origin, PartitionId, Record, Revision,
+    Change, ConnectionId, Filter, Key, KeyRange, Kind, Name, Origin, PartitionId, Record, Revision,
     Versioned,
     internal::view::{Source, View, row},
 };
@@ -181,11 +181,14 @@ impl LocalView {
 
     /// Returns the keys of all subjects, and of their rows.
     fn all_keys(&self) -> BTreeSet<Key> {
-        let mut keys = BTreeSet::new();
-        self.scan(&KeyRange::all(self.view.subject()), &mut |key, _| {
-            keys.extend([key.clone(), self.view.key(key)])
-        });
-        keys
+        let subjects = self.local_keys(self.view.subject());
+        subjects.flat_map(|key| [key.clone(), self.view.key(key)]).collect()
+    }
+
+    fn local_keys(&self, kind: Kind) -> impl Iterator<Item = &Key> {
+        let start = KeyRange::all(kind).start();
+        let later = self.local.mirror.records().range((start, Bound::Unbounded));
+        later.map(|(key, _)| key).take_while(move |key| key.kind == kind)
     }
 
     /// Returns a row or a stored record, if the filter selects it.
@@ -202,20 +205,13 @@ impl Source for LocalView {
         [&self.local, &self.foreign].iter().find_map(|it| it.mirror.records().get(key)).cloned()
     }
 
-    fn scan(&self, range: &KeyRange, visit: &mut dyn FnMut(&Key, &Record)) {
-        let later = self.local.mirror.records().range((range.start(), Bound::Unbounded));
-        for (key, record) in later.take_while(|(key, _)| range.contains(key)) {
-            visit(key, &record.value);
-        }
+    fn partitions_of(&self, _: &Name) -> BTreeSet<PartitionId> {
+        self.local_keys(Kind::Partition).filter_map(Key::as_partition).collect()
     }
 
     fn connections_of(&self, partitions: &BTreeSet<PartitionId>) -> Vec<ConnectionId> {
-        let mut found = Vec::new();
-        self.scan(&KeyRange::all(Kind::Connection), &mut |key, _| {
-            found.extend(key.as_connection())
-        });
-        found.retain(|id| id.ends().iter().any(|it| partitions.contains(it)));
-        found
+        let all = self.local_keys(Kind::Connection).filter_map(Key::as_connection);
+        all.filter(|id| id.ends().iter().any(|it| partitions.contains(it))).collect()
     }
 }
 

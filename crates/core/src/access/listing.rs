@@ -11,7 +11,7 @@ use crate::{
         name::Name,
     },
     store::{kind::RecordValue as _, rejection::Rejection, state::State},
-    streams::{filter::Filter, watch::Viewer},
+    streams::{filter::Filter, view::join::View, watch::Viewer},
 };
 
 /// What a response may show. The default shows everything.
@@ -108,6 +108,9 @@ pub(crate) fn authorize_watch(
 ) -> Result<(), Rejection> {
     let needs = filter.needs();
     let whole = authorize(state, account, &needs);
+    if whole.is_ok() && filter.has_only_views() {
+        return authorize_any_view(state, account, filter);
+    }
     if whole.is_ok() || !filter.is_listing() {
         return whole;
     }
@@ -124,6 +127,16 @@ pub(crate) fn authorize_watch(
         true => Ok(()),
         false => whole,
     }
+}
+
+/// Roles narrow the rows of a worker, and the grants of a network. Like their lists, they are refused if nothing can remain.
+fn authorize_any_view(
+    state: &State,
+    account: &AccountName,
+    filter: &Filter,
+) -> Result<(), Rejection> {
+    let of_view = |view: View| authorize(state, account, &[partial(view.need(filter))]);
+    View::named_by(filter).map(of_view).reduce(Result::or).unwrap_or(Ok(()))
 }
 
 /// The leader grants a partition's allocation to its owner, who must learn of it without a permission for the pool.

@@ -278,6 +278,16 @@ impl State {
         self.in_use.partitions.get(partition).into_iter().flatten()
     }
 
+    /// The allocations that the partitions of a network hold, or wait for.
+    pub(crate) fn allocations_in<'a>(
+        &'a self,
+        network: &'a Name,
+    ) -> impl Iterator<Item = &'a AllocationId> {
+        let later =
+            self.in_use.partitions.range(PartitionId { network: network.clone(), index: 0 }..);
+        later.take_while(move |(id, _)| id.network == *network).flat_map(|(_, held)| held)
+    }
+
     /// The networks whose policy names a pool.
     pub fn networks_of(&self, pool: &Name) -> impl Iterator<Item = &Name> {
         self.in_use.networks.get(pool).into_iter().flatten()

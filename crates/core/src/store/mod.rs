@@ -47,3 +47,4 @@ pub mod reply;
 pub(crate) mod rewind;
 pub(crate) mod size;
 pub mod state;
+pub(crate) mod work;

@@ -86,8 +86,8 @@ pub fn routes_with(
     let Context { coordinator, config, tasks, shutdown, .. } = context;
     let (limits, response_bytes_max) = (&config.limits, config.limits.response_bytes_max);
     count_leaders(context);
-    let (reader, writer) = (Reader::new(context), Writer::new(context));
     let (watches, audit) = (start_watches(context), Audit::default());
+    let (reader, writer) = (Reader::new(context, watches.scans()), Writer::new(context));
     let layer = call_layer(context, audit.clone(), slow_request_ms);
     let pipelines = Pipelines::new(context, audit.clone(), &layer);
     let store =

@@ -1,41 +1,39 @@
 //! State shared by all change streams of a coordinator: change notification, and the limit on their
 //! number.
 //!
-//! The pacer dispatches new revisions to the streams that they concern. After waking many it pauses,
-//! so that one message carries several revisions. Invariants: the newest revision is always dispatched
-//! eventually; an isolated change is dispatched immediately; idle streams cause no pause.
+//! The pacer dispatches new revisions to the streams that they concern. Invariants: the newest revision is always dispatched
+//! eventually; the threads of the runtime, which also renew sessions, do only light work for streams.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{AccountName, LogIndex, Revision, internal::watch::Topic};
-use quorate_platform::task::inherit;
+use quorate_platform::task::{inherit, run_blocking, spawn};
 use quorate_proto::{ErrorDetails, Reason};
-use quorate_replica::config::Limits;
 use quorate_replica::watch::{
     group::Groups,
     index::{Index, Interest, Listener},
 };
-use tokio::sync::{Notify, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use quorate_replica::{
+    config::Limits,
+    overload::{Flow, cost::PART},
+};
+use tokio::{
+    sync::{Notify, watch},
+    time::{Instant, sleep_until},
+};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 use tonic::Status;
 
 use crate::{
     identity::Identity,
     metrics::StreamMetrics,
     rpc::slots::{Slot, Slots},
+    service::{call::served_body::panicked, keys::scans::Scans},
 };
-
-/// Delay between notifications per woken stream. A message costs about 15 microseconds from waking
-/// the stream to the socket, so notifying takes at most about 10% of a core and leaves the rest for
-/// writes.
-const PACE_PER_STREAM: Duration = Duration::from_micros(150);
-
-/// The longest delay between notifications.
-const PACE_MAX: Duration = Duration::from_millis(100);
-
-/// Shorter delays are below the timer's resolution, and are skipped.
-const PACE_MIN: Duration = Duration::from_millis(1);
 
 /// A cloneable handle to the change streams of a coordinator.
 #[derive(Clone)]
@@ -47,9 +45,11 @@ pub(super) struct Hub {
     pub(super) limits: Limits,
     pub(super) metrics: StreamMetrics,
     pub(super) groups: Groups,
+    /// The queue of heavy reads, which lists use too.
+    scans: Scans,
     index: Index,
     ticks: watch::Sender<Tick>,
-    /// Wakes the pacer, which does not follow the state while no stream does.
+    /// Wakes the pacer when a stream opens. It does not follow the state while no stream does.
     subscribed: Notify,
     slots: Arc<Slots>,
 }
@@ -97,12 +97,26 @@ impl Watches {
         let ticks = watch::Sender::new(Tick { access_changed: Revision(0), ended: None });
         let subscribed = Notify::new();
         let slots = Slots::new("watches", "limits.watchers_max", limits.watchers_max);
-        let hub =
-            Arc::new(Hub { coordinator, limits, metrics, groups, index, ticks, subscribed, slots });
+        let scans = Scans::for_this_machine();
+        let hub = Arc::new(Hub {
+            coordinator,
+            limits,
+            metrics,
+            groups,
+            scans,
+            index,
+            ticks,
+            subscribed,
+            slots,
+        });
 
         let pacing = pacer.run(Arc::clone(&hub));
         tasks.spawn(inherit(hub.coordinator.store().critical("watches", &stop, pacing)));
         Self(hub)
+    }
+
+    pub(crate) fn scans(&self) -> Scans {
+        self.0.scans.clone()
     }
 }
 
@@ -156,9 +170,31 @@ impl Hub {
     /// Creates the notifications of one stream.
     pub(super) fn ticks(self: &Arc<Self>) -> Ticks {
         let all = self.ticks.subscribe();
-        self.index.dispatch(&self.coordinator.view().state);
+        let state = &self.coordinator.view().state;
+        if self.index.preparation(state).is_none() {
+            self.index.dispatch(state, Instant::now());
+        }
         self.subscribed.notify_one();
         Ticks { hub: Arc::clone(self), all, own: Arc::default() }
+    }
+
+    /// Runs heavy work for a stream on another thread, when it is the caller's turn. Dropping the result withdraws it.
+    pub(super) fn in_turn<T, W>(
+        &self,
+        identity: &Identity,
+        work: W,
+    ) -> impl Future<Output = Result<T, Status>> + Send + use<T, W>
+    where
+        T: Send + 'static,
+        W: FnOnce() -> T + Send + 'static,
+    {
+        let (scans, flow) = (self.scans.clone(), identity.flow().unwrap_or(Flow::INTERNAL));
+        // A task of its own takes the turn. A stream is not polled while its reader is slow, and would keep it.
+        let task = AbortOnDropHandle::new(spawn(async move {
+            let turn = scans.patient_turn(flow, PART).await;
+            run_blocking(move || (work(), turn)).await.map(|(result, _)| result)
+        }));
+        async { task.await.ok().and_then(Result::ok).ok_or_else(panicked) }
     }
 
     /// Returns the status with which a stream ends.
@@ -172,12 +208,21 @@ impl Hub {
         ErrorDetails::new(Reason::NoQuorum, message).with_leader(leader).into()
     }
 
-    /// Returns the number of watches that new changes woke.
-    fn notify(&self, ended: Option<Ended>) -> usize {
-        let state = &self.coordinator.view().state;
-        let tick = Tick { access_changed: state.access_changed(), ended };
+    /// Tells all streams of changes of access, and of their end.
+    fn announce(&self, ended: Option<Ended>) {
+        let tick = Tick { access_changed: self.coordinator.view().state.access_changed(), ended };
         self.ticks.send_if_modified(|last| std::mem::replace(last, tick) != tick);
-        self.index.dispatch(state)
+    }
+
+    /// Wakes the streams that new changes concern.
+    async fn dispatch(&self) {
+        let view = self.coordinator.view();
+        if let Some(preparation) = self.index.preparation(&view.state) {
+            let view = Arc::clone(&view);
+            // After a panic, the dispatch repeats the work, and its task reports it.
+            drop(run_blocking(move || preparation.run(&view.state)).await);
+        }
+        self.index.dispatch(&view.state, Instant::now());
     }
 }
 
@@ -200,7 +245,7 @@ struct Pacer {
 impl Pacer {
     async fn run(mut self, hub: Arc<Hub>) {
         while self.run_once(&hub).await {}
-        hub.notify(Some(Ended::Stopping));
+        hub.announce(Some(Ended::Stopping));
     }
 
     /// Announces the current revision and waits for the next change. Returns false on shutdown.
@@ -210,27 +255,21 @@ impl Pacer {
         self.applied.mark_unchanged();
         let in_contact = *self.contact.borrow_and_update();
         let starved = self.starved.borrow_and_update().then_some(Ended::Starved);
-        let woken = hub.notify(if in_contact { starved } else { Some(Ended::NoContact) });
+        hub.announce(if in_contact { starved } else { Some(Ended::NoContact) });
+        hub.dispatch().await;
 
         let is_followed = hub.ticks.receiver_count() > 0;
         if is_followed {
             hub.coordinator.store().expect_commits();
         }
 
-        let pace = PACE_PER_STREAM.saturating_mul(u32::try_from(woken).unwrap_or(u32::MAX));
-        if pace >= PACE_MIN {
-            tokio::select! {
-                biased;
-                () = self.shutdown.cancelled() => return false,
-                () = tokio::time::sleep(pace.min(PACE_MAX)) => {}
-            }
-        }
-
+        let due = hub.index.next_due();
         tokio::select! {
             biased;
             () = self.shutdown.cancelled() => false,
             changed = self.applied.changed(), if is_followed => changed.is_ok(),
-            () = hub.subscribed.notified(), if !is_followed => true,
+            () = hub.subscribed.notified() => true,
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => true,
             changed = self.contact.changed() => changed.is_ok(),
             changed = self.starved.changed() => changed.is_ok(),
         }
@@ -244,6 +283,13 @@ pub trait WatchesExt {
 
     /// Creates the notifications of one stream.
     fn ticks(&self) -> Ticks;
+
+    /// Runs heavy work for a stream in the queue of heavy reads.
+    fn in_turn<T: Send + 'static>(
+        &self,
+        identity: &Identity,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Status>> + Send;
 }
 
 impl WatchesExt for Watches {
@@ -253,5 +299,13 @@ impl WatchesExt for Watches {
 
     fn ticks(&self) -> Ticks {
         self.0.ticks()
+    }
+
+    fn in_turn<T: Send + 'static>(
+        &self,
+        identity: &Identity,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Result<T, Status>> + Send {
+        self.0.in_turn(identity, work)
     }
 }

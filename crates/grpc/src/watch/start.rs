@@ -77,12 +77,18 @@ impl Hub {
         if let Place::At(from) = &mut place
             && on_loss == OnLoss::End
         {
-            let state = &self.coordinator.view().state;
-            if !selection.can_start_at(*from, state) {
-                self.metrics.compacted.inc();
-                return Err(compacted(selection.oldest(state)));
+            let view = self.coordinator.view();
+            // Before the oldest revision, the proof that nothing was missed reads the selected records.
+            if *from < view.state.history().oldest() {
+                let (selection, view, from) = (selection.clone(), Arc::clone(&view), *from);
+                let check = move || match selection.can_start_at(from, &view.state) {
+                    true => Ok(()),
+                    false => Err(compacted(selection.oldest(&view.state))),
+                };
+                let checked = self.in_turn(&watcher.identity, check).await?;
+                checked.inspect_err(|_| self.metrics.compacted.inc())?;
             }
-            *from = selection.first(state).max(*from);
+            *from = selection.first(&view.state).max(*from);
         }
 
         let stream_filter =

@@ -1,9 +1,11 @@
 //! One subscriber's stream: advances its cursor whenever a change concerns it, and sends progress
-//! notices while idle.
+//! notices while idle. Snapshots and catching up wait in the queue of heavy reads.
 
-use std::{pin::Pin, time::Duration};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
 use quorate_core::Revision;
 use quorate_proto::{ErrorDetails, Reason};
 use quorate_replica::watch::{
@@ -11,7 +13,7 @@ use quorate_replica::watch::{
     frame::Frame,
     index::Interest,
 };
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Sleep, timeout_at};
 use tonic::Status;
 
 use super::{
@@ -23,12 +25,24 @@ use crate::rpc::response_memory::Share;
 /// An open stream.
 pub(super) struct Subscription {
     permit: Permit,
-    cursor: Cursor,
+    /// Locked by a heavy step while it runs.
+    cursor: Arc<Mutex<Cursor>>,
+    heavy_step: Option<HeavyStep>,
     ticks: Ticks,
     interest: Interest,
     progress: Progress,
     watcher: Watcher,
     share: Share,
+}
+
+/// A step, or the size of its message if that must wait for memory.
+type Stepped = Result<Step, usize>;
+
+/// A step that waits for its turn, or runs.
+struct HeavyStep {
+    result: BoxFuture<'static, Result<Stepped, Status>>,
+    /// Sent meanwhile, since clients give up a stream that is silent.
+    sign_of_life: Frame,
 }
 
 /// When to send a progress notice.
@@ -53,14 +67,15 @@ impl Subscription {
         let ticks = permit.0.ticks();
         let interest = ticks.subscribe(cursor.topic(), 0);
         let progress = Progress { interval, sent: None, timer };
-        Self { permit, cursor, ticks, interest, progress, watcher, share }
+        let cursor = Arc::new(Mutex::new(cursor));
+        Self { permit, cursor, heavy_step: None, ticks, interest, progress, watcher, share }
     }
 
     /// Waits for the next message. The stream ends only with an error.
     pub(super) async fn next(&mut self) -> Result<Bytes, Status> {
         loop {
             self.ticks.take().inspect_err(|_| self.permit.0.metrics.ended.inc())?;
-            let step = match self.step()? {
+            let step = match self.step().await? {
                 Ok(step) => step,
                 Err(bytes) => {
                     self.share.wait_for_next(bytes, &self.watcher.identity).await;
@@ -92,20 +107,49 @@ impl Subscription {
         }
     }
 
-    /// Steps the cursor against the newest view, if its subscriber may still read that. The inner
-    /// error holds the size of a message that must wait for memory.
-    fn step(&mut self) -> Result<Result<Step, usize>, Status> {
+    /// Steps the cursor against the newest view, if its subscriber may still read that.
+    async fn step(&mut self) -> Result<Stepped, Status> {
         // In this order, so that the view is not older than the candidates.
         let candidates = self.interest.candidates();
         let view = self.permit.0.coordinator.view();
         self.watcher.reauthorize(&view.state)?;
-        Ok(self.cursor.step_within(&view, &candidates, |bytes| self.share.try_reserve_next(bytes)))
+
+        let mut heavy = match self.heavy_step.take() {
+            Some(heavy) => heavy,
+            None => {
+                let mut cursor = self.cursor.lock();
+                if cursor.is_light(&view, &candidates) {
+                    let fits = |bytes| self.share.try_reserve_next(bytes);
+                    return Ok(cursor.step_within(&view, &candidates, fits));
+                }
+
+                let sign_of_life = cursor.sign_of_life(&view);
+                let (cursor, share) = (Arc::clone(&self.cursor), self.share.clone());
+                let step = move || {
+                    cursor
+                        .lock()
+                        .step_within(&view, &candidates, |bytes| share.try_reserve_next(bytes))
+                };
+                HeavyStep {
+                    result: self.permit.0.in_turn(&self.watcher.identity, step).boxed(),
+                    sign_of_life,
+                }
+            }
+        };
+
+        // A step that does not wait sends its changes before any notice.
+        let due = Instant::now() + self.progress.interval;
+        let due = self.progress.sent.map_or(due, |sent| sent + self.progress.interval);
+        match timeout_at(due, &mut heavy.result).await {
+            Ok(stepped) => stepped,
+            Err(_) => Ok(Ok(Step::Send(self.heavy_step.insert(heavy).sign_of_life.clone()))),
+        }
     }
 
     /// Returns a progress notice if one is due. Otherwise waits for a reason to step again.
     async fn wait(&mut self) -> Option<Frame> {
         if self.progress.sent.is_none() {
-            return self.cursor.progress(&self.permit.0.coordinator.view());
+            return self.cursor.lock().progress(&self.permit.0.coordinator.view());
         }
 
         tokio::select! {

@@ -16,6 +16,8 @@ use quorate_core::{
 pub(crate) const WORK_MAX: u64 = 1 << 20;
 /// Maximum cost of one read.
 pub const READ_MAX: u64 = 256 << 10;
+/// Cost of a step of a stream, or of a read that an index narrows. Estimating them would be most of their work.
+pub const PART: u64 = LIGHT_READ_MAX;
 /// A write above this cost is heavy.
 const LIGHT_MAX: u64 = 32 << 10;
 /// A read above this cost is heavy.

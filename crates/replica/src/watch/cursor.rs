@@ -84,7 +84,7 @@ impl Cursor {
 
     /// Creates a cursor that starts with a snapshot of `view`.
     pub fn snapshot(group_handle: GroupHandle, on_loss: OnLoss, view: Arc<View>) -> Self {
-        let walk = Walk::new(group_handle.pin(view), group_handle.stream_filter(), false);
+        let walk = Walk::new(group_handle.pin(view), false);
         Self::new(group_handle, on_loss, Phase::Walk(walk))
     }
 
@@ -103,7 +103,16 @@ impl Cursor {
 
     /// Returns the changes for which the cursor must be stepped.
     pub fn topic(&self) -> Topic {
-        self.group_handle.stream_filter().selection.topic()
+        self.group_handle.topic().clone()
+    }
+
+    /// Returns whether the next step does little work, so that it may run on a thread that also serves sessions.
+    pub fn is_light(&self, view: &View, candidates: &Candidates) -> bool {
+        match &self.phase {
+            Phase::Walk(walk) => walk.is_light(self.group_handle.stream_filter()),
+            Phase::Follow { .. } if self.may_have_new_roles(&view.state) => false,
+            Phase::Follow { next } => self.group_handle.is_light(*next, candidates, view),
+        }
     }
 
     /// Advances the cursor by one step, if the message's size `fits`. `view` must not be older than
@@ -184,9 +193,19 @@ impl Cursor {
         Some(Frame::new(self.group_handle.member(), view, notice, Some(revision)))
     }
 
+    /// Returns a message that only shows that the stream is alive: a progress notice, or an empty part of the snapshot.
+    pub fn sign_of_life(&self, view: &View) -> Frame {
+        let empty = || Frame::new(self.group_handle.member(), view, Vec::new(), None);
+        self.progress(view).unwrap_or_else(empty)
+    }
+
+    fn may_have_new_roles(&self, state: &State) -> bool {
+        !self.accounts.is_empty() && state.access_changed() > self.roles_since
+    }
+
     fn has_outdated_view(&self, state: &State) -> bool {
         let Phase::Follow { next } = self.phase else { return false };
-        if self.accounts.is_empty() || state.access_changed() <= self.roles_since {
+        if !self.may_have_new_roles(state) {
             return false;
         }
 
@@ -202,7 +221,7 @@ impl Cursor {
             },
             OnLoss::Resync => {
                 let pin = self.group_handle.pin(Arc::clone(view));
-                self.phase = Phase::Walk(Walk::new(pin, self.group_handle.stream_filter(), true));
+                self.phase = Phase::Walk(Walk::new(pin, true));
                 match self.advance(view, candidates) {
                     Step::Send(frame) => Step::Resync(frame),
                     step => step,

@@ -14,12 +14,15 @@ use std::{
     },
 };
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::IntCounter;
 use prost::Message as _;
 use quorate_core::{
     MemberId, Revision,
-    internal::{KINDS, watch::Candidates},
+    internal::{
+        KINDS,
+        watch::{Candidates, Topic},
+    },
 };
 use quorate_proto::v1;
 use quorate_storage::View;
@@ -48,6 +51,7 @@ struct Inner {
 #[derive(Debug)]
 struct Group {
     stream_filter: StreamFilter,
+    topic: Topic,
     shared: Mutex<Shared>,
 }
 
@@ -79,9 +83,10 @@ impl Groups {
     /// Joins the group of subscribers with an equal filter, creating it if necessary.
     pub fn join(&self, stream_filter: StreamFilter) -> GroupHandle {
         let mut groups = self.0.groups.lock();
-        let group = groups
-            .entry(name(&stream_filter))
-            .or_insert_with(|| Arc::new(Group { stream_filter, shared: Mutex::default() }));
+        let group = groups.entry(name(&stream_filter)).or_insert_with(|| {
+            let topic = stream_filter.selection.topic();
+            Arc::new(Group { stream_filter, topic, shared: Mutex::default() })
+        });
         group.shared.lock().group_handles += 1;
         GroupHandle { groups: self.clone(), group: Arc::clone(group) }
     }
@@ -134,6 +139,18 @@ impl GroupHandle {
         &self.group.stream_filter
     }
 
+    pub(super) fn topic(&self) -> &Topic {
+        &self.group.topic
+    }
+
+    /// Returns whether it is little work to continue at revision `next`, maybe because another subscriber has done it.
+    pub(super) fn is_light(&self, next: Revision, candidates: &Candidates, view: &View) -> bool {
+        let from = candidates.first_from(next);
+        let is_shared = from >= view.state.history().oldest()
+            && self.shared_slice(&self.group.shared.lock(), from, view).is_some();
+        is_shared || candidates.is_light(&view.state, self.topic(), from, candidates.through)
+    }
+
     /// Pins the newest view for a snapshot.
     pub(super) fn pin(&self, view: Arc<View>) -> Pin {
         self.groups.0.pins.pin(view)
@@ -147,22 +164,33 @@ impl GroupHandle {
     /// Returns the slice that starts at revision `from`, which must be in the view's history. It
     /// may be one that another subscriber encoded from a newer view.
     pub(super) fn slice(&self, from: Revision, candidates: &Candidates, view: &View) -> Slice {
-        // Encode under the lock, so that the other subscribers wait for this slice and reuse it.
         let mut shared = self.group.shared.lock();
-        let is_unrestricted = self.group.stream_filter.selection.viewer().is_none();
-        if let Some(slice) = shared.slices.iter().rev().find(|slice| slice.from == from)
-            && (is_unrestricted || slice.access_changed == view.state.access_changed())
-        {
+        if let Some(slice) = self.shared_slice(&shared, from, view) {
             return slice.clone();
         }
 
-        let slice =
-            slice(&self.group.stream_filter, (from, candidates), view, self.groups.0.member);
+        // The other subscribers wait for a small slice, and reuse it. A large one must not block their threads.
+        let encode = || slice(&self.group.stream_filter, (from, candidates), view, self.member());
+        let slice = match candidates.is_light(&view.state, self.topic(), from, candidates.through) {
+            true => encode(),
+            false => MutexGuard::unlocked(&mut shared, encode),
+        };
         self.groups.keep(&mut shared, &slice);
         if slice.frame.is_some() {
             self.groups.0.encoded.inc();
         }
         slice
+    }
+
+    fn shared_slice<'a>(
+        &self,
+        shared: &'a Shared,
+        from: Revision,
+        view: &View,
+    ) -> Option<&'a Slice> {
+        let is_unrestricted = self.group.stream_filter.selection.viewer().is_none();
+        let found = shared.slices.iter().rev().find(|slice| slice.from == from);
+        found.filter(|slice| is_unrestricted || slice.access_changed == view.state.access_changed())
     }
 }
 

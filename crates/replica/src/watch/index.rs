@@ -2,6 +2,7 @@
 //!
 //! [`Index::dispatch`] looks up each new change once, notes its revision in the topics that it
 //! touches, and wakes their subscribers. These read only the noted revisions from the history.
+//! A popular topic is woken less often (`pace`).
 //!
 //! Invariant: a topic's spans cover every revision up to `through` that concerns it. Their number is
 //! bounded by merging the oldest, so a slow subscriber scans more, and needs no more memory.
@@ -14,12 +15,17 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::{
-    Key, KeyRange, Kind, Revision, State,
-    internal::watch::{Candidates, Topic, for_each_subject_hash, subject_hash},
+    Event, Key, KeyRange, Kind, Revision, State,
+    internal::watch::{Candidates, Facet, Subject, Topic},
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::Instant};
+
+use super::pace::Pace;
 
 const SPANS_MAX: usize = 16;
+
+/// The subjects of an event with more changes take long to compute.
+const QUICK_CHANGES_MAX: usize = 256;
 
 type Id = u64;
 
@@ -48,7 +54,8 @@ struct Topics {
     through: Revision,
     last_id: Id,
     entries: BTreeMap<Id, Entry>,
-    by_slot: Slots,
+    slots: Slots,
+    pace: Pace,
 }
 
 #[derive(Debug)]
@@ -56,14 +63,26 @@ struct Entry {
     topic: Topic,
     spans: Vec<(Revision, Revision)>,
     listeners: BTreeMap<Id, (Arc<Listener>, i64)>,
+    /// The last revision that its subscribers were told of, while later ones wait for the end of a pause.
+    held_at: Option<Revision>,
 }
 
-/// A kind with a prefix of its keys, or no kind with a subject.
-type Slot = (Option<Kind>, Bytes);
-
-/// Topics by slot. Prefixes are grouped by length, so a key costs one lookup for each length in use.
+/// The topics by their ranges and subjects.
 #[derive(Debug, Default)]
-struct Slots(BTreeMap<(Option<Kind>, usize), BTreeMap<Bytes, BTreeSet<Id>>>);
+struct Slots {
+    /// Prefixes are grouped by kind and length, so a key costs one lookup for each length in use.
+    prefixes: BTreeMap<(Kind, usize), Ids<Bytes>>,
+    subjects: BTreeMap<Facet, Ids<u64>>,
+}
+
+type Ids<K> = BTreeMap<K, BTreeSet<Id>>;
+
+/// Computes the subjects of large events, so that their dispatch is quick. It holds no lock.
+#[derive(Debug)]
+pub struct Preparation {
+    events: Vec<Arc<Event>>,
+    facets: Vec<Facet>,
+}
 
 impl Index {
     /// Creates an index that dispatches the revisions after `through`.
@@ -82,43 +101,91 @@ impl Index {
     #[must_use]
     pub fn subscribe(&self, topic: Topic, listener: &Arc<Listener>, watch: i64) -> Interest {
         let mut topics = self.0.lock();
-        let Topics { through, last_id, entries, by_slot } = &mut *topics;
+        let Topics { through, last_id, entries, slots, .. } = &mut *topics;
         *last_id += 1;
         let id = *last_id;
-        let slots = slots(&topic);
 
         // Watches of equal topics share one entry.
-        let equal = slots.first().and_then(|(kind, bytes)| {
-            by_slot.get(*kind, bytes).find(|known| entries[known].topic == topic)
-        });
+        let equal = slots.similar(&topic).find(|known| entries[known].topic == topic);
         let entry = entries.entry(equal.unwrap_or(id)).or_insert_with(|| {
-            slots.into_iter().for_each(|slot| by_slot.insert(slot, id));
-            Entry { topic, spans: vec![(Revision(0), *through)], listeners: BTreeMap::new() }
+            slots.insert(&topic, id);
+            let spans = vec![(Revision(0), *through)];
+            Entry { topic, spans, listeners: BTreeMap::new(), held_at: None }
         });
         entry.listeners.insert(id, (Arc::clone(listener), watch));
         Interest { index: self.clone(), topic: equal.unwrap_or(id), id }
     }
 
-    /// Dispatches the revisions that are new in `state`. Returns the number of watches woken.
-    pub fn dispatch(&self, state: &State) -> usize {
-        let mut topics = self.0.lock();
-        let touched = topics.note(state);
-        let mut woken = 0;
-        topics.through = topics.through.max(state.revision());
-
-        for (listener, watch) in touched.iter().flat_map(|id| topics.entries[id].listeners.values())
-        {
-            // A stream that has not taken its last wakeup is stalled, and costs nothing.
-            woken += usize::from(listener.touched.lock().insert(*watch));
-            listener.notify.notify_one();
+    /// Returns the slow part of dispatching `state`, if there is one.
+    #[must_use]
+    pub fn preparation(&self, state: &State) -> Option<Preparation> {
+        let topics = self.0.lock();
+        let from = topics.through.next();
+        if topics.slots.subjects.is_empty() || from < state.history().oldest() {
+            return None;
         }
-        woken
+
+        let large = state.history().from(from).filter(|it| it.changes.len() > QUICK_CHANGES_MAX);
+        let events: Vec<_> = large.cloned().collect();
+        let facets = topics.slots.subjects.keys().copied();
+        (!events.is_empty()).then(|| Preparation { events, facets: facets.collect() })
+    }
+
+    /// Dispatches the revisions that are new in `state`, and those that a pause has held back until `now`.
+    /// Returns the number of watches woken.
+    pub fn dispatch(&self, state: &State, now: Instant) -> usize {
+        let mut topics = self.0.lock();
+        let before = topics.through;
+        let mut touched = topics.note(state);
+        topics.through = before.max(state.revision());
+
+        let Topics { entries, pace, .. } = &mut *topics;
+        for id in pace.end_pauses(now) {
+            if entries.get_mut(&id).and_then(|entry| entry.held_at.take()).is_some() {
+                touched.entry(id).or_default();
+            }
+        }
+
+        // The smallest topics go first, so that their tasks run before those of a crowd.
+        let mut order: Vec<_> = touched.into_iter().collect();
+        order.sort_by_key(|(id, _)| entries[id].listeners.len());
+        let mut woken = Vec::new();
+        for (id, crowd) in order {
+            let entry = entries.get_mut(&id).expect("a touched topic exists");
+            if pace.is_paused(id) {
+                entry.held_at.get_or_insert(before);
+            } else {
+                woken.push((id, entry.wake(), crowd.max(entry.listeners.len())));
+            }
+        }
+
+        pace.begin_pauses(&woken, now);
+        woken.iter().map(|(_, count, _)| count).sum()
+    }
+
+    /// Returns when the next pause ends. [`Self::dispatch`] must be called then.
+    #[must_use]
+    pub fn next_due(&self) -> Option<Instant> {
+        self.0.lock().pace.next_end()
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         let topics = self.0.lock();
-        topics.entries.is_empty() && topics.by_slot.0.is_empty()
+        topics.entries.is_empty()
+            && topics.slots.prefixes.is_empty()
+            && topics.slots.subjects.is_empty()
+    }
+}
+
+impl Preparation {
+    /// Fills the indexes of the events. `state` is the one that it was made for.
+    pub fn run(&self, state: &State) {
+        for event in &self.events {
+            for facet in &self.facets {
+                facet.for_each_subject(state, event, &mut |_| {});
+            }
+        }
     }
 }
 
@@ -139,52 +206,58 @@ impl Interest {
     #[must_use]
     pub fn candidates(&self) -> Candidates {
         let topics = self.index.0.lock();
-        Candidates::new(topics.entries[&self.topic].spans.clone(), topics.through)
+        let entry = &topics.entries[&self.topic];
+        Candidates::new(entry.spans.clone(), entry.held_at.unwrap_or(topics.through))
     }
 }
 
 impl Drop for Interest {
     fn drop(&mut self) {
         let mut topics = self.index.0.lock();
-        let Topics { entries, by_slot, .. } = &mut *topics;
+        let Topics { entries, slots, .. } = &mut *topics;
         let Some(entry) = entries.get_mut(&self.topic) else { return };
         entry.listeners.remove(&self.id);
         if entry.listeners.is_empty() {
-            slots(&entry.topic).iter().for_each(|slot| by_slot.remove(slot, self.topic));
+            slots.remove(&entry.topic, self.topic);
             entries.remove(&self.topic);
         }
     }
 }
 
 impl Topics {
-    /// Notes the new revisions in the topics that they touch, and returns those.
-    fn note(&mut self, state: &State) -> BTreeSet<Id> {
+    /// Notes the new revisions in the topics that they touch. Returns those, each with the most watches that one of its keys has.
+    fn note(&mut self, state: &State) -> BTreeMap<Id, usize> {
         let from = self.through.next();
-        let mut touched = BTreeSet::new();
-        let Self { entries, by_slot, .. } = self;
+        let Self { entries, slots, .. } = self;
         if entries.is_empty() || from < state.history().oldest() {
             // What was compacted, or came in a checkpoint, may concern everybody.
             entries.values_mut().for_each(|entry| entry.note(from, state.revision()));
-            return entries.keys().copied().collect();
+            return entries.keys().map(|id| (*id, 0)).collect();
         }
 
-        let has_subjects = by_slot.0.keys().next().is_some_and(|(kind, _)| kind.is_none());
+        let mut touched = BTreeMap::<Id, usize>::new();
+        let mut matching = Vec::new();
         for event in state.history().from(from) {
-            let mut touch = |id, key: Option<&Key>| {
-                if let Some(entry) =
-                    entries.get_mut(&id).filter(|it| key.is_none_or(|key| it.covers(key)))
-                {
-                    entry.note(event.revision, event.revision);
-                    touched.insert(id);
-                }
+            let mut touch = |entries: &mut BTreeMap<Id, Entry>, id: Id, crowd: usize| {
+                let entry = entries.get_mut(&id).expect("a slot names an entry");
+                entry.note(event.revision, event.revision);
+                let largest = touched.entry(id).or_default();
+                *largest = crowd.max(*largest);
             };
 
             for change in &event.changes {
-                by_slot.of_key(&change.key).for_each(|id| touch(id, Some(&change.key)));
+                matching
+                    .extend(slots.of_key(&change.key).filter(|id| entries[id].covers(&change.key)));
+                let crowd = matching.iter().map(|id| entries[id].listeners.len()).sum();
+                for id in matching.drain(..) {
+                    touch(entries, id, crowd);
+                }
             }
-            if has_subjects {
-                for_each_subject_hash(state, event, &mut |hash| {
-                    by_slot.get(None, &hash.to_le_bytes()).for_each(|id| touch(id, None));
+            for (facet, by_hash) in &slots.subjects {
+                facet.for_each_subject(state, event, &mut |hash| {
+                    for id in by_hash.get(&hash).into_iter().flatten() {
+                        touch(entries, *id, 0);
+                    }
                 });
             }
         }
@@ -194,10 +267,17 @@ impl Topics {
 
 impl Entry {
     fn covers(&self, key: &Key) -> bool {
-        match &self.topic {
-            Topic::Ranges(ranges) => ranges.iter().any(|range| range.contains(key)),
-            Topic::Subject(_) => true,
+        self.topic.ranges().iter().any(|range| range.contains(key))
+    }
+
+    /// Returns the number of watches woken. One that has not taken its last wakeup is stalled, and costs nothing.
+    fn wake(&self) -> usize {
+        let mut woken = 0;
+        for (listener, watch) in self.listeners.values() {
+            woken += usize::from(listener.touched.lock().insert(*watch));
+            listener.notify.notify_one();
         }
+        woken
     }
 
     fn note(&mut self, first: Revision, last: Revision) {
@@ -216,36 +296,56 @@ impl Entry {
 }
 
 impl Slots {
-    fn get(&self, kind: Option<Kind>, bytes: &[u8]) -> impl Iterator<Item = Id> {
-        self.0.get(&(kind, bytes.len())).and_then(|it| it.get(bytes)).into_iter().flatten().copied()
+    /// Returns topics that include all which equal `topic`.
+    fn similar(&self, topic: &Topic) -> impl Iterator<Item = Id> {
+        let ids = match (topic.subjects().first(), topic.ranges().first()) {
+            (Some(subject), _) => {
+                self.subjects.get(&subject.facet).and_then(|it| it.get(&subject.hash))
+            }
+            (None, Some(range)) => {
+                let prefix = shared_prefix(range);
+                self.prefixes.get(&(range.kind(), prefix.len())).and_then(|it| it.get(&prefix))
+            }
+            (None, None) => None,
+        };
+        ids.into_iter().flatten().copied()
     }
 
     fn of_key(&self, key: &Key) -> impl Iterator<Item = Id> {
-        let groups = self.0.range((Some(key.kind), 0)..=(Some(key.kind), key.bytes.len()));
+        let groups = self.prefixes.range((key.kind, 0)..=(key.kind, key.bytes.len()));
         groups.filter_map(|((_, len), group)| group.get(&key.bytes[..*len])).flatten().copied()
     }
 
-    fn insert(&mut self, (kind, bytes): Slot, id: Id) {
-        self.0.entry((kind, bytes.len())).or_default().entry(bytes).or_default().insert(id);
+    fn insert(&mut self, topic: &Topic, id: Id) {
+        for range in topic.ranges() {
+            let prefix = shared_prefix(range);
+            let group = self.prefixes.entry((range.kind(), prefix.len())).or_default();
+            group.entry(prefix).or_default().insert(id);
+        }
+        for Subject { facet, hash } in topic.subjects() {
+            self.subjects.entry(*facet).or_default().entry(*hash).or_default().insert(id);
+        }
     }
 
-    fn remove(&mut self, (kind, bytes): &Slot, id: Id) {
-        let Some(group) = self.0.get_mut(&(*kind, bytes.len())) else { return };
-        if group.get_mut(bytes).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-            group.remove(bytes);
+    fn remove(&mut self, topic: &Topic, id: Id) {
+        for range in topic.ranges() {
+            let prefix = shared_prefix(range);
+            remove(&mut self.prefixes, &(range.kind(), prefix.len()), &prefix, id);
         }
-        if group.is_empty() {
-            self.0.remove(&(*kind, bytes.len()));
+        for Subject { facet, hash } in topic.subjects() {
+            remove(&mut self.subjects, facet, hash, id);
         }
     }
 }
 
-fn slots(topic: &Topic) -> Vec<Slot> {
-    match topic {
-        Topic::Ranges(all) => all.iter().map(|it| (Some(it.kind()), shared_prefix(it))).collect(),
-        Topic::Subject(subject) => {
-            vec![(None, subject_hash(subject).to_le_bytes().to_vec().into())]
-        }
+/// Removes an id, and with it the sets and groups that become empty.
+fn remove<G: Ord, K: Ord>(groups: &mut BTreeMap<G, Ids<K>>, group: &G, key: &K, id: Id) {
+    let Some(by_key) = groups.get_mut(group) else { return };
+    if by_key.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+        by_key.remove(key);
+    }
+    if by_key.is_empty() {
+        groups.remove(group);
     }
 }
 

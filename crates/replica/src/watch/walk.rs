@@ -25,7 +25,8 @@ const SCANNED_MAX: usize = 4_096;
 #[derive(Debug, Clone)]
 pub(super) struct Walk {
     pin: Arc<Pin>,
-    ranges: VecDeque<KeyRange>,
+    /// What is left. `None` before the first step, since finding the ranges is part of the work.
+    ranges: Option<VecDeque<KeyRange>>,
     resync: bool,
 }
 
@@ -44,10 +45,13 @@ pub(super) enum Chunk {
 
 impl Walk {
     /// Starts a walk. With `resync`, the first message reports that the subscriber lost history.
-    pub(super) fn new(pin: Pin, stream_filter: &StreamFilter, resync: bool) -> Self {
-        let ranges = pin.view().map(|view| stream_filter.selection.snapshot_ranges(&view.state));
-        let ranges = ranges.unwrap_or_default().into();
-        Self { pin: Arc::new(pin), ranges, resync }
+    pub(super) fn new(pin: Pin, resync: bool) -> Self {
+        Self { pin: Arc::new(pin), ranges: None, resync }
+    }
+
+    /// Returns whether the whole walk is one small step.
+    pub(super) fn is_light(&self, stream_filter: &StreamFilter) -> bool {
+        self.pin.view().is_some_and(|view| stream_filter.selection.has_small_snapshot(&view.state))
     }
 
     /// The next chunk.
@@ -58,11 +62,13 @@ impl Walk {
         if std::mem::take(&mut self.resync) {
             events.push(EncodedEvent::resync(revision));
         }
-        let records = self.take(&view, stream_filter);
+        let all = || stream_filter.selection.snapshot_ranges(&view.state).into();
+        let ranges = self.ranges.get_or_insert_with(all);
+        let records = take(ranges, &view, stream_filter);
         if !records.is_empty() {
             events.push(EncodedEvent::snapshot(revision, &records));
         }
-        if self.ranges.is_empty() {
+        if ranges.is_empty() {
             events.push(EncodedEvent::snapshot_end(revision));
             let frame = Frame::new(member, &view, events, Some(revision));
             return Chunk::Last(frame, revision);
@@ -72,32 +78,36 @@ impl Walk {
         }
         Chunk::Part(Frame::new(member, &view, events, None))
     }
+}
 
-    /// Collects records up to the limits of a chunk, and removes the scanned part from the ranges.
-    fn take(&mut self, view: &View, stream_filter: &StreamFilter) -> Vec<KeyedRecord> {
-        let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
-        let projection = Projection::new(&stream_filter.selection, &view.state);
-        while let Some(range) = self.ranges.pop_front() {
-            for (key, record) in view.state.range(&stored_range(&range)) {
-                scanned += 1;
-                if let Some((key, record)) = projection.item(range.kind(), key, record) {
-                    bytes += key.bytes.len() as u64 + record.value.size();
-                    if bytes > CHUNK_BYTES && !records.is_empty() {
-                        self.ranges.push_front(from(&range, key.bytes.clone()));
-                        return records;
-                    }
-                    records.push((key, record));
-                }
-                if bytes >= CHUNK_BYTES || scanned >= SCANNED_MAX {
-                    if let Some(rest) = after(&range, key) {
-                        self.ranges.push_front(rest);
-                    }
+/// Collects records up to the limits of a chunk, and removes the scanned part from the ranges.
+fn take(
+    ranges: &mut VecDeque<KeyRange>,
+    view: &View,
+    stream_filter: &StreamFilter,
+) -> Vec<KeyedRecord> {
+    let (mut records, mut bytes, mut scanned) = (Vec::new(), 0, 0);
+    let projection = Projection::new(&stream_filter.selection, &view.state);
+    while let Some(range) = ranges.pop_front() {
+        for (key, record) in view.state.range(&stored_range(&range)) {
+            scanned += 1;
+            if let Some((key, record)) = projection.item(range.kind(), key, record) {
+                bytes += key.bytes.len() as u64 + record.value.size();
+                if bytes > CHUNK_BYTES && !records.is_empty() {
+                    ranges.push_front(from(&range, key.bytes.clone()));
                     return records;
                 }
+                records.push((key, record));
+            }
+            if bytes >= CHUNK_BYTES || scanned >= SCANNED_MAX {
+                if let Some(rest) = after(&range, key) {
+                    ranges.push_front(rest);
+                }
+                return records;
             }
         }
-        records
     }
+    records
 }
 
 /// Returns the rest of `range` after `key`. `None` if it is a single key.

@@ -15,7 +15,7 @@ use crate::{
         size,
         state::State,
     },
-    streams::watch::{missed_nothing, records_at},
+    streams::watch::records_at,
 };
 
 type Found<'a> = (&'a Key, &'a Arc<Versioned<Record>>);
@@ -97,11 +97,10 @@ pub fn oldest_start_in(state: &State, keys: &KeyRange) -> Revision {
     oldest_in(state, [keys.clone()]).max(state.floor())
 }
 
-/// Returns whether a watch of `keys` can start at a revision without missing a change. An explicit
-/// compaction refuses it regardless, as in etcd.
+/// Returns whether an explicit compaction refuses a watch from this revision, as in etcd, even if it would miss no change.
 #[must_use]
-pub fn can_start_at(state: &State, keys: &KeyRange, from: Revision) -> bool {
-    from >= state.floor() && missed_nothing(state, [keys.clone()], from)
+pub fn is_compacted(state: &State, from: Revision) -> bool {
+    from < state.floor()
 }
 
 /// Reads a range. `present` yields its current entries, and `revision` is the store's revision.

@@ -9,10 +9,16 @@ use super::{History, SLOW_CHANGES_MIN};
 use crate::{
     base::{
         id::Revision,
-        key::{Key, KeyRange},
+        key::{Key, KeyRange, PartitionId},
     },
-    store::record::{Record, Versioned},
-    streams::event::{Change, Event},
+    store::{
+        record::{Record, Versioned},
+        work,
+    },
+    streams::{
+        event::{Change, Event},
+        watch::holder,
+    },
 };
 
 type Deletion<'a> = (&'a Key, Revision, &'a Arc<Versioned<Record>>);
@@ -21,7 +27,9 @@ type Deletion<'a> = (&'a Key, Revision, &'a Arc<Versioned<Record>>);
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeletedRecords {
     by_key: imbl::OrdMap<(Key, Revision), Arc<Versioned<Record>>>,
-    /// The events whose deletions are not in `by_key`.
+    /// The connections and allocations among them, by each of their partitions.
+    by_partition: imbl::OrdSet<(PartitionId, Revision, Key)>,
+    /// The events whose deletions are in neither.
     bulk: imbl::OrdSet<Revision>,
 }
 
@@ -35,6 +43,9 @@ impl DeletedRecords {
         }
         for (key, revision, record) in deletions(event) {
             self.by_key.insert((key.clone(), revision), Arc::clone(record));
+            for id in partitions_of(key, record) {
+                self.by_partition.insert((id, revision, key.clone()));
+            }
         }
     }
 
@@ -42,8 +53,11 @@ impl DeletedRecords {
         if self.bulk.remove(&event.revision).is_some() || self.by_key.is_empty() {
             return;
         }
-        for (key, revision, _) in deletions(event) {
+        for (key, revision, record) in deletions(event) {
             self.by_key.remove(&(key.clone(), revision));
+            for id in partitions_of(key, record) {
+                self.by_partition.remove(&(id, revision, key.clone()));
+            }
         }
     }
 }
@@ -70,8 +84,27 @@ impl History {
                 }
                 None => single.next(),
             };
+            work::visit();
             next.map(|(key, _, record)| (key, record))
         })
+    }
+
+    /// Returns the connections and allocations of a partition that were deleted after `revision`.
+    pub(crate) fn deleted_of(&self, id: &PartitionId, revision: Revision) -> Vec<Key> {
+        let later =
+            self.deleted.by_partition.range((id.clone(), revision.next(), Key::entry(""))..);
+        let single = later.take_while(|(partition, ..)| partition == id);
+        let mut keys: Vec<Key> = single.map(|(.., key)| key.clone()).collect();
+
+        for at in self.deleted.bulk.range(revision.next()..) {
+            let retained = self.retained(*at).expect("a listed event is retained");
+            let event = &retained.event;
+            let sorted = retained.index().deleted_by_partition.get_or_init(|| by_partition(event));
+            let later = &sorted[sorted.partition_point(|(partition, _)| partition < id)..];
+            let own = later.iter().take_while(|(partition, _)| partition == id);
+            keys.extend(own.map(|(_, position)| event.changes[*position].key.clone()));
+        }
+        keys
     }
 
     fn deleted_in_bulk<'a>(
@@ -85,6 +118,26 @@ impl History {
             index.positions_from(event, &range.first()).iter().map(|at| &event.changes[*at]);
         later.take_while(|it| range.contains(&it.key)).filter_map(move |it| deletion(it, revision))
     }
+}
+
+/// Returns the ends of a connection, or the partition that holds an allocation.
+fn partitions_of(key: &Key, record: &Versioned<Record>) -> Vec<PartitionId> {
+    match &record.value {
+        Record::Connection(_) => key.as_connection().into_iter().flat_map(|id| id.ends()).collect(),
+        other => holder(other).cloned().into_iter().collect(),
+    }
+}
+
+/// Returns the positions of an event's deleted connections and allocations, sorted by partition.
+fn by_partition(event: &Event) -> Box<[(PartitionId, usize)]> {
+    let mut all = Vec::new();
+    for (position, change) in event.changes.iter().enumerate() {
+        if let Some((key, _, record)) = deletion(change, event.revision) {
+            all.extend(partitions_of(key, record).into_iter().map(|id| (id, position)));
+        }
+    }
+    all.sort_unstable();
+    all.into()
 }
 
 fn position<'a>(deletion: &Deletion<'a>) -> (&'a Key, Revision) {
@@ -105,7 +158,7 @@ mod tests {
     use super::*;
     use crate::{
         Command, Kind, Level, Stamp, apply,
-        fixtures::{accept, chain, empty_state, name},
+        fixtures::{accept, chain, empty_state, name, partition},
     };
 
     #[test]
@@ -125,10 +178,15 @@ mod tests {
             expected.sort_by_key(position);
             let found = state.history.deleted_after(&range, revision);
             assert!(found.eq(expected.iter().map(|it| (it.0, it.2))), "after {revision}");
+
+            let id = partition("n/10");
+            let all = state.history.from(revision.next()).flat_map(|it| deletions(it));
+            let expected = all.filter(|it| partitions_of(it.0, it.2).contains(&id)).count();
+            assert_eq!(state.history.deleted_of(&id, revision).len(), expected);
         }
 
         apply(&mut state, Stamp::at(1 << 40), &Command::ApplyNetwork(chain("n", 1)));
-        let DeletedRecords { by_key, bulk } = &state.history.deleted;
-        assert!(by_key.is_empty() && bulk.is_empty());
+        let DeletedRecords { by_key, by_partition, bulk } = &state.history.deleted;
+        assert!(by_key.is_empty() && by_partition.is_empty() && bulk.is_empty());
     }
 }

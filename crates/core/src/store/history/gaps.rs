@@ -97,6 +97,11 @@ impl History {
         later.find(|gap| overlaps(self.intervals(*gap), range))
     }
 
+    /// Returns whether any event after a revision has become a gap.
+    pub(crate) fn has_gap_after(&self, revision: Revision) -> bool {
+        self.gaps.get_max().is_some_and(|gap| *gap > revision)
+    }
+
     /// Returns the bytes and revisions of the events that are large in a history of `bytes_max`.
     pub(crate) fn large(&self, bytes_max: u64) -> impl Iterator<Item = (u64, Revision)> {
         self.by_size.range((bytes_max / HISTORY_PER_LARGE_BYTE + 1, Revision(0))..).copied()

@@ -14,8 +14,9 @@
 mod archive;
 mod deleted;
 pub(crate) mod gaps;
+pub(crate) mod versions;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use self::{archive::is_archived, deleted::DeletedRecords, gaps::is_gap};
 use crate::{
@@ -25,12 +26,7 @@ use crate::{
         level::{Level, WITH_ARCHIVE},
     },
     keys::etcd::chosen_id,
-    store::{
-        command::Origin,
-        hash,
-        record::{Record, Versioned},
-        size,
-    },
+    store::{command::Origin, hash, record::Record, size, work},
     streams::{
         event::{Change, Event},
         watch::EventIndex,
@@ -73,17 +69,35 @@ struct RetainedEvent {
     event: Arc<Event>,
     bytes: u64,
     hash: u64,
-    index: Option<Arc<EventIndex>>,
+    index: OnceLock<Arc<EventIndex>>,
     /// Whether it changes archived records other than sessions, which also end with the keys of a lease.
     changes_registry: bool,
 }
 
 impl RetainedEvent {
     fn new(event: Arc<Event>, hash: u64) -> Self {
-        let index = (event.changes.len() >= EventIndex::CHANGES_MIN).then(Arc::default);
         let mut kinds = event.changes.iter().map(|it| it.key.kind);
         let changes_registry = kinds.any(|it| is_archived(it) && it != Kind::Session);
+        // A later state may copy this value, so an index that readers are likely to fill must exist already.
+        let index = match changes_registry || EventIndex::is_needed(&event) {
+            true => OnceLock::from(Arc::default()),
+            false => OnceLock::new(),
+        };
         Self { bytes: size::event(&event), event, hash, index, changes_registry }
+    }
+
+    fn index(&self) -> &EventIndex {
+        self.index.get_or_init(Arc::default)
+    }
+
+    /// Returns the position of a key's change.
+    fn position(&self, key: &Key) -> Option<usize> {
+        let changes = &self.event.changes;
+        if !EventIndex::is_needed(&self.event) {
+            return changes.iter().position(|change| change.key == *key);
+        }
+        let first = self.index().positions_from(&self.event, key).first().copied();
+        first.filter(|at| changes[*at].key == *key)
     }
 }
 
@@ -153,10 +167,12 @@ impl History {
         let skipped = skipped.min(self.events.len());
         let (Ok(start) | Err(start)) = self.search_archive(from);
         let archived = (start..self.archive.len()).map(|at| &self.archive[at]);
-        archived.chain(self.events.focus().narrow(skipped..)).map(|kept| &kept.event)
+        let events = archived.chain(self.events.focus().narrow(skipped..));
+        events.map(|kept| &kept.event).inspect(|_| work::visit())
     }
 
     fn retained(&self, revision: Revision) -> Option<&RetainedEvent> {
+        work::visit();
         match revision.0.checked_sub(self.first.0) {
             Some(position) => self.events.get(usize::try_from(position).ok()?),
             None => self.archive.get(self.search_archive(revision).ok()?),
@@ -165,16 +181,13 @@ impl History {
 
     /// Returns the index of a retained event, if it is large enough to have one.
     pub(crate) fn index_of(&self, event: &Event) -> Option<&EventIndex> {
-        let is_large = event.changes.len() >= EventIndex::CHANGES_MIN;
-        is_large.then(|| self.retained(event.revision)?.index.as_deref())?
+        EventIndex::is_needed(event).then(|| Some(self.retained(event.revision)?.index()))?
     }
 
-    /// Returns the record that a key had before its change at `revision`.
-    pub(crate) fn before(&self, key: &Key, revision: Revision) -> Option<&Arc<Versioned<Record>>> {
-        let RetainedEvent { event, index, .. } = self.retained(revision)?;
-        let first = index.as_ref().and_then(|it| it.positions_from(event, key).first());
-        let mut changes = event.changes[first.copied().unwrap_or(0)..].iter();
-        changes.find(|it| it.key == *key)?.previous.as_ref()
+    /// Returns the index of a retained event, if it may change the rows of views.
+    pub(crate) fn index_for_views(&self, event: &Event) -> Option<&EventIndex> {
+        let retained = self.retained(event.revision)?;
+        (retained.changes_registry && !is_gap(event)).then(|| retained.index())
     }
 
     pub(crate) fn ended_lease(&self, session: SessionId) -> Option<i64> {

@@ -42,6 +42,7 @@ impl<V> KeyMap<V> {
 
     /// Returns a value with the map's own key.
     pub(crate) fn get_key_value(&self, key: &Key) -> Option<(&Key, &V)> {
+        super::work::visit();
         self.trees[self.position(key.kind).ok()?].root.get(&key.bytes)
     }
 

@@ -127,6 +127,7 @@ impl<'a, V> Iterator for Iter<'a, V> {
     type Item = (&'a Key, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
+        crate::store::work::visit();
         if self.keys.as_slice().is_empty() {
             let subtree = self.next_subtree()?;
             self.descend(subtree, |_| Ok(0));

@@ -64,7 +64,7 @@ pub(super) fn grant(source: &dyn Source, id: &AllocationId) -> Option<Grant> {
 
 impl Grant {
     /// Returns the partition that holds the allocation.
-    pub(super) fn partition(&self) -> Option<&PartitionId> {
+    pub(crate) fn partition(&self) -> Option<&PartitionId> {
         match &self.allocation.holder {
             Holder::Partition(id) => Some(id),
             Holder::Session(_) => None,

@@ -21,13 +21,13 @@ use crate::{
     },
     store::{
         kind::{RecordId, RecordValue},
-        record::{Partition, Record, Versioned, Worker},
+        record::{Record, Versioned, Worker},
     },
     streams::{event::Change, filter::Filter},
 };
 
 /// One of the views.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum View {
     /// A [`Route`] for each partition.
     Routes,
@@ -114,19 +114,18 @@ impl View {
         }
     }
 
-    /// Returns the records that the selected rows read.
+    /// Returns the records that the selected rows read in their own networks or pools.
     #[must_use]
-    pub fn inputs(self, filter: &Filter) -> Vec<KeyRange> {
+    pub fn local_inputs(self, filter: &Filter) -> Vec<KeyRange> {
         let scope = self.scope(filter);
-        let local = self.local_kinds().iter().map(|kind| KeyRange::Prefix(*kind, scope.clone()));
-        local.chain(self.foreign_kinds().iter().copied().map(KeyRange::all)).collect()
+        self.local_kinds().iter().map(|kind| KeyRange::Prefix(*kind, scope.clone())).collect()
     }
 
     /// Returns the inputs whose changes can change a row. A session's label is constant, and a grant ends with the
     /// ownership of its partition.
     pub(crate) fn triggers(self, filter: &Filter) -> Vec<KeyRange> {
-        let mut inputs = self.inputs(filter);
-        inputs.retain(|it| self != Self::Grants || self.local_kinds().contains(&it.kind()));
+        let mut inputs = self.local_inputs(filter);
+        inputs.extend((self != Self::Grants).then(|| KeyRange::all(Kind::Worker)));
         inputs
     }
 
@@ -162,15 +161,8 @@ impl View {
             }
         }
 
-        // This scan is rare: a worker that restarts at another address owns nothing yet.
-        if !workers.is_empty() {
-            source.scan(&KeyRange::Prefix(Kind::Partition, scope), &mut |key, record| {
-                let owner = Partition::of(record).and_then(|it| it.owner.as_ref());
-                if owner.is_some_and(|it| workers.contains(&it.worker)) {
-                    partitions.extend(key.as_partition());
-                }
-            });
-        }
+        let moved = workers.iter().flat_map(|worker| source.partitions_of(worker));
+        partitions.extend(moved.filter(|id| Key::partition(id).bytes.starts_with(&scope)));
 
         if self == Self::Routes {
             let served = partitions.iter().flat_map(|id| with_children(source, id));

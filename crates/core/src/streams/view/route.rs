@@ -123,7 +123,7 @@ pub(super) fn route(source: &dyn Source, id: &PartitionId) -> Option<Route> {
 }
 
 /// Returns a partition, and the shards whose keys it still has.
-pub(super) fn with_children(source: &dyn Source, id: &PartitionId) -> Vec<PartitionId> {
+pub(crate) fn with_children(source: &dyn Source, id: &PartitionId) -> Vec<PartitionId> {
     let split =
         read(source, id, |it: &Replicas| it.splits_into.zip(it.shard_counts.last().copied()));
     let Some((new_count, old_count)) = split.flatten() else { return vec![id.clone()] };

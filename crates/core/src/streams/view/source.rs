@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     base::{
-        key::{ConnectionId, Key, KeyRange, PartitionId},
+        key::{ConnectionId, Key, PartitionId},
         name::Name,
     },
     store::{
@@ -20,8 +20,8 @@ pub trait Source {
     /// Returns one record.
     fn record(&self, key: &Key) -> Option<Arc<Versioned<Record>>>;
 
-    /// Visits the records of a range, in key order.
-    fn scan(&self, range: &KeyRange, visit: &mut dyn FnMut(&Key, &Record));
+    /// Returns at least the partitions that a worker owns.
+    fn partitions_of(&self, worker: &Name) -> BTreeSet<PartitionId>;
 
     /// Returns at least the connections that begin or end at these partitions.
     fn connections_of(&self, partitions: &BTreeSet<PartitionId>) -> Vec<ConnectionId>;

@@ -50,14 +50,22 @@ pub(super) fn companions(key: &Key) -> Vec<Key> {
     }
 }
 
-/// Returns keys that include all records that belong to a partition now.
-pub(super) fn dependents(state: &State, id: &PartitionId) -> Vec<Key> {
-    let connections = state.connections_of(id);
-    let allocations = state.allocations_of(id).map(Key::allocation);
+/// Returns keys that include all records that have belonged to a partition at any revision from `since` on.
+pub(super) fn dependents(state: &State, id: &PartitionId, since: Revision) -> Vec<Key> {
     let mut keys = companions(&Key::partition(id));
-    for key in connections.iter().map(Key::connection).chain(allocations) {
+    for key in children(state, id, since) {
         keys.extend(companions(&key));
         keys.push(key);
+    }
+    keys
+}
+
+/// Returns the connections and allocations that a partition has had at any revision from `since` on.
+pub(super) fn children(state: &State, id: &PartitionId, since: Revision) -> Vec<Key> {
+    let mut keys: Vec<Key> = state.connections_of(id).iter().map(Key::connection).collect();
+    keys.extend(state.allocations_of(id).map(Key::allocation));
+    if since < state.revision {
+        keys.extend(state.history.deleted_of(id, since));
     }
     keys
 }
@@ -77,8 +85,13 @@ pub(super) fn partitions_of(state: &State, key: &Key, at: Revision) -> Vec<Parti
     }
 }
 
+/// Returns whether a key is that of an allocation, or of one of its companions.
+pub(super) fn is_of_allocation(key: &Key) -> bool {
+    parent(key).map_or(key.kind, |parent| parent.kind) == Kind::Allocation
+}
+
 /// Returns the partition that holds an allocation.
-pub(super) fn holder(record: &Record) -> Option<&PartitionId> {
+pub(crate) fn holder(record: &Record) -> Option<&PartitionId> {
     let Record::Allocation(allocation) = record else { return None };
     match &allocation.holder {
         Holder::Partition(id) => Some(id),

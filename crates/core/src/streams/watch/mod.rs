@@ -2,6 +2,7 @@
 //! changes.
 //!
 //! - `topic`: what a subscriber follows, and which changes of an event concern it
+//! - `subject`, `changed_rows`: whom a stored change or a changed row is about. `event_index` keeps that for all readers
 //! - `selection`: where the records of a filter are, with those that match through their `family`
 //! - `projection`: the records and changes that a subscriber gets, as far as its `viewer` may see them
 //! - `rows`: the same for the rows of views
@@ -10,12 +11,15 @@
 //!
 //! Must not know how subscribers are woken, or how their messages are encoded.
 
+mod changed_rows;
 mod deletions;
+mod event_index;
 mod family;
 mod past;
 mod projection;
 mod rows;
 mod selection;
+mod subject;
 #[cfg(test)]
 mod tests;
 mod topic;
@@ -26,11 +30,13 @@ pub use self::{
     projection::Projection,
     rows::Rows,
     selection::Selection,
-    topic::{Candidates, Topic, for_each_subject_hash, subject_hash},
+    subject::{Facet, Subject},
+    topic::{Candidates, Topic},
 };
 pub(crate) use self::{
     deletions::{intervals_of, overlaps},
+    event_index::EventIndex,
+    family::holder,
     past::records_at,
-    topic::EventIndex,
     viewer::Viewer,
 };

@@ -1,8 +1,7 @@
 //! Records as of an earlier revision.
 //!
-//! A record's versions form a list: its `modified` names an event, whose change holds the previous
-//! version. The list starts at the current record, or at a deletion, and the history indexes those.
-//! So a put maintains no index, and a read visits only the changes of its own keys.
+//! The search starts at the current record, or at a deletion, and the history indexes those. So a read visits only the
+//! changes of its own keys.
 
 use std::{iter, sync::Arc};
 
@@ -47,7 +46,8 @@ pub(crate) fn records_at<'a>(
         present.next_if(|(again, _)| *again == key);
         Some((key, record))
     };
-    Some(iter::from_fn(step).filter_map(move |it| Some((it.0, rewind(state, it, revision)?))))
+    let rewind = move |(key, record)| Some((key, state.history.rewind(key, record, revision)?));
+    Some(iter::from_fn(step).filter_map(rewind))
 }
 
 /// Returns one record as of a revision that the history reaches back to.
@@ -58,23 +58,17 @@ pub(super) fn record_at(
 ) -> Option<Arc<Versioned<Record>>> {
     match state.get(key) {
         Some(record) if record.modified <= revision => Some(Arc::clone(record)),
+        None if revision == state.revision => None,
         _ => {
+            // A replay mostly asks for the records that its present event has changed.
+            if let Some(change) = state.history.change(key, revision) {
+                return change.current.clone();
+            }
+            if let Some(change) = state.history.change(key, revision.next()) {
+                return change.previous.clone();
+            }
             let range = KeyRange::Single(key.clone());
             records_at(state, &range, revision)?.next().map(|(_, record)| Arc::clone(record))
         }
     }
-}
-
-fn rewind<'a>(
-    state: &'a State,
-    (key, mut record): Found<'a>,
-    revision: Revision,
-) -> Option<&'a Arc<Versioned<Record>>> {
-    if record.created > revision {
-        return None;
-    }
-    while record.modified > revision {
-        record = state.history.before(key, record.modified)?;
-    }
-    Some(record)
 }

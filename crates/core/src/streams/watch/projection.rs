@@ -13,7 +13,7 @@ use crate::{
     access::{AccountName, Area},
     base::{
         id::Revision,
-        key::{Key, KeyRange, Kind, PartitionId},
+        key::{Key, Kind, PartitionId},
     },
     store::{
         record::{Record, Versioned},
@@ -80,12 +80,15 @@ impl<'a> Projection<'a> {
     #[must_use]
     pub fn changes(&self, event: &'a Event) -> Vec<Cow<'a, Change>> {
         let mut changes = self.stored_changes(event);
-        changes.extend(self.rows.changes(&self.topic, event).into_iter().map(Cow::Owned));
+        changes.extend(self.rows.changes(event).into_iter().map(Cow::Owned));
         changes
     }
 
     fn stored_changes(&self, event: &'a Event) -> Vec<Cow<'a, Change>> {
         let filter = &self.selection.filter;
+        if filter.has_only_views() {
+            return Vec::new();
+        }
         let candidates = self.topic.changes(self.state, event);
         if self.selection.related.is_empty() && self.viewer.is_none() {
             return candidates.filter(|it| filter.matches(it)).map(Cow::Borrowed).collect();
@@ -196,7 +199,6 @@ impl<'a> Projection<'a> {
     /// Returns the related records that an event may move into or out of the view.
     fn dependents(&self, event: &Event) -> BTreeSet<Key> {
         let mut keys = BTreeSet::new();
-        let mut has_moved_partition = false;
         for change in self.topic.changes(self.state, event) {
             // The session matters because a viewer sees what it holds.
             let holder_in_scope = |record: &Option<Arc<Versioned<Record>>>| {
@@ -209,20 +211,10 @@ impl<'a> Projection<'a> {
             } else if let Some(id) = change.key.as_partition()
                 && holder_in_scope(&change.previous) != holder_in_scope(&change.current)
             {
-                keys.extend(family::dependents(self.state, &id));
-                has_moved_partition = true;
+                keys.extend(family::dependents(self.state, &id, event.revision));
             }
         }
         keys.retain(|key| self.selection.related.contains(&key.kind));
-
-        // The state's indexes no longer have what was deleted after the event.
-        if has_moved_partition && event.revision < self.state.revision {
-            for range in self.selection.related.iter().copied().map(KeyRange::all) {
-                keys.extend(
-                    self.state.history.deleted_after(&range, event.revision).map(|it| it.0.clone()),
-                );
-            }
-        }
         keys
     }
 

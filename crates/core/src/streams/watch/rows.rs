@@ -8,6 +8,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
+    changed_rows::ChangedRows,
+    deletions::missed_nothing,
+    family,
     past::{record_at, records_at},
     topic::Topic,
     viewer::Viewer,
@@ -17,9 +20,12 @@ use crate::{
     base::{
         id::Revision,
         key::{ConnectionId, Key, KeyRange, Kind, PartitionId},
+        name::Name,
     },
+    registry::unsettled::owned_by,
     store::{
-        record::{Record, Versioned},
+        kind::RecordValue as _,
+        record::{Partition, Record, Versioned},
         reply::KeyedRecord,
         state::State,
     },
@@ -28,6 +34,7 @@ use crate::{
         filter::Filter,
         view::{
             join::{View, row, stored_range},
+            route::with_children,
             source::Source,
         },
     },
@@ -42,9 +49,9 @@ pub struct Rows<'a> {
 }
 
 /// The records of a state as of a revision.
-struct AtRevision<'a> {
-    state: &'a State,
-    at: Revision,
+pub(super) struct AtRevision<'a> {
+    pub(super) state: &'a State,
+    pub(super) at: Revision,
 }
 
 impl<'a> Rows<'a> {
@@ -67,11 +74,63 @@ impl<'a> Rows<'a> {
         subjects: &'b KeyRange,
         at: Revision,
     ) -> impl Iterator<Item = KeyedRecord> {
-        let subjects = records_at(self.state, subjects, at).into_iter().flatten();
-        subjects.filter_map(move |(subject, _)| {
-            let key = view.key(subject);
-            self.get(&key, at).map(|row| (key, row))
-        })
+        let indexed = self.indexed_keys(view, at);
+        let scanned = indexed.is_none().then(|| records_at(self.state, subjects, at));
+        let scanned = scanned.flatten().into_iter().flatten().map(move |(key, _)| view.key(key));
+        let is_within =
+            move |key: &Key| subjects.contains(&Key { kind: view.subject(), ..key.clone() });
+        let keys = indexed.into_iter().flatten().filter(is_within).chain(scanned);
+        keys.filter_map(move |key| self.get(&key, at).map(|row| (key, row)))
+    }
+
+    /// Returns keys that include those of all selected rows. `None` if the filter selects by key alone, so that a scan skips no row.
+    pub(super) fn indexed_keys(&self, view: View, at: Revision) -> Option<BTreeSet<Key>> {
+        let (state, source) = (self.state, self.source(at));
+        let Filter { network, partition, worker, .. } = self.filter;
+        let mut partitions = match (partition, worker, network) {
+            (Some(id), ..) => BTreeSet::from([id.clone()]),
+            (None, Some(worker), _) => source.partitions_of(worker),
+            (None, None, Some(network)) if view == View::Grants && at == state.revision => {
+                let held = state.allocations_in(network).map(Key::allocation);
+                return Some(held.map(|key| view.key(&key)).collect());
+            }
+            _ => return None,
+        };
+        partitions.retain(|id| network.as_ref().is_none_or(|network| id.network == *network));
+
+        let mut keys = BTreeSet::new();
+        for id in &partitions {
+            let subjects = match view {
+                View::Routes => with_children(&source, id).iter().map(Key::partition).collect(),
+                View::Grants | View::Paths => family::children(state, id, at),
+            };
+            keys.extend(
+                subjects.iter().filter(|it| it.kind == view.subject()).map(|it| view.key(it)),
+            );
+        }
+        Some(keys)
+    }
+
+    /// Returns the records that the rows of a view read from revision `from` on, in other networks or pools than their own.
+    #[must_use]
+    pub fn foreign_inputs(&self, view: View, from: Revision) -> Vec<KeyRange> {
+        let state = self.state;
+        let mut inputs: Vec<_> = view.foreign_kinds().iter().copied().map(KeyRange::all).collect();
+        let partitions = KeyRange::all(Kind::Partition);
+        let from = from.max(state.history.first_of(Kind::Partition));
+        if view != View::Grants || missed_nothing(state, [partitions.clone()], from) {
+            return inputs;
+        }
+
+        // A gap in the history of some partitions matters only if they have held one of these allocations.
+        let allocations = KeyRange::Prefix(Kind::Allocation, view.scope(self.filter));
+        let deleted = state.history.deleted_after(&allocations, Revision(from.0 - 1));
+        let held = state.range(&allocations).chain(deleted);
+        let networks: BTreeSet<&Name> =
+            held.filter_map(|(_, it)| Some(&family::holder(&it.value)?.network)).collect();
+        inputs.retain(|range| *range != partitions);
+        inputs.extend(networks.into_iter().map(|it| KeyRange::in_network(Kind::Partition, it)));
+        inputs
     }
 
     /// Returns whether a stored record existed at a revision.
@@ -80,11 +139,20 @@ impl<'a> Rows<'a> {
         self.source(at).record(key).is_some()
     }
 
-    /// Returns how an event of the history changes the rows. `topic` must cover their inputs.
-    pub(super) fn changes(&self, topic: &Topic, event: &Event) -> Vec<Change> {
-        let source = self.source(event.revision);
-        let affected = View::named_by(self.filter)
-            .flat_map(|view| view.affected(&source, self.filter, topic.changes(self.state, event)));
+    /// Returns how an event of the history changes the rows.
+    pub(super) fn changes(&self, event: &Event) -> Vec<Change> {
+        let mut views = View::named_by(self.filter).peekable();
+        if views.peek().is_none() || self.state.history.index_for_views(event).is_none() {
+            return Vec::new();
+        }
+
+        let affected = views.flat_map(|view| match ChangedRows::of(self.state, event, view) {
+            Some(changed) => changed.keys(ChangedRows::subject_of(view, self.filter)),
+            None => {
+                let source = self.source(event.revision);
+                Vec::from_iter(view.affected(&source, self.filter, event.changes.iter()))
+            }
+        });
         let change = |key: Key| {
             let previous = self.get(&key, Revision(event.revision.0 - 1));
             let current = self.get(&key, event.revision);
@@ -118,32 +186,27 @@ fn may_read(viewer: Option<&Viewer>, key: &Key) -> bool {
 
 impl Source for AtRevision<'_> {
     fn record(&self, key: &Key) -> Option<Arc<Versioned<Record>>> {
-        match self.at == self.state.revision {
-            true => self.state.get(key).cloned(),
-            false => record_at(self.state, key, self.at),
-        }
+        record_at(self.state, key, self.at)
     }
 
-    fn scan(&self, range: &KeyRange, visit: &mut dyn FnMut(&Key, &Record)) {
-        for (key, record) in records_at(self.state, range, self.at).into_iter().flatten() {
-            visit(key, &record.value);
+    fn partitions_of(&self, worker: &Name) -> BTreeSet<PartitionId> {
+        let Self { state, at } = *self;
+        let owned = owned_by(state, worker).filter_map(|(key, ..)| key.as_partition());
+        let mut found: BTreeSet<_> = owned.collect();
+
+        // The state's index no longer has the partitions that the worker has lost since.
+        let topic = Topic::of_worker(worker);
+        for change in state.history.from(at.next()).flat_map(|it| topic.changes(state, it)) {
+            let before = change.previous.as_ref().and_then(|it| Partition::of(&it.value));
+            if before.and_then(|it| it.owner.as_ref()).is_some_and(|it| it.worker == *worker) {
+                found.extend(change.key.as_partition());
+            }
         }
+        found
     }
 
     fn connections_of(&self, partitions: &BTreeSet<PartitionId>) -> Vec<ConnectionId> {
-        let mut found: Vec<_> =
-            partitions.iter().flat_map(|id| self.state.connections_of(id)).collect();
-
-        // The state's index no longer has the connections that were deleted since.
-        if self.at < self.state.revision {
-            let all = KeyRange::all(Kind::Connection);
-            let deleted = self.state.history.deleted_after(&all, self.at);
-            found.extend(
-                deleted
-                    .filter_map(|(key, _)| key.as_connection())
-                    .filter(|id| id.ends().iter().any(|it| partitions.contains(it))),
-            );
-        }
-        found
+        let children = partitions.iter().flat_map(|id| family::children(self.state, id, self.at));
+        children.filter_map(|key| key.as_connection()).collect()
     }
 }

@@ -5,12 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{deletions::missed_nothing, family, topic::Topic, viewer::Viewer};
+use super::{
+    changed_rows::ChangedRows,
+    deletions::missed_nothing,
+    family,
+    rows::Rows,
+    subject::{Facet, Subject, within},
+    topic::Topic,
+    viewer::Viewer,
+};
 use crate::{
     access::{AccountName, listing::authorize_watch},
     base::{
         id::Revision,
-        key::{Key, KeyRange, Kind},
+        key::{Key, KeyRange, Kind, PartitionId},
         level::{Level, WITH_LINKS},
         name::Name,
     },
@@ -24,6 +32,9 @@ use crate::{
     },
     streams::{filter::Filter, place::Place, view::join::View},
 };
+
+/// The most records of a small snapshot. Thousands of subscribers may take one at the same time.
+const SMALL_SNAPSHOT_MAX: usize = 16;
 
 /// A filter, resolved for one subscriber.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,26 +127,61 @@ impl Selection {
     /// Returns the narrowest topic that covers the selection.
     #[must_use]
     pub fn topic(&self) -> Topic {
-        let is_indexed =
-            |kind: &Kind| self.filter.worker.is_some() && Topic::BY_OWNER.contains(kind);
-        match self.related.iter().all(is_indexed) && self.views().next().is_none() {
-            true => Topic::of(&self.filter),
-            false => Topic::Ranges(self.dependencies().into_values().collect()),
+        let Filter { network, partition, worker, .. } = &self.filter;
+        let mut topic = Topic::default();
+        let subject = match (worker, partition) {
+            (Some(worker), _) => Some(worker.to_string()),
+            (None, Some(partition)) => Some(partition.to_string()),
+            (None, None) => {
+                topic.ranges = self.filter.ranges().collect();
+                network.as_ref().filter(|_| !self.related.is_empty()).map(within)
+            }
+        };
+
+        if let Some(subject) = subject.filter(|_| !self.filter.has_only_views()) {
+            topic.subjects.push(Subject::new(Facet::Records, &subject));
+            if self.related.iter().any(|kind| Facet::Measurements.belongs_to_partitions(*kind)) {
+                topic.subjects.push(Subject::new(Facet::Measurements, &subject));
+            }
         }
+        topic.subjects.extend(self.views().map(|view| ChangedRows::subject_of(view, &self.filter)));
+        topic
     }
 
-    /// Returns ranges that hold all selected records of a state, in key order.
+    /// Returns disjoint ranges that hold all selected records of a state, in key order.
     #[must_use]
     pub fn snapshot_ranges(&self, state: &State) -> Vec<KeyRange> {
-        let mut ranges: Vec<_> = match &self.filter.worker {
-            Some(worker) => {
-                self.worker_keys(state, worker).into_iter().map(KeyRange::Single).collect()
+        let Filter { network, partition, worker, .. } = &self.filter;
+        let mut ranges = Vec::new();
+        let mut keys = match (worker, partition, network) {
+            _ if self.filter.has_only_views() => BTreeSet::new(),
+            (Some(worker), ..) => self.worker_keys(state, worker),
+            (None, Some(id), _) => partition_keys(state, id),
+            (None, None, network) => {
+                ranges.extend(self.filter.ranges());
+                let network = network.as_ref().filter(|_| !self.related.is_empty());
+                network.map(|it| allocation_keys(state, it)).unwrap_or_default()
             }
-            None => self.ranges().into_values().collect(),
         };
-        ranges.extend(self.views().map(|it| it.range(&self.filter)));
-        ranges.sort_by_key(KeyRange::kind);
+
+        let rows = Rows::new(state, &self.filter, None);
+        for view in self.views() {
+            match rows.indexed_keys(view, state.revision) {
+                Some(indexed) => keys.extend(indexed),
+                None => ranges.push(view.range(&self.filter)),
+            }
+        }
+        ranges.extend(keys.into_iter().map(KeyRange::Single));
+        ranges.sort_by_cached_key(KeyRange::first);
         ranges
+    }
+
+    /// Returns whether a snapshot visits only a few records, and needs no index to find them.
+    #[must_use]
+    pub fn has_small_snapshot(&self, state: &State) -> bool {
+        let topic = self.topic();
+        let mut records = topic.ranges.iter().flat_map(|range| state.range(range));
+        topic.subjects.is_empty() && records.nth(SMALL_SNAPSHOT_MAX).is_none()
     }
 
     /// Returns whether the history has all that a stream needs from this revision on.
@@ -145,7 +191,7 @@ impl Selection {
             || (missed_nothing(state, self.dependencies().into_values(), from)
                 && missed_nothing(
                     state,
-                    self.lookups(),
+                    self.lookups(state, from),
                     from.max(state.history.first_of(Kind::Session)),
                 ))
     }
@@ -160,7 +206,8 @@ impl Selection {
     /// Returns the oldest revision from which the history itself has all that a stream needs.
     #[must_use]
     pub fn oldest(&self, state: &State) -> Revision {
-        oldest_in(state, self.dependencies().into_values().chain(self.lookups()))
+        let lookups = self.lookups(state, Revision(0));
+        oldest_in(state, self.dependencies().into_values().chain(lookups))
     }
 
     /// Returns where the selected records of each kind are.
@@ -197,9 +244,10 @@ impl Selection {
 
     /// Returns the records whose past versions are read, although their changes may not concern the stream. Past sessions
     /// say which past records were the viewer's own.
-    fn lookups(&self) -> impl Iterator<Item = KeyRange> {
-        let sessions = self.viewer.as_ref().map(|_| Kind::Session);
-        self.views().flat_map(View::foreign_kinds).copied().chain(sessions).map(KeyRange::all)
+    fn lookups(&self, state: &State, from: Revision) -> Vec<KeyRange> {
+        let sessions = self.viewer.as_ref().map(|_| KeyRange::all(Kind::Session));
+        let rows = Rows::new(state, &self.filter, None);
+        self.views().flat_map(|view| rows.foreign_inputs(view, from)).chain(sessions).collect()
     }
 
     fn views(&self) -> impl Iterator<Item = View> {
@@ -217,12 +265,30 @@ impl Selection {
         let owned = held.into_iter().flatten().filter(|it| it.kind == Kind::Partition);
         for key in owned.chain(state.expected_at(worker)) {
             if let Some(id) = key.as_partition().filter(|_| !self.related.is_empty()) {
-                keys.extend(family::dependents(state, &id));
+                keys.extend(family::dependents(state, &id, state.revision));
             }
             keys.insert(key.clone());
         }
         keys
     }
+}
+
+/// Returns keys that include all records of a partition.
+fn partition_keys(state: &State, id: &PartitionId) -> BTreeSet<Key> {
+    let bytes = Key::partition(id).bytes;
+    let kinds = KINDS.into_iter().filter(|kind| kind.place() == Some(Place::Partition));
+    let own = kinds.map(|kind| Key { kind, bytes: bytes.clone() });
+    own.chain(family::dependents(state, id, state.revision)).collect()
+}
+
+/// Returns the keys of the allocations of a network's partitions, and of their companions.
+fn allocation_keys(state: &State, network: &Name) -> BTreeSet<Key> {
+    let mut keys = BTreeSet::new();
+    for key in state.allocations_in(network).map(Key::allocation) {
+        keys.extend(family::companions(&key));
+        keys.insert(key);
+    }
+    keys
 }
 
 /// Returns whether a filter asks for the related records of a kind.

@@ -97,7 +97,7 @@ fn past_records_and_topics_equal_a_scan() {
             let found = records_at(&state, &range, past.revision()).map(Vec::from_iter);
             let is_covered = past.revision().next() >= state.history().oldest();
             assert_eq!(found, is_covered.then(|| past.range(&range).collect()));
-            let topic = Topic::Ranges(vec![range.clone()]);
+            let topic = Topic::of_range(range.clone());
             let selected = topic.changes(&state, &event).filter(|it| range.contains(&it.key));
             assert!(selected.eq(event.changes.iter().filter(|it| range.contains(&it.key))));
         }

@@ -5,8 +5,9 @@ use quorate_core::{
     Command, Key, KeyRange, Kind, Level, Reason, Record, State,
     fixtures::{self, accept, empty_state, name},
     internal::{
-        etcd::{EtcdCommand, Op, Txn, can_start_at},
+        etcd::{EtcdCommand, Op, Txn},
         may_trim_much,
+        watch::missed_nothing,
     },
 };
 
@@ -63,12 +64,12 @@ fn a_delete_beyond_the_history_compacts_only_the_watches_that_it_concerns() {
         accept(&mut state, &txn([delete("d/")]));
         run(&mut state, 0, &txn([delete("c/"), delete("a/")])).unwrap();
         assert_eq!((state.revision(), state.len(), state.history().len()), (from.next(), 2, 0));
-        let resumes = ["a/", "b/", "c/", "d/"].map(|it| can_start_at(&state, &prefix(it), from));
+        let resumes = ["a/", "b/", "c/", "d/"].map(|it| missed_nothing(&state, [prefix(it)], from));
         assert_eq!(resumes, [false, true, false, false]);
         for key in (0..keys).flat_map(|n| [format!("a/{n}"), format!("c/{n}")]) {
-            assert!(!can_start_at(&state, &KeyRange::Single(Key::entry(key)), from.next()));
+            assert!(!missed_nothing(&state, [KeyRange::Single(Key::entry(key))], from.next()));
         }
-        assert!(can_start_at(&state, &prefix("a/"), state.revision().next()));
+        assert!(missed_nothing(&state, [prefix("a/")], state.revision().next()));
     }
 }
 

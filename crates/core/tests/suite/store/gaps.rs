@@ -7,10 +7,10 @@ use quorate_core::{
     Command, Event, Key, KeyRange, Level, Operation, Revision, Stamp, State, Transaction, apply,
     fixtures::{accept, empty_state},
     internal::{
-        etcd::{self, EtcdCommand, EtcdReply, Op, Selection, Txn, can_start_at, oldest_start_in},
+        etcd::{self, EtcdCommand, EtcdReply, Op, Selection, Txn, oldest_start_in},
         gaps::first_retained,
         may_trim_much,
-        watch::Topic,
+        watch::{Topic, missed_nothing},
     },
 };
 
@@ -63,12 +63,13 @@ fn large_changes(state: &State) -> [Command; 4] {
 
 /// The revisions and keys that a watch gets, or `None` if it is compacted.
 fn watched(state: &State, range: &KeyRange, from: Revision) -> Option<Vec<(Revision, Key)>> {
-    let topic = Topic::Ranges(vec![range.clone()]);
+    let topic = Topic::of_range(range.clone());
     let changes = state
         .history()
         .from(from)
         .flat_map(|event| topic.changes(state, event).map(|it| (event.revision, it.key.clone())));
-    can_start_at(state, range, from).then(|| changes.filter(|it| range.contains(&it.1)).collect())
+    missed_nothing(state, [range.clone()], from)
+        .then(|| changes.filter(|it| range.contains(&it.1)).collect())
 }
 
 fn read_at(state: &State, range: &KeyRange, revision: Revision) -> Option<Vec<etcd::KeyValue>> {

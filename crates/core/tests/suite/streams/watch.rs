@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quorate_core::{
     Command, Filter, Holder, Key, Kind, Level, Name, PartitionId, Record, State, Versioned,
     fixtures,
-    internal::watch::{Projection, Selection, for_each_subject_hash, subject_hash},
+    internal::watch::{Projection, Selection},
 };
 
 use crate::generate::{IDENTITY, steps};
@@ -51,9 +51,9 @@ fn replay(states: &[State], worker: &Name) -> usize {
         let Some(event) = last.history().get(revision) else { continue };
         let changes = projection.changes(event);
         let mut is_woken = false;
-        for_each_subject_hash(last, event, &mut |it| {
-            is_woken |= it == subject_hash(worker.as_str())
-        });
+        for subject in selection.topic().subjects() {
+            subject.facet.for_each_subject(last, event, &mut |it| is_woken |= it == subject.hash);
+        }
         assert!(is_woken || changes.is_empty(), "{event:?}");
         let gained: Vec<_> = changes.iter().filter(|it| it.current == it.previous).collect();
         let mut mirror = expected(&pair[0]);

@@ -131,7 +131,7 @@ impl Stream {
         };
         let (range, at) =
             (KeyRange::Single(Key::allocation(&id)), Freshness::AtLeast(Revision(id.number)));
-        let _interest = self.ticks.subscribe(Topic::Ranges(vec![range.clone()]), 0);
+        let _interest = self.ticks.subscribe(Topic::of_range(range.clone()), 0);
         self.service.sessions.reader.view_at(at, &self.caller(), &[Need::read(range)]).await?;
         (self.lease, self.explain_at) =
             (Some(Lease { id, session, _interest }), Instant::now() + WAITS_AGE_MAX);

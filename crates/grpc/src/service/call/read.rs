@@ -1,6 +1,6 @@
 //! The read path shared by all services.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use quorate_control::coordinator::{Coordinator, HasStore as _};
 use quorate_core::{KeyRange, Need, State, internal::needed_range};
@@ -24,12 +24,9 @@ use crate::{
     rpc::{status, trace::Stage},
     service::{
         Context,
-        keys::scans::{Scans, Turn},
+        keys::scans::{SCAN_AGAIN, Scans, Turn},
     },
 };
-
-/// Retry delay suggested to a caller whose heavy read was shed.
-const SCAN_AGAIN: Duration = Duration::from_millis(250);
 
 /// Upper bounds on the records that a range read returns and visits.
 #[derive(Debug, Clone, Copy)]
@@ -64,11 +61,11 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(context: &Context) -> Self {
+    pub(crate) fn new(context: &Context, scans: Scans) -> Self {
         Self {
             coordinator: context.coordinator.clone(),
             limits: context.config.limits.clone(),
-            scans: Scans::for_this_machine(),
+            scans,
             shedding: context.metrics.shedding.clone(),
         }
     }

@@ -5,7 +5,7 @@
 //! Invariant: a permit (`Turn`) is always passed on, even if the caller that waited for it was
 //! cancelled.
 
-use std::{num::NonZero, sync::Arc};
+use std::{num::NonZero, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_replica::{
@@ -14,13 +14,16 @@ use quorate_replica::{
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// The machine's memory for each place in the queue. At 16 KiB for a call, a full queue takes 1/16.
 const MEMORY_PER_PLACE: u64 = 256 << 10;
 const PLACES_MIN: u64 = 1 << 10;
 const PLACES_MAX: u64 = 1 << 14;
+
+/// The pause before a heavy read that was shed is tried again.
+pub(crate) const SCAN_AGAIN: Duration = Duration::from_millis(250);
 
 /// A semaphore with fair queueing for heavy reads. Clones share the permits.
 #[derive(Clone)]
@@ -49,6 +52,20 @@ impl Scans {
 
     /// Waits for a permit. Returns `None` if the read was shed or its deadline passed.
     pub(crate) async fn turn(&self, flow: Flow, cost: u64, deadline: Instant) -> Option<Turn> {
+        timeout_at(deadline, self.ask(flow, cost)).await.ok()?
+    }
+
+    /// Waits for a permit without a deadline, and asks again if it is shed. A stream cannot be refused halfway.
+    pub(crate) async fn patient_turn(&self, flow: Flow, cost: u64) -> Turn {
+        loop {
+            match self.ask(flow, cost).await {
+                Some(turn) => return turn,
+                None => sleep(SCAN_AGAIN).await,
+            }
+        }
+    }
+
+    async fn ask(&self, flow: Flow, cost: u64) -> Option<Turn> {
         let (sender, receiver) = oneshot::channel();
         {
             let mut turns = self.0.lock();
@@ -58,7 +75,7 @@ impl Scans {
             }
             drop(turns.waiting.push(flow, cost, sender));
         }
-        timeout_at(deadline, receiver).await.ok()?.ok()
+        receiver.await.ok()
     }
 }
 
@@ -80,8 +97,6 @@ impl Drop for Turn {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt as _;
     use quorate_replica::overload::cost::READ_MAX;
 

@@ -1,4 +1,5 @@
 //! Change streams, views and lists.
 
+mod cost;
 mod follow;
 mod views;

@@ -79,7 +79,7 @@ impl Coordinator {
     fn advance(&mut self, random: &mut StdRng) {
         let mut state = self.view.state.clone();
         advance(&mut state, random);
-        self.index.dispatch(&state);
+        self.index.dispatch_all(&state);
         self.view = view_of(state);
     }
 
@@ -157,7 +157,7 @@ impl Subscriber {
     }
 }
 
-fn view_of(state: State) -> Arc<View> {
+pub(super) fn view_of(state: State) -> Arc<View> {
     let index = LogIndex(state.revision().get());
     Arc::new(View {
         state,

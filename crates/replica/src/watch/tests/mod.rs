@@ -1,14 +1,16 @@
 //! Cursors over real states: a log of commands is applied, cursors are stepped whenever they like,
 //! and what they sent is compared with the log.
 
+mod cost;
 mod cursor;
 mod fold;
 mod index;
 mod property;
 mod size;
+mod views;
 mod workload;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use prometheus::IntCounter;
 use quorate_core::{
@@ -22,6 +24,7 @@ use quorate_proto::{
     v1,
 };
 use quorate_storage::{StoredMembership, View};
+use tokio::time::Instant;
 
 use super::{
     cursor::{Cursor, OnLoss, Step},
@@ -33,6 +36,13 @@ use super::{
 
 const MEMBER: MemberId = MemberId(1);
 const IDENTITY: Identity = Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(3) };
+
+impl Index {
+    /// Dispatches after all pauses have ended.
+    fn dispatch_all(&self, state: &State) -> usize {
+        self.dispatch(state, self.next_due().unwrap_or_else(Instant::now) + Duration::from_secs(1))
+    }
+}
 
 impl Cursor {
     /// Steps without an index.

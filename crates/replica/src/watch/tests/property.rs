@@ -55,7 +55,7 @@ impl Subscriber {
         // Views come in order: never one from before the last one seen.
         let newest = log.revision().get().saturating_sub(behind.into());
         self.seen = self.seen.max(Revision(newest));
-        self.index.dispatch(&log.view_at(self.seen).state);
+        self.index.dispatch_all(&log.view_at(self.seen).state);
         // The view may be ahead of the index.
         let (view, candidates) = (log.view(), self.interest.candidates());
         for _ in 0..times {

@@ -12,7 +12,7 @@ use quorate_client::{
     internal::{Mirror, Records},
 };
 use quorate_core::{
-    ConnectionId, Filter, Key, KeyRange, Kind, PartitionId, Record, Revision, Versioned,
+    ConnectionId, Filter, Key, Kind, Name, PartitionId, Record, Revision, Versioned,
     internal::view::{Source, View, row},
 };
 
@@ -109,10 +109,10 @@ impl Stored {
     fn rows(&self) -> Records {
         let mut rows = Records::new();
         for view in View::ALL {
-            self.scan(&KeyRange::all(view.subject()), &mut |subject, _| {
+            for subject in self.0.keys().filter(|key| key.kind == view.subject()) {
                 let key = view.key(subject);
                 rows.extend(row(self, &Filter::default(), &key).map(|it| (key, it)));
-            });
+            }
         }
         rows
     }
@@ -123,11 +123,8 @@ impl Source for Stored {
         self.0.get(key).cloned()
     }
 
-    fn scan(&self, range: &KeyRange, visit: &mut dyn FnMut(&Key, &Record)) {
-        self.0
-            .iter()
-            .filter(|(key, _)| range.contains(key))
-            .for_each(|(key, it)| visit(key, &it.value));
+    fn partitions_of(&self, _: &Name) -> BTreeSet<PartitionId> {
+        self.0.keys().filter_map(Key::as_partition).collect()
     }
 
     fn connections_of(&self, _: &BTreeSet<PartitionId>) -> Vec<ConnectionId> {

@@ -198,7 +198,7 @@ impl<'a> Call<'a> {
             sender,
             cursor,
             wait_until: now + wait.min(wait_max),
-            _interest: ticks.subscribe(Topic::Subject(request.worker.to_string()), 0),
+            _interest: ticks.subscribe(Topic::of_worker(&request.worker), 0),
             ticks,
             owned: Owned::default(),
             header: service.header(),

@@ -32,7 +32,11 @@ use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     v1::{self, list_page_request, list_page_response, list_service_server::ListService},
 };
-use quorate_replica::{header, outcome::Freshness, overload::cost::READ_MAX};
+use quorate_replica::{
+    header,
+    outcome::Freshness,
+    overload::cost::{PART, READ_MAX},
+};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, async_trait};
 
@@ -80,6 +84,11 @@ pub(crate) trait List: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether an index finds the items, so that the size of the range says nothing about the cost.
+    fn is_indexed(&self) -> bool {
+        false
+    }
+
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self>;
 }
 
@@ -118,7 +127,7 @@ async fn unpaged<L: List>(
     let (view, _) = reader.view(options, &caller, &needs).await?;
     let is_filtered = !caller.identity.visible(&view.state, &needs)?.covers(&needs);
     let extent = if is_filtered { Extent::ALL } else { Extent::page(list.limit().unwrap_or(0)) };
-    let cost = extent.cost(&view.state, &range);
+    let cost = if list.is_indexed() { Some(PART) } else { extent.cost(&view.state, &range) };
     drop(view);
     let now_ms = reader.coordinator().now_ms();
     let read = move |state: &State, header, visible| {
@@ -172,6 +181,7 @@ struct Page {
     range: KeyRange,
     needs: [Need; 1],
     scans: bool,
+    is_indexed: bool,
     read: Box<ReadList>,
 }
 
@@ -244,6 +254,7 @@ impl Lists {
             range: list.range()?,
             needs: [list.need()?],
             scans: list.scans(),
+            is_indexed: list.is_indexed(),
             read: Box::new(move |state, header, pager| {
                 pager.now_ms = now_ms;
                 list.read(state, header, pager).map(wrap)
@@ -285,6 +296,7 @@ impl Page {
         let scans = self.scans || !visible.covers(&self.needs);
         let extent = if scans { Extent::ALL } else { Extent::page(self.size) };
         match (&self.token, self.retained_state()) {
+            (None, _) if self.is_indexed => Some(PART),
             (None, _) => extent.cost(current, &self.range),
             (Some(token), Some(state)) if !scans => {
                 extent.cost(&state, &from_key(&self.range, token.key.clone()))

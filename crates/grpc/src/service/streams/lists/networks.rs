@@ -109,6 +109,10 @@ impl List for v1::ListConnectionsRequest {
         !self.states.is_empty()
     }
 
+    fn is_indexed(&self) -> bool {
+        !self.partition.is_empty()
+    }
+
     fn read(&self, state: &State, header: Header, pager: &mut Pager) -> Outcome<Self> {
         let states = self.states.iter().enumerate().map(|(at, number)| {
             connection::state(*number).map_err(|error| error.within(&format!("states[{at}]")))

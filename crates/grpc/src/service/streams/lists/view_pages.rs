@@ -17,7 +17,7 @@ use quorate_core::{
     },
 };
 use quorate_proto::{ErrorDetails, Reason, v1};
-use quorate_replica::outcome::Freshness;
+use quorate_replica::{outcome::Freshness, overload::cost::PART};
 use tonic::Status;
 
 use super::{
@@ -53,6 +53,8 @@ pub(super) enum Cost {
     Row,
     /// Those of its own rows.
     Page,
+    /// Those of all rows of a worker or a partition.
+    Indexed,
     /// Possibly all subjects in the network or pool.
     Scan,
     /// Possibly all subjects in the cluster.
@@ -96,8 +98,8 @@ pub(super) async fn serve<R: Message + 'static>(
     // The other half is for the header, the token, and holds or waits.
     let bytes_max = PAGE_BYTES_MAX.min(reader.response_bytes_max() / 2);
     let read = move |state: &State, header: v1::ResponseHeader, _| {
-        let at = query.revision(state, token.as_ref())?;
         let rows = Rows::new(state, &query.filter, identity.limited_account(state)?.as_ref());
+        let at = query.revision(state, &rows, token.as_ref())?;
         if let Some(parent) = query.parent.as_ref().filter(|it| !rows.has_record(it, at)) {
             let when =
                 if at < state.revision() { format!(" at revision {at}") } else { String::new() };
@@ -121,6 +123,7 @@ impl Query {
     fn estimate(&self, state: &State) -> Option<u64> {
         match self.cost {
             Cost::Row => None,
+            Cost::Indexed => Some(PART),
             // Without a network or pool, roles may hide any number of rows.
             Cost::Page if self.parent.is_some() => {
                 Extent::page(self.size()).cost(state, &self.subjects(None))
@@ -131,7 +134,12 @@ impl Query {
     }
 
     /// Returns the revision to read at, if the state has all inputs as of then.
-    fn revision(&self, state: &State, token: Option<&Token>) -> Result<Revision, Status> {
+    fn revision(
+        &self,
+        state: &State,
+        rows: &Rows<'_>,
+        token: Option<&Token>,
+    ) -> Result<Revision, Status> {
         let newest = state.revision();
         let at = match token.map_or(self.at_revision, |it| it.revision) {
             0 => return Ok(newest),
@@ -146,7 +154,8 @@ impl Query {
                 .into());
         }
 
-        let mut inputs = self.view.inputs(&self.filter);
+        let mut inputs = self.view.local_inputs(&self.filter);
+        inputs.extend(rows.foreign_inputs(self.view, at.next()));
         inputs.extend(self.parent.clone().map(KeyRange::Single));
         // The first change in the history also has the record before it.
         let oldest = Revision(oldest_in(state, inputs).get().saturating_sub(1));

@@ -68,7 +68,7 @@ pub(in crate::service) async fn routes(
 
     let cost = match request.only {
         _ if with_holds => Cost::Cluster,
-        Some(Only::Worker(_)) => Cost::Scan,
+        Some(Only::Worker(_)) => Cost::Indexed,
         Some(_) => Cost::Row,
         None => Cost::Page,
     };
@@ -150,7 +150,7 @@ pub(in crate::service) async fn paths(
         _ => {}
     }
 
-    let cost = if request.only.is_some() { Cost::Scan } else { Cost::Page };
+    let cost = if request.only.is_some() { Cost::Indexed } else { Cost::Page };
     let parent = filter.network.as_ref().map(Key::network);
     let query = query!(request, View::Paths, filter, parent, cost);
     let respond = |listing: &Listing<'_>| {
