@@ -333,7 +333,11 @@ impl<'a> Peers<'a> {
         let mut recorded = self.local_identity.recorded();
         let mut throttle = LogThrottle::default();
         loop {
-            let answers = self.ask().await?;
+            let answers = match self.ask().await {
+                // While a peer was asked, the proposer may have had this member record the id, and started the cluster.
+                Err(BootstrapError::Wiped { .. }) if recorded.borrow().is_some() => Vec::new(),
+                answers => answers?,
+            };
             let silent: Vec<_> = answers.iter().filter(|(_, answer)| answer.is_err()).collect();
             throttle.waiting(self.local_identity, &silent);
             let proposal = recorded.wait_for(Option::is_some);

@@ -6,6 +6,7 @@ mod clocks;
 mod ended;
 mod expiry;
 mod faults;
+mod founding;
 mod health;
 mod overload;
 mod sessions;
