@@ -18,6 +18,8 @@ pub(crate) struct Moves {
     active: BTreeSet<Name>,
     /// The workers that the operator has drained, and that need not leave.
     drained: BTreeSet<Name>,
+    /// The workers whose present sessions are about to end. Undraining them does not change that.
+    dismissed: BTreeSet<Name>,
     shards: BTreeMap<u32, Shard>,
 }
 
@@ -47,6 +49,7 @@ impl Moves {
             seen: Revision::default(),
             active: BTreeSet::new(),
             drained: BTreeSet::new(),
+            dismissed: BTreeSet::new(),
             shards: BTreeMap::new(),
         }
     }
@@ -63,6 +66,7 @@ impl Moves {
     /// A worker stops or is evicted, so its shards cannot wait.
     pub(crate) fn dismiss(&mut self, worker: &Name) {
         self.drained.remove(worker);
+        self.dismissed.insert(worker.clone());
     }
 
     /// Reads the new events. Returns the first violation in them.
@@ -88,8 +92,11 @@ impl Moves {
     }
 
     fn read(&mut self, event: &Event) {
-        for (name, _, worker) in changes::<Worker>(event) {
-            let is_copy = name.as_str().starts_with(SET);
+        for (name, before, worker) in changes::<Worker>(event) {
+            if before.and_then(|it| it.session) != worker.and_then(|it| it.session) {
+                self.dismissed.remove(&name);
+            }
+            let is_copy = name.as_str().starts_with(SET) && !self.dismissed.contains(&name);
             match is_copy && worker.is_some_and(|it| it.state == WorkerState::Active) {
                 true => self.active.insert(name),
                 false => self.active.remove(&name),

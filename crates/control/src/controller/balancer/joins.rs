@@ -168,10 +168,14 @@ impl Joins {
                 let is_automatic =
                     ControllerName::ALL.iter().any(|it| *it.as_str() == *event.origin.label);
                 if let Some(records) = value(before).zip(value(after))
-                    && let Some(id) =
-                        change.key.as_partition().filter(|_| !is_automatic && !is_drain)
+                    && let Some(id) = change.key.as_partition()
                 {
-                    self.read_partition(id, event.time_ms, records);
+                    if has_failed(records) {
+                        // It will not stay where an operator has put it.
+                        self.pinned.remove(&id);
+                    } else if !is_automatic && !is_drain {
+                        self.read_partition(id, event.time_ms, records);
+                    }
                 }
                 true
             }
@@ -227,6 +231,12 @@ impl Joins {
             self.pinned.insert(id, at_ms);
         }
     }
+}
+
+/// Returns whether a partition has lost its owner without being asked for.
+fn has_failed((before, after): (&Partition, &Partition)) -> bool {
+    (before.state, after.state) == (PartitionState::Assigned, PartitionState::Unassigned)
+        && after.target.is_none()
 }
 
 fn value<T: RecordValue>(record: Option<&Versioned<Record>>) -> Option<&T> {
