@@ -1,6 +1,6 @@
 //! Health checks for workers that are down, overloaded or own too many partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use quorate_core::{
     Key, Kind, LoadId, Name, Record, Severity, State, Worker, WorkerState,
@@ -52,22 +52,20 @@ fn replaced(state: &State) -> BTreeSet<Name> {
         return BTreeSet::new();
     }
 
-    // A replacement that has died counts too, since it is reported in its turn.
-    let mut joins = BTreeMap::<Vec<&str>, Vec<u64>>::new();
-    for (name, worker) in state.all::<Worker>() {
+    let mut joins = BTreeMap::<Vec<&str>, BinaryHeap<u64>>::new();
+    for (name, worker) in state.all::<Worker>().filter(|(_, it)| it.state != WorkerState::Down) {
         joins.entry(service_labels(worker)).or_default().push(lifetime(state, &name).joined_ms);
-    }
-    for times_ms in joins.values_mut() {
-        times_ms.sort_unstable();
     }
 
     // The latest join stands in for the latest death before it.
     deaths.sort_unstable_by_key(|(at_ms, ..)| std::cmp::Reverse(*at_ms));
     let mut replaced = BTreeSet::new();
     for (earliest_ms, name, worker) in deaths {
-        if let Some(times_ms) = joins.get_mut(&service_labels(worker))
-            && times_ms.pop_if(|joined_ms| *joined_ms > earliest_ms).is_some()
-        {
+        let Some(times_ms) = joins.get_mut(&service_labels(worker)) else { continue };
+        if times_ms.peek().is_some_and(|joined_ms| *joined_ms > earliest_ms) {
+            // It may have been a replacement itself.
+            times_ms.pop();
+            times_ms.push(lifetime(state, &name).joined_ms);
             replaced.insert(name);
         }
     }
