@@ -31,7 +31,7 @@ pub struct Topic {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Candidates {
-    /// First and last revisions, ascending and disjoint.
+    /// First and last revisions, ascending, disjoint and not after `through`.
     pub spans: Vec<(Revision, Revision)>,
     /// The last revision that was examined.
     pub through: Revision,
@@ -112,9 +112,13 @@ impl Topic {
 }
 
 impl Candidates {
-    /// Creates the candidates from their parts.
+    /// Creates the candidates from their parts. The spans are cut at `through`, since all later revisions are candidates anyway.
     #[must_use]
-    pub fn new(spans: Vec<(Revision, Revision)>, through: Revision) -> Self {
+    pub fn new(mut spans: Vec<(Revision, Revision)>, through: Revision) -> Self {
+        spans.retain(|(first, _)| *first <= through);
+        if let Some((_, last)) = spans.last_mut() {
+            *last = through.min(*last);
+        }
         Self { spans, through }
     }
 

@@ -38,6 +38,10 @@ fn a_popular_topic_pauses_and_delays_no_other() {
         assert_eq!((lock.take().len(), interests[0].candidates().through), (1, Revision(1)));
     }
 
+    // A watch of etcd's API reads up to the newest revision, even if it has not been woken.
+    let read = interests[0].candidates().events(log.state(), Revision(1), log.revision()).count();
+    assert_eq!(read, log.events.len(), "each revision is read once");
+
     let due = index.next_due().unwrap();
     assert_eq!(due - start, Duration::from_millis(90));
     assert_eq!(index.dispatch(log.state(), due), 600);
