@@ -12,8 +12,8 @@ use quorate_etcd_api::{
     request, response,
 };
 use quorate_grpc::{
-    rpc::response_memory::Share,
-    service::call::{caller::Caller, served_body::panicked},
+    rpc::{response_memory::Share, status::panicked},
+    service::call::caller::Caller,
 };
 use quorate_platform::task::run_blocking;
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};

@@ -41,6 +41,12 @@ pub(crate) fn reason(unanswered: &Unanswered) -> &'static str {
     details(unanswered).reason.map_or("", Reason::as_str)
 }
 
+/// Returns the status for a call that panicked. It has no error details, since the outcome is
+/// unknown.
+pub fn panicked() -> Status {
+    Status::internal("the coordinator panicked while it served this call; its log says where")
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_core::{MemberId, Revision};

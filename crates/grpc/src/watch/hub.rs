@@ -31,8 +31,11 @@ use tonic::Status;
 use crate::{
     identity::Identity,
     metrics::StreamMetrics,
-    rpc::slots::{Slot, Slots},
-    service::{call::served_body::panicked, keys::scans::Scans},
+    rpc::{
+        scans::Scans,
+        slots::{Slot, Slots},
+        status::panicked,
+    },
 };
 
 /// A cloneable handle to the change streams of a coordinator.

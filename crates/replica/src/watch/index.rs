@@ -12,22 +12,22 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_core::{
-    Event, Key, KeyRange, Kind, Revision, State,
+    Event, Key, Revision, State,
     internal::watch::{Candidates, Facet, Subject, Topic},
 };
 use tokio::{sync::Notify, time::Instant};
 
-use super::pace::Pace;
+use super::{
+    pace::Pace,
+    slots::{Id, Slots},
+};
 
 const SPANS_MAX: usize = 16;
 
 /// The subjects of an event with more changes take long to compute.
 const QUICK_CHANGES_MAX: usize = 256;
-
-type Id = u64;
 
 /// All subscribers of a coordinator. A clone is a handle.
 #[derive(Debug, Clone)]
@@ -66,16 +66,6 @@ struct Entry {
     /// The last revision that its subscribers were told of, while later ones wait for the end of a pause.
     held_at: Option<Revision>,
 }
-
-/// The topics by their ranges and subjects.
-#[derive(Debug, Default)]
-struct Slots {
-    /// Prefixes are grouped by kind and length, so a key costs one lookup for each length in use.
-    prefixes: BTreeMap<(Kind, usize), Ids<Bytes>>,
-    subjects: BTreeMap<Facet, Ids<u64>>,
-}
-
-type Ids<K> = BTreeMap<K, BTreeSet<Id>>;
 
 /// Computes the subjects of large events, so that their dispatch is quick. It holds no lock.
 #[derive(Debug)]
@@ -121,14 +111,14 @@ impl Index {
     pub fn preparation(&self, state: &State) -> Option<Preparation> {
         let topics = self.0.lock();
         let from = topics.through.next();
-        if topics.slots.subjects.is_empty() || from < state.history().oldest() {
+        let facets: Vec<Facet> = topics.slots.facets().collect();
+        if facets.is_empty() || from < state.history().oldest() {
             return None;
         }
 
         let large = state.history().from(from).filter(|it| it.changes.len() > QUICK_CHANGES_MAX);
         let events: Vec<_> = large.cloned().collect();
-        let facets = topics.slots.subjects.keys().copied();
-        (!events.is_empty()).then(|| Preparation { events, facets: facets.collect() })
+        (!events.is_empty()).then_some(Preparation { events, facets })
     }
 
     /// Dispatches the revisions that are new in `state`, and those that a pause has held back until `now`.
@@ -172,9 +162,7 @@ impl Index {
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         let topics = self.0.lock();
-        topics.entries.is_empty()
-            && topics.slots.prefixes.is_empty()
-            && topics.slots.subjects.is_empty()
+        topics.entries.is_empty() && topics.slots.is_empty()
     }
 }
 
@@ -253,10 +241,10 @@ impl Topics {
                     touch(entries, id, crowd);
                 }
             }
-            for (facet, by_hash) in &slots.subjects {
+            for facet in slots.facets() {
                 facet.for_each_subject(state, event, &mut |hash| {
-                    for id in by_hash.get(&hash).into_iter().flatten() {
-                        touch(entries, *id, 0);
+                    for id in slots.of_subject(Subject { facet, hash }) {
+                        touch(entries, id, 0);
                     }
                 });
             }
@@ -292,72 +280,5 @@ impl Entry {
         }
         self.spans.push((first, last));
         debug_assert!(self.spans.len() <= SPANS_MAX, "a slow subscriber needs no more memory");
-    }
-}
-
-impl Slots {
-    /// Returns topics that include all which equal `topic`.
-    fn similar(&self, topic: &Topic) -> impl Iterator<Item = Id> {
-        let ids = match (topic.subjects().first(), topic.ranges().first()) {
-            (Some(subject), _) => {
-                self.subjects.get(&subject.facet).and_then(|it| it.get(&subject.hash))
-            }
-            (None, Some(range)) => {
-                let prefix = shared_prefix(range);
-                self.prefixes.get(&(range.kind(), prefix.len())).and_then(|it| it.get(&prefix))
-            }
-            (None, None) => None,
-        };
-        ids.into_iter().flatten().copied()
-    }
-
-    fn of_key(&self, key: &Key) -> impl Iterator<Item = Id> {
-        let groups = self.prefixes.range((key.kind, 0)..=(key.kind, key.bytes.len()));
-        groups.filter_map(|((_, len), group)| group.get(&key.bytes[..*len])).flatten().copied()
-    }
-
-    fn insert(&mut self, topic: &Topic, id: Id) {
-        for range in topic.ranges() {
-            let prefix = shared_prefix(range);
-            let group = self.prefixes.entry((range.kind(), prefix.len())).or_default();
-            group.entry(prefix).or_default().insert(id);
-        }
-        for Subject { facet, hash } in topic.subjects() {
-            self.subjects.entry(*facet).or_default().entry(*hash).or_default().insert(id);
-        }
-    }
-
-    fn remove(&mut self, topic: &Topic, id: Id) {
-        for range in topic.ranges() {
-            let prefix = shared_prefix(range);
-            remove(&mut self.prefixes, &(range.kind(), prefix.len()), &prefix, id);
-        }
-        for Subject { facet, hash } in topic.subjects() {
-            remove(&mut self.subjects, facet, hash, id);
-        }
-    }
-}
-
-/// Removes an id, and with it the sets and groups that become empty.
-fn remove<G: Ord, K: Ord>(groups: &mut BTreeMap<G, Ids<K>>, group: &G, key: &K, id: Id) {
-    let Some(by_key) = groups.get_mut(group) else { return };
-    if by_key.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-        by_key.remove(key);
-    }
-    if by_key.is_empty() {
-        groups.remove(group);
-    }
-}
-
-/// Returns a prefix of all keys in a range.
-fn shared_prefix(range: &KeyRange) -> Bytes {
-    match range {
-        KeyRange::Single(Key { bytes, .. }) | KeyRange::Prefix(_, bytes) => bytes.clone(),
-        KeyRange::Bounds { start, end, .. } => {
-            let equal = start.iter().zip(end).take_while(|(a, b)| a == b).count();
-            // etcd's clients give a prefix as the range up to its last byte plus one.
-            let successor = start.get(equal).and_then(|byte| byte.checked_add(1));
-            start.slice(..equal + usize::from(successor.is_some_and(|it| end[equal..] == [it])))
-        }
     }
 }

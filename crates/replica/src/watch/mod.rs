@@ -29,6 +29,7 @@ pub mod index;
 mod pace;
 pub mod pins;
 pub mod scan;
+mod slots;
 pub mod walk;
 
 #[cfg(test)]

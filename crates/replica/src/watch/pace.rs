@@ -9,6 +9,8 @@ use std::{
 
 use tokio::time::Instant;
 
+use super::slots::Id;
+
 /// The pause for each woken watch. A message costs about 15 microseconds from waking its stream to the socket, so popular topics
 /// take at most about 10% of a core, and leave the rest for writes.
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(150);
@@ -21,15 +23,15 @@ const CROWD_MIN: usize = 7;
 /// The topics that pause, by their ids.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    ends: BTreeSet<(Instant, u64)>,
+    ends: BTreeSet<(Instant, Id)>,
     /// The number of watches that each has woken.
-    paused: BTreeMap<u64, usize>,
+    paused: BTreeMap<Id, usize>,
     /// Their sum. All popular topics share the 10%, so it decides the length of a pause.
     woken: usize,
 }
 
 impl Pace {
-    pub(super) fn is_paused(&self, topic: u64) -> bool {
+    pub(super) fn is_paused(&self, topic: Id) -> bool {
         self.paused.contains_key(&topic)
     }
 
@@ -38,7 +40,7 @@ impl Pace {
     }
 
     /// Pauses the popular ones of the topics that were notified. Each comes with the watches that it woke, and with its crowd.
-    pub(super) fn begin_pauses(&mut self, notified: &[(u64, usize, usize)], now: Instant) {
+    pub(super) fn begin_pauses(&mut self, notified: &[(Id, usize, usize)], now: Instant) {
         let popular = notified.iter().filter(|(_, woken, crowd)| *woken > 0 && *crowd >= CROWD_MIN);
         let total = self.woken + popular.clone().map(|(_, woken, _)| woken).sum::<usize>();
         if total < CROWD_MIN {
@@ -54,7 +56,7 @@ impl Pace {
     }
 
     /// Returns the topics whose pauses have ended.
-    pub(super) fn end_pauses(&mut self, now: Instant) -> Vec<u64> {
+    pub(super) fn end_pauses(&mut self, now: Instant) -> Vec<Id> {
         let mut ended = Vec::new();
         while self.next_end().is_some_and(|at| at <= now)
             && let Some((_, topic)) = self.ends.pop_first()

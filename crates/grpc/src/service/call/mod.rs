@@ -38,13 +38,13 @@ use super::call::{
     connection_limit::ConnectionContext,
     request_memory::{RequestMemory, too_slow},
     request_size::name_limit,
-    served_body::{ServedBody, panicked},
+    served_body::ServedBody,
     slow::{SlowLog, Timed, is_blocking},
 };
 use crate::{
     identity::Identity,
     metrics::RpcMetrics,
-    rpc::{framed, response_memory::Share, trace::Stage},
+    rpc::{framed, response_memory::Share, status, trace::Stage},
 };
 
 /// Wraps a service in [`Called`].
@@ -144,7 +144,7 @@ impl CallLayer {
             }
             Err(panic) => {
                 self.panics.caught(PanicPlace::Call, panic_message(&*panic));
-                panicked().into_http()
+                status::panicked().into_http()
             }
         }
     }

@@ -21,11 +21,12 @@ use tonic::{Request, Status};
 use super::caller::Caller;
 use crate::{
     metrics::{Resource, Shedding},
-    rpc::{status, trace::Stage},
-    service::{
-        Context,
-        keys::scans::{SCAN_AGAIN, Scans, Turn},
+    rpc::{
+        scans::{SCAN_AGAIN, Scans, Turn},
+        status,
+        trace::Stage,
     },
+    service::Context,
 };
 
 /// Upper bounds on the records that a range read returns and visits.

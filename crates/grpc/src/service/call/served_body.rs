@@ -13,9 +13,8 @@ use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 use quorate_control::activity::{PanicPlace, Panics, PanicsExt, panic_message};
 use tokio::sync::OwnedSemaphorePermit;
-use tonic::Status;
 
-use crate::rpc::response_memory::Share;
+use crate::rpc::{response_memory::Share, status::panicked};
 
 /// Wraps a response body with its call slot, memory accounting and panic handling.
 pub(crate) struct ServedBody {
@@ -35,12 +34,6 @@ impl ServedBody {
     ) -> Self {
         Self { body, panics, panicked: false, share, _place: place }
     }
-}
-
-/// Returns the status for a call that panicked. It has no error details, since the outcome is
-/// unknown.
-pub fn panicked() -> Status {
-    Status::internal("the coordinator panicked while it served this call; its log says where")
 }
 
 impl http_body::Body for ServedBody {

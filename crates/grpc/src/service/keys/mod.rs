@@ -4,5 +4,4 @@ pub mod direct;
 mod expiry;
 pub(crate) mod export;
 pub(crate) mod page;
-pub(crate) mod scans;
 pub(crate) mod store;

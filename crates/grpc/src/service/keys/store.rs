@@ -24,12 +24,11 @@ use tonic::{Request, Response, Status, Streaming, async_trait};
 
 use super::page::{Bounds, Detail, Page, page, records_max, room};
 use crate::{
-    rpc::framed,
+    rpc::{framed, status::panicked},
     service::call::{
         caller::Caller,
         pipeline::{self, Pipelines},
         read::{Extent, Reader},
-        served_body::panicked,
         write::{Sender, Writer},
     },
 };

@@ -21,8 +21,8 @@ use tonic::{Request, Status};
 
 use super::{network::of_network, partitions::Partitions};
 use crate::{
-    rpc::status::has_reason,
-    service::call::{served_body::panicked, write::Sender},
+    rpc::status::{has_reason, panicked},
+    service::call::write::Sender,
 };
 
 type Changed = Result<v1::ChangeShardSetResponse, Status>;

@@ -45,12 +45,12 @@ use self::{
     retained::{ACTIVE, Retained},
     token::Token,
 };
+use crate::rpc::status::panicked;
 use crate::service::{
     Context,
     call::{
         caller::Caller,
         read::{Extent, Reader},
-        served_body::panicked,
     },
     keys::page::{records_max, room},
 };
