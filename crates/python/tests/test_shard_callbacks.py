@@ -3,10 +3,11 @@
 import asyncio
 import threading
 
-import quorate
-from quorate.testing import cluster
 from test_shards import until
 from test_worker import PATIENCE_S, eventually
+
+import quorate
+from quorate.testing import cluster
 
 
 async def nothing(*_):
@@ -129,10 +130,10 @@ def test_periodic_saves_run_beside_requests(run):
         async def save(shard, state):
             database[shard.number] = list(state)
 
-        async with client.shards("periodic", 1, address="a:1").with_state(load, save, save_every=0.05) as shards:
-            async with shards.router.route("key") as route:
-                route.state.append("unsaved")
-                await until(lambda: database.get(0) == ["unsaved"])
+        periodic = client.shards("periodic", 1, address="a:1").with_state(load, save, save_every=0.05)
+        async with periodic as shards, shards.router.route("key") as route:
+            route.state.append("unsaved")
+            await until(lambda: database.get(0) == ["unsaved"])
 
     run(work)
 

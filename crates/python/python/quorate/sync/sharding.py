@@ -319,7 +319,7 @@ class StatefulShards:
         return [Shard(it) for it in self._get().owned()]
 
     def lost(self) -> StateLoss | None:
-        """Waits until shards have ended without being saved, and returns each loss once. Returns None when this copy has left."""
+        """Waits until shards have ended without a save, and returns each loss once. Returns None when this copy has left."""
         loss = self._get().lost()
         return StateLoss(*loss) if loss else None
 
