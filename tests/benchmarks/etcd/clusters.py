@@ -85,6 +85,10 @@ class Cluster:
         """What runs one of the three."""
         raise NotImplementedError
 
+    def bound(self, address: str) -> str:
+        """Where a member listens that others reach at `address`. The two differ behind a proxy."""
+        return address
+
     def leader(self) -> int | None:
         """Which of them leads; None: nobody yet."""
         raise NotImplementedError
@@ -214,11 +218,12 @@ class Etcd(Cluster):
 
     def command(self, number: int) -> list[str]:
         client, peer = self.url(self.addresses[number]), self.peer(number)
+        for_clients, for_peers = (self.url(self.bound(f"127.0.0.1:{port}")) for port in self.ports[number:6:3])
         members = ",".join(f"m{other}={self.peer(other)}" for other in range(3))
         return [
             self.binary, "--name", f"m{number}", "--data-dir", str(self.folder / f"etcd-data{number}"),
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+            "--listen-client-urls", for_clients, "--advertise-client-urls", client,
+            "--listen-peer-urls", for_peers, "--initial-advertise-peer-urls", peer,
             "--initial-cluster", members, "--initial-cluster-state", "new", "--initial-cluster-token", "compare",
             "--logger", "zap", "--log-level", "warn", "--quota-backend-bytes", str(8 << 30),
             *(self.securing(number) if self.secured else []),
@@ -305,6 +310,7 @@ class Quorate(Cluster):
     def command(self, number: int) -> list[str]:
         member = number + 1
         client, peer, metrics = self.listening(number)
+        client, peer = self.bound(client), self.bound(peer)
         rows = ",\n".join(
             f'  {{ id = {other + 1}, peer = "{self.listening(other)[1]}", client = "{self.addresses[other]}" }}'
             for other in range(3))
