@@ -8,22 +8,14 @@
 //!
 //! A window bounds the cost in flight, so the log never holds a long backlog: commands wait here, where
 //! another class or flow can overtake them. A full window holds up no other lane, and no lane starves.
-//! Takes the time as an argument and does no IO.
-
-use std::time::Duration;
-
-use tokio::time::Instant;
+//!
+//! No command waits for a batch to fill. Batches grow by themselves while the consensus thread is busy or a window is full, and
+//! the journal syncs all entries that arrive during an fsync with the next one. Does no IO.
 
 use crate::overload::{
     FairQueue, Flow,
     cost::{Class, WORK_MAX, Weight},
 };
-
-/// Group commit threshold: after an entry with at least this many commands, the next one waits
-/// until it is applied, for at most [`LINGER_MAX`]. Each entry costs every member an fsync and a
-/// message, so under load fewer and larger entries lower the latency.
-const LINGER_COMMANDS_MIN: usize = 3;
-const LINGER_MAX: Duration = Duration::from_millis(3);
 
 /// The cost that may wait in one lane: about a second of work.
 const QUEUE_COST_MAX: u64 = 64 * WORK_MAX;
@@ -65,15 +57,6 @@ pub(super) struct Slot {
     cost: u64,
 }
 
-/// The result of [`Lanes::next`].
-#[derive(Debug)]
-pub(super) enum Next<T> {
-    /// A batch, in fair-queue order.
-    Batch(Vec<T>, Slot),
-    /// No batch is ready until a command arrives, a batch is settled, or the given time is reached.
-    Blocked(Option<Instant>),
-}
-
 /// The proposer's queues: one fair queue and in-flight window per class.
 #[derive(Debug)]
 pub(super) struct Lanes<T> {
@@ -86,9 +69,6 @@ struct Lane<T> {
     queue: FairQueue<T>,
     /// By route.
     in_flight: [InFlight; 2],
-    /// Whether the last batch had at least `LINGER_COMMANDS_MIN` commands without being full.
-    should_linger: bool,
-    lingers_until: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,7 +82,7 @@ impl<T> Lanes<T> {
         let lane = |class| {
             let len_min = if class == Class::Control { CONTROL_QUEUE_MIN } else { 0 };
             let queue = FairQueue::new(limits.queue.max(len_min), QUEUE_COST_MAX);
-            Lane { queue, in_flight: Default::default(), should_linger: false, lingers_until: None }
+            Lane { queue, in_flight: Default::default() }
         };
         Self { lanes: CLASSES.map(lane), limits }
     }
@@ -122,9 +102,9 @@ impl<T> Lanes<T> {
         self.lanes.iter().map(|lane| lane.queue.len()).sum()
     }
 
-    /// Takes a batch from the first lane whose window has capacity.
-    pub(super) fn next(&mut self, route: Route, now: Instant) -> Next<T> {
-        let mut until: Option<Instant> = None;
+    /// Takes a batch, in fair-queue order, from the first lane whose window has capacity. If there is none, that changes only
+    /// when a command arrives or a batch is settled.
+    pub(super) fn next(&mut self, route: Route) -> Option<(Vec<T>, Slot)> {
         for (class, lane) in CLASSES.into_iter().zip(&mut self.lanes) {
             let in_flight = lane.in_flight[route as usize];
             let capacity = self.limits.capacity(class, route, in_flight);
@@ -132,21 +112,12 @@ impl<T> Lanes<T> {
                 continue;
             }
 
-            // Group commit: wait for the previous entry, and gather more commands meanwhile.
-            if route == Route::Log && lane.should_linger && in_flight.batches > 0 {
-                let end = *lane.lingers_until.get_or_insert(now + LINGER_MAX);
-                if now < end {
-                    until = Some(until.map_or(end, |other| other.min(end)));
-                    continue;
-                }
-            }
-
             let (commands, cost) = lane.take(self.limits.batch, capacity);
             lane.in_flight[route as usize] =
                 InFlight { batches: in_flight.batches + 1, cost: in_flight.cost + cost };
-            return Next::Batch(commands, Slot { class, route, cost });
+            return Some((commands, Slot { class, route, cost }));
         }
-        Next::Blocked(until)
+        None
     }
 
     /// Frees the slot of a batch that is no longer in flight.
@@ -169,16 +140,13 @@ impl<T> Lane<T> {
     fn take(&mut self, len_max: usize, cost_max: u64) -> (Vec<T>, u64) {
         let mut commands = Vec::with_capacity(self.queue.len().min(len_max));
         let mut cost = 0;
-        let has_room = |commands: &[T], cost| commands.len() < len_max && cost < cost_max;
-        while has_room(&commands, cost)
+        while commands.len() < len_max
+            && cost < cost_max
             && let Some((command, its_cost)) = self.queue.pop()
         {
             commands.push(command);
             cost += its_cost;
         }
-
-        self.should_linger = has_room(&commands, cost) && commands.len() >= LINGER_COMMANDS_MIN;
-        self.lingers_until = None;
         (commands, cost)
     }
 }
@@ -208,28 +176,24 @@ mod tests {
     const SCAN: Weight = Weight { class: Class::Heavy, cost: WORK_MAX };
     const PUT: Weight = Weight { class: Class::Light, cost: 800 };
 
-    fn batch(lanes: &mut Lanes<char>, route: Route, now: Instant) -> Option<(String, Slot)> {
-        match lanes.next(route, now) {
-            Next::Batch(commands, slot) => Some((commands.into_iter().collect(), slot)),
-            Next::Blocked(_) => None,
-        }
+    fn batch(lanes: &mut Lanes<char>, route: Route) -> Option<(String, Slot)> {
+        lanes.next(route).map(|(commands, slot)| (commands.into_iter().collect(), slot))
     }
 
     #[test]
     fn a_full_lane_holds_up_no_other() {
         for route in [Route::Log, Route::Link] {
             let mut lanes = Lanes::new(LIMITS);
-            let now = Instant::now();
             let shed = (0..1_000).flat_map(|flow| lanes.push(Flow(flow), SCAN, 'h'));
             assert_eq!(shed.count(), 1_000 - 64);
-            let (first, slot) = batch(&mut lanes, route, now).unwrap();
+            let (first, slot) = batch(&mut lanes, route).unwrap();
             assert_eq!(first, "h");
-            assert!(batch(&mut lanes, route, now).is_none(), "one fills the window");
+            assert!(batch(&mut lanes, route).is_none(), "one fills the window");
 
             assert_eq!(lanes.push(Flow(1), PUT, 'l'), []);
             assert_eq!(lanes.push(Flow(1), Weight::internal(20), 'c'), []);
             lanes.settle(slot);
-            let order = std::iter::from_fn(|| batch(&mut lanes, route, now)).map(|it| it.0);
+            let order = std::iter::from_fn(|| batch(&mut lanes, route)).map(|it| it.0);
             assert_eq!(order.collect::<Vec<_>>(), ["c", "l", "h"]);
             assert_eq!((lanes.drain().len(), lanes.waiting()), (62, 0));
         }
@@ -238,28 +202,21 @@ mod tests {
     #[test]
     fn entries_of_a_lost_term_do_not_block_forwarding() {
         let mut lanes = Lanes::new(LIMITS);
-        let now = Instant::now();
         "ab".chars().for_each(|name| drop(lanes.push(Flow(1), SCAN, name)));
-        assert_eq!(batch(&mut lanes, Route::Log, now).unwrap().0, "a");
-        assert_eq!(batch(&mut lanes, Route::Link, now).unwrap().0, "b");
+        assert_eq!(batch(&mut lanes, Route::Log).unwrap().0, "a");
+        assert_eq!(batch(&mut lanes, Route::Link).unwrap().0, "b");
     }
 
     #[test]
-    fn after_a_crowd_the_next_entry_lingers_until_that_is_applied_or_time_is_up() {
+    fn commands_wait_only_while_the_window_is_full_and_then_share_an_entry() {
         let mut lanes = Lanes::new(LIMITS);
-        let now = Instant::now();
         let crowd = |lanes: &mut Lanes<char>| {
             "abc".chars().for_each(|name| drop(lanes.push(Flow(1), PUT, name)));
+            batch(lanes, Route::Log)
         };
-        crowd(&mut lanes);
-        let (_, slot) = batch(&mut lanes, Route::Log, now).unwrap();
-        crowd(&mut lanes);
-        let end = now + LINGER_MAX;
-        assert!(matches!(lanes.next(Route::Log, now), Next::Blocked(at) if at == Some(end)));
-        lanes.settle(slot);
-        assert_eq!(batch(&mut lanes, Route::Log, now).unwrap().0, "abc");
-        crowd(&mut lanes);
-        assert!(batch(&mut lanes, Route::Log, now).is_none());
-        assert_eq!(batch(&mut lanes, Route::Log, end).unwrap().0, "abc");
+        let in_flight: Vec<_> = (0..LIMITS.in_flight).map(|_| crowd(&mut lanes).unwrap()).collect();
+        assert!(crowd(&mut lanes).is_none());
+        lanes.settle(in_flight[0].1);
+        assert_eq!(crowd(&mut lanes).unwrap().0, "abcabc");
     }
 }

@@ -20,10 +20,7 @@ use openraft::{errors::ClientWriteError, impls::ProgressResponder, raft::ClientW
 use parking_lot::Mutex;
 use quorate_core::{Command, Level, MemberId};
 use quorate_storage::{EncodedRequest, Proposal, Published, TypeConfig, disk::Space};
-use tokio::{
-    sync::{Notify, oneshot},
-    time::{Instant, sleep_until},
-};
+use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -100,7 +97,7 @@ impl Proposer {
         origin: Origin,
     ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
         let weight = Weight::internal(command.len());
-        self.enqueue(command, origin, Flow::INTERNAL, weight)
+        self.enqueue([command], origin, Flow::INTERNAL, weight).map(|[waiting]| waiting)
     }
 
     /// The weight of a client's command with this encoded size.
@@ -121,7 +118,19 @@ impl Proposer {
         flow: Flow,
         weight: Weight,
     ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
-        let needed = command.since();
+        self.submit_together([command], origin, flow, weight).map(|[waiting]| waiting)
+    }
+
+    /// Like [`Proposer::submit_as`], for commands that keep their order, and share a log entry unless that is full. Each has
+    /// this weight.
+    pub(crate) fn submit_together<const N: usize>(
+        &self,
+        commands: [EncodedRequest; N],
+        origin: Origin,
+        flow: Flow,
+        weight: Weight,
+    ) -> Result<[oneshot::Receiver<Answer>; N], Unanswered> {
+        let needed = commands.iter().map(EncodedRequest::since).fold(Level::RELEASED, Level::max);
         // Most commands need no check against the state.
         if needed > Level::RELEASED {
             let in_force = self.published.load().state.level();
@@ -129,7 +138,7 @@ impl Proposer {
                 return Err(Unanswered::LevelTooLow { needed, in_force });
             }
         }
-        self.enqueue(command, origin, flow, weight)
+        self.enqueue(commands, origin, flow, weight)
     }
 
     /// How many commands wait in the lanes.
@@ -137,24 +146,29 @@ impl Proposer {
         self.queue.waiting()
     }
 
-    fn enqueue(
+    fn enqueue<const N: usize>(
         &self,
-        command: EncodedRequest,
+        commands: [EncodedRequest; N],
         origin: Origin,
         flow: Flow,
         weight: Weight,
-    ) -> Result<oneshot::Receiver<Answer>, Unanswered> {
-        let bytes = command.len();
+    ) -> Result<[oneshot::Receiver<Answer>; N], Unanswered> {
+        let bytes = commands.iter().map(EncodedRequest::len).max().unwrap_or(0);
         if bytes > COMMAND_BYTES_MAX {
             return Err(Unanswered::TooLarge { bytes, max: COMMAND_BYTES_MAX });
         }
 
-        let (answer, waiting) = oneshot::channel();
-        let (before, shed) = {
+        let mut shed = Vec::new();
+        let (before, waiting) = {
             let mut lanes = self.queue.lanes.lock();
             let lanes = lanes.as_mut().ok_or(Unanswered::Stopped { fate: Fate::NotApplied })?;
             let before = lanes.waiting_in(weight.class);
-            (before, lanes.push(flow, weight, Pending { command, origin, flow, answer }))
+            let push = |command| {
+                let (answer, waiting) = oneshot::channel();
+                shed.extend(lanes.push(flow, weight, Pending { command, origin, flow, answer }));
+                waiting
+            };
+            (before, commands.map(push))
         };
         // The dispatcher already knows of a lane that was not empty.
         if before == 0 {
@@ -205,35 +219,37 @@ impl Dispatcher {
             }
 
             let leads = self.raft.is_leader();
-            let dispatched = if leads { self.propose_next().await } else { self.forward_next() };
+            let has_dispatched =
+                if leads { self.propose_next().await } else { self.forward_next() };
             // Commands that arrive while a window is full go into the next batch.
-            let Err(until) = dispatched else { continue };
+            if has_dispatched {
+                continue;
+            }
             tokio::select! {
                 biased;
                 () = self.queue.changed.notified() => {}
-                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
                 () = self.contact.lost(), if leads => self.queue.refuse(&no_quorum()),
                 is_running = roles.next() => if !is_running { return },
             }
         }
     }
 
-    /// Proposes the next batch as one entry, once this leader's clock has started.
-    async fn propose_next(&self) -> Result<(), Option<Instant>> {
+    /// Proposes the next batch as one entry, once this leader's clock has started. Returns whether there was one.
+    async fn propose_next(&self) -> bool {
         tokio::select! {
             biased;
             () = clock_started(&self.raft, &self.clock) => {}
-            () = self.contact.lost() => return Err(None),
+            () = self.contact.lost() => return false,
         }
 
-        let Batch { commands, permit } = self.queue.next(Route::Log)?;
+        let Some(Batch { commands, permit }) = self.queue.next(Route::Log) else { return false };
         let (commands, answers): (Vec<_>, Vec<_>) = commands
             .into_iter()
             .filter(|pending| !pending.answer.is_closed())
             .map(|pending| (pending.command, pending.answer))
             .unzip();
         if commands.is_empty() {
-            return Ok(());
+            return true;
         }
 
         let proposal = Proposal::join(self.clock.unix_ms(), &commands);
@@ -246,7 +262,7 @@ impl Dispatcher {
         if self.raft.write(proposal).responder(responder).await.is_err() {
             let stopped = || Err(Unanswered::Stopped { fate: Fate::NotApplied });
             answers.into_iter().for_each(|answer| drop(answer.send(stopped())));
-            return Ok(());
+            return true;
         }
 
         let contact = self.contact.clone();
@@ -281,24 +297,24 @@ impl Dispatcher {
             }
             drop(permit);
         });
-        Ok(())
+        true
     }
 
-    /// Sends the next batch to the leader.
-    fn forward_next(&self) -> Result<(), Option<Instant>> {
+    /// Sends the next batch to the leader. Returns whether there was one.
+    fn forward_next(&self) -> bool {
         let me = MemberId(*self.raft.node_id());
         let Some((leader, address)) = leader_of(&self.raft).filter(|(id, _)| *id != me) else {
             self.queue.refuse(&not_leader(None));
-            return Ok(());
+            return true;
         };
 
-        let mut batch = self.queue.next(Route::Link)?;
+        let Some(mut batch) = self.queue.next(Route::Link) else { return false };
         // Never forward twice: two members may each believe that the other leads.
         for refused in batch.commands.extract_if(.., |it| it.origin == Origin::Forwarded) {
             fail(refused, not_leader(Some(leader)));
         }
         self.links.send(leader, &address, batch);
-        Ok(())
+        true
     }
 }
 

@@ -4,12 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_storage::EncodedRequest;
-use tokio::{
-    sync::{Notify, oneshot},
-    time::Instant,
-};
+use tokio::sync::{Notify, oneshot};
 
-use super::lanes::{Lanes, Next, Route, Slot};
+use super::lanes::{Lanes, Route, Slot};
 use crate::{
     outcome::{Committed, Unanswered},
     overload::{Flow, cost::Class},
@@ -83,16 +80,10 @@ impl Queue {
         self.lanes.lock().as_ref().map_or(0, Lanes::waiting)
     }
 
-    /// Takes the next batch. If none is ready, the error holds the time at which lingering ends, if
-    /// any.
-    pub(super) fn next(self: &Arc<Self>, route: Route) -> Result<Batch, Option<Instant>> {
-        let next = self.lanes.lock().as_mut().map(|lanes| lanes.next(route, Instant::now()));
-        match next.unwrap_or(Next::Blocked(None)) {
-            Next::Batch(commands, slot) => {
-                Ok(Batch { commands, permit: Permit { queue: self.clone(), slot } })
-            }
-            Next::Blocked(until) => Err(until),
-        }
+    /// Takes the next batch, if one is ready.
+    pub(super) fn next(self: &Arc<Self>, route: Route) -> Option<Batch> {
+        let (commands, slot) = self.lanes.lock().as_mut()?.next(route)?;
+        Some(Batch { commands, permit: Permit { queue: self.clone(), slot } })
     }
 
     /// Waits until the dispatcher has stopped.

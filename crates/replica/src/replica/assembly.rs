@@ -40,9 +40,9 @@ use crate::{
     store::{CATCHING_UP, Parts},
 };
 
-/// Maximum log entries in flight per lane. More would gain nothing, since queued commands are
-/// batched.
-const ENTRIES_IN_FLIGHT: usize = 4;
+/// Maximum log entries in flight per lane. Behind a full window, commands miss the followers' next fsync, so it must
+/// cover the entries that a busy leader makes during a commit with slow disks.
+const ENTRIES_IN_FLIGHT: usize = 16;
 
 impl Replica {
     /// Starts all components between callers, peers and openraft.
