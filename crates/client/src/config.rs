@@ -50,7 +50,8 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// The endpoint that a client tries first. The client then sticks to a responsive one.
+/// The endpoint that a client tries first. The client then sticks to a responsive one, except that
+/// repeated writes go to the leader if that is among its endpoints.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FirstEndpoint {
     /// The first in the list.

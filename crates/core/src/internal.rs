@@ -146,6 +146,11 @@ pub mod restore {
     pub use crate::keys::etcd::beyond_raised_revision;
 }
 
+/// Sessions that open together with their first write.
+pub mod provisional {
+    pub use crate::sessions::provisional::{ProvisionalId, provisional_id};
+}
+
 /// What change streams ask of a state.
 pub mod watch {
     pub use crate::store::work::visited;

@@ -74,8 +74,13 @@ impl Shared {
         identity: Identity,
     ) -> Result<Vec<pb::LeaseKeepAliveResponse>, Status> {
         let deadline = Instant::now() + deadline::allowed(None, &self.context.config.limits);
-        let caller =
-            Caller { identity, deadline, share: Default::default(), trace: Default::default() };
+        let caller = Caller {
+            identity,
+            deadline,
+            share: Default::default(),
+            trace: Default::default(),
+            opening: None,
+        };
         // The local view comes first, so that no renewal waits while this member applies a large
         // write. But it may lack a lease, or have an earlier one with its id.
         let mut ttls = self.renew_at(Freshness::Local, &ids, &caller).await?;

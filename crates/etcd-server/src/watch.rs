@@ -182,6 +182,7 @@ impl Stream {
             deadline,
             share: Share::default(),
             trace: Default::default(),
+            opening: None,
         };
         let view = etcd.view(etcd.serializable(), &caller, &[]).await?;
         match request {

@@ -7,11 +7,11 @@
 //! Names of services end in `Service`: a service and a message of one package cannot share a name.
 
 mod codec;
-mod context_header;
 pub mod convert;
 pub mod decoded;
 pub mod encoded;
 pub mod errors;
+mod headers;
 pub mod level;
 mod unary;
 
@@ -32,7 +32,7 @@ pub mod v1 {
 /// A header, and lists that the build derives from the descriptors, for Quorate's own crates. Not part of the released API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::context_header::{insert_context, read_context};
+    pub use crate::headers::InHeader;
 
     /// Returns the response of a coordinator's port for `purpose` to a call that it does not serve. The header of the feature
     /// level tells a client that no proxy has made it up, so that a retry would not help.

@@ -172,12 +172,28 @@ impl Store {
         request: Request,
         deadline: Instant,
     ) -> Result<Committed, Unanswered> {
-        if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() {
-            return Ok(self.answer_early(request, deadline));
+        self.propose_after(None, flow, request, deadline).await.map(|(_, committed)| committed)
+    }
+
+    /// Like [`Store::propose_as`], with an idempotent request that goes `first`, usually in the same log entry. Also returns the
+    /// outcome of that one, if it is known.
+    #[doc(hidden)]
+    pub async fn propose_after(
+        &self,
+        first: Option<&Request>,
+        flow: Option<Flow>,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<(Option<Committed>, Committed), Unanswered> {
+        if planted(Mutation::AckBeforeQuorum) && self.parts.raft.is_leader() && first.is_none() {
+            return Ok((None, self.answer_early(request, deadline)));
         }
 
-        self.await_leases(&request.command, deadline).await?;
+        for command in first.into_iter().chain([&request]).map(|it| &it.command) {
+            self.await_leases(command, deadline).await?;
+        }
         let proposer = &self.parts.proposer;
+        let first = first.map(EncodedRequest::new);
         let encoded = EncodedRequest::new(&request);
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
@@ -195,10 +211,23 @@ impl Store {
                 Box::pin(self.wait_for_first_raise(deadline)).await;
             }
 
-            let waiting = proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?;
+            let (before, waiting) = match &first {
+                None => (None, proposer.submit_as(encoded.clone(), Origin::Here, flow, weight)?),
+                Some(first) => {
+                    let both = [first.clone(), encoded.clone()];
+                    let [before, waiting] =
+                        proposer.submit_together(both, Origin::Here, flow, weight)?;
+                    (Some(before), waiting)
+                }
+            };
             let refused = match self.report_failure(self.outcome(waiting, deadline).await) {
+                // Outcomes are delivered in order.
+                Ok(committed) => {
+                    let before = before.and_then(|mut it| it.try_recv().ok()?.ok());
+                    return Ok((before, committed));
+                }
                 Err(error) if error.is_retryable() => error,
-                answer => return answer,
+                Err(error) => return Err(error),
             };
 
             // Nothing was applied, because leadership was changing. Retry while there is time.

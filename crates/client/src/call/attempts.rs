@@ -25,7 +25,7 @@ use quorate_proto::{
 };
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Carried, Options, Safety, exchange::Exchange, probe::Probe};
+use super::{Carried, Options, Safety, exchange::Exchange, leader, probe::Probe};
 use crate::{
     call::{
         connection::Connection,
@@ -34,7 +34,7 @@ use crate::{
     },
     client::Client,
     error::{DedupError, Effect, Error, ErrorKind},
-    sessions::exactly_once::Ticket,
+    sessions::{exactly_once::Ticket, session::Opening},
 };
 
 /// The minimum time left for a retry, or 2% of the call's timeout if that is less.
@@ -110,7 +110,7 @@ impl<'a> Attempts<'a> {
         Ok(Self {
             client,
             options,
-            safety: exchange.safety(),
+            safety: if options.is_idempotent { Safety::Repeatable } else { exchange.safety() },
             is_long: exchange.is_long(),
             effect,
             started,
@@ -142,9 +142,16 @@ impl<'a> Attempts<'a> {
             let pool = self.client.channels();
             let endpoint = pool.endpoint(connection.endpoint);
             let sent_at = Instant::now();
-            let error = match self.attempt(&connection, exchange).await {
+            let result = self.attempt(&connection, exchange).await;
+            if let Some(ticket) = &self.ticket {
+                ticket.keep_opened(self.client);
+            }
+            let error = match result {
                 Ok(header) => {
                     pool.served(&connection);
+                    if self.effect == Effect::Write && self.only.is_none() {
+                        leader::note_write(self.client.link(), connection.endpoint, header.term);
+                    }
                     return Ok(header);
                 }
                 Err(error) => error.at(endpoint),
@@ -194,10 +201,15 @@ impl<'a> Attempts<'a> {
         self.safety == Safety::Write && self.client.config().exactly_once
     }
 
-    /// Returns whether the next attempt gets the whole remaining timeout. If abandoned, a write
-    /// without a sequence number could not be retried, and a long-running call would start over.
+    /// Returns whether an attempt that may have been applied can be sent again.
+    fn can_repeat(&self) -> bool {
+        self.ticket.is_some() || self.safety == Safety::Repeatable
+    }
+
+    /// Returns whether the next attempt gets the whole remaining timeout. If abandoned, some writes
+    /// could not be retried, and a long-running call would start over.
     fn uses_full_timeout(&self) -> bool {
-        self.is_long || (self.effect == Effect::Write && self.ticket.is_none())
+        self.is_long || (self.effect == Effect::Write && !self.can_repeat())
     }
 
     /// Chooses the connection for the next attempt. An attempt that gets the whole remaining timeout
@@ -207,7 +219,11 @@ impl<'a> Attempts<'a> {
         if let Some(index) = self.only {
             return Ok(pool.connection(index));
         }
-        let connection = pool.connection(pool.pick_again(&mut self.tried));
+        let index = match self.effect {
+            Effect::Write => pool.pick_for_write(&mut self.tried),
+            Effect::None => pool.pick_again(&mut self.tried),
+        };
+        let connection = pool.connection(index);
         if !self.uses_full_timeout() || connection.responded_recently() {
             return Ok(connection);
         }
@@ -233,10 +249,9 @@ impl<'a> Attempts<'a> {
             }
             (ErrorKind::OutcomeUnknown, dedup_error) => {
                 self.maybe_applied = true;
-                let again = self.ticket.is_some() || self.safety == Safety::Repeatable;
                 let elsewhere = error.reason() == Some(Reason::WrongCluster);
                 match dedup_error {
-                    None if again && !elsewhere => Next::Retry,
+                    None if self.can_repeat() && !elsewhere => Next::Retry,
                     _ => Next::Fail(error.clone()),
                 }
             }
@@ -337,9 +352,12 @@ impl<'a> Attempts<'a> {
     ) -> Result<Header, Error> {
         let client = self.client;
         let floor = client.watermark().revision();
-        let carried = Carried { read: self.read_as(floor), context: self.context() };
+        let opening = self.ticket.as_ref().and_then(Ticket::opening);
+        let carried =
+            Carried { read: self.read_as(floor), context: self.context(opening.as_deref()) };
         let mark = SentMark::default();
         let channel = MarkingChannel::new(connection.clone(), mark.clone()).until(end);
+        let channel = channel.opening(opening.or_else(|| self.options.opening.clone()));
         let sent = exchange.send(carried, channel, client.config().message_bytes_max);
         let result = match self.only.is_some() || self.uses_full_timeout() {
             true => timeout_at(end, sent).await.ok(),
@@ -357,14 +375,14 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns the deduplication and audit context of a write, if it has any.
-    fn context(&self) -> Option<v1::WriteContext> {
+    fn context(&self, opening: Option<&Opening>) -> Option<v1::WriteContext> {
         if self.effect != Effect::Write {
             return None;
         }
         let audit = self.client.config().audit(self.options.reason.as_deref());
         let Some(ticket) = &self.ticket else { return audit };
         let v1::WriteContext { label, reason, .. } = audit.unwrap_or_default();
-        Some(v1::WriteContext { label, reason, ..ticket.context() })
+        Some(v1::WriteContext { label, reason, ..ticket.context(opening) })
     }
 
     /// Returns the consistency level that keeps the response at revision `floor` or later.

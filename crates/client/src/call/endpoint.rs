@@ -204,6 +204,11 @@ impl EndpointState {
         self.table.lock().avoided.left(now)
     }
 
+    /// Returns whether it has failed since its last response.
+    pub(super) fn has_failed(&self) -> bool {
+        self.table.lock().avoided.count > 0
+    }
+
     /// Returns the host name, if no lookup of it has succeeded yet.
     pub(super) fn unresolved(&self) -> Option<&str> {
         match &self.factory.way {

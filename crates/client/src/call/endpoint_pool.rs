@@ -1,6 +1,6 @@
 //! The client's endpoints, and the order in which calls try them.
 //!
-//! The endpoint that responded last is tried first. A failed one is avoided with exponential backoff. If its connection
+//! The endpoint that responded last is tried first, except that writes prefer the leader (see `leader`). A failed one is avoided with exponential backoff. If its connection
 //! was silent, was lost or led to a coordinator without a quorum, it is replaced once it is old enough (see `endpoint`). So a
 //! client with one endpoint, such as a load balancer, fails over too.
 
@@ -22,6 +22,7 @@ use crate::{
     call::{
         connection::{Connection, WatchSlot},
         endpoint::{EndpointState, Fault},
+        leader::KnownLeader,
     },
     config::{Backoff, ClientConfig, Endpoint, FirstEndpoint},
     error::{Effect, Error},
@@ -59,6 +60,7 @@ impl TriedEndpoints {
 pub(crate) struct EndpointPool {
     members: Vec<EndpointState>,
     preferred: AtomicUsize,
+    pub(super) leader: KnownLeader,
     stagger: Duration,
 }
 
@@ -83,7 +85,12 @@ impl EndpointPool {
             FirstEndpoint::Random => random::generator().random_range(0..members.len()),
         };
         let stagger = config.stagger();
-        Ok(Self { members, preferred: AtomicUsize::new(preferred), stagger })
+        Ok(Self {
+            members,
+            preferred: AtomicUsize::new(preferred),
+            leader: KnownLeader::default(),
+            stagger,
+        })
     }
 
     pub(crate) fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
@@ -135,10 +142,8 @@ impl EndpointPool {
     /// Picks the next untried endpoint: the first that is not in backoff, starting from the
     /// preferred one, or else the one whose backoff ends soonest. Returns `None` if all were tried.
     pub(crate) fn pick(&self, tried: &mut TriedEndpoints) -> Option<EndpointIndex> {
-        let (count, now) = (self.members.len(), Instant::now());
-        let preferred = self.preferred.load(Ordering::Relaxed);
-        let in_turn = (0..count).map(|offset| EndpointIndex((preferred + offset) % count));
-        let untried = in_turn.filter(|index| !tried.0.contains(index));
+        let now = Instant::now();
+        let untried = self.starting_with(self.preferred()).filter(|index| !tried.0.contains(index));
         // `min_by_key` returns the first minimum, which keeps the order among endpoints that are
         // not in backoff.
         let picked = untried.min_by_key(|index| self.members[index.0].avoided_for(now))?;
@@ -154,11 +159,39 @@ impl EndpointPool {
         self.pick(tried).expect("a pool is never empty")
     }
 
-    /// Records a response, and makes its endpoint the preferred one.
+    /// Like `pick_again`, but begins with the leader.
+    pub(crate) fn pick_for_write(&self, tried: &mut TriedEndpoints) -> EndpointIndex {
+        match self.leader.endpoint().filter(|leader| !tried.0.contains(leader)) {
+            Some(leader) => {
+                tried.add(leader);
+                leader
+            }
+            None => self.pick_again(tried),
+        }
+    }
+
+    /// Returns all endpoints, in turn.
+    pub(super) fn starting_with(
+        &self,
+        first: EndpointIndex,
+    ) -> impl Iterator<Item = EndpointIndex> {
+        let count = self.members.len();
+        (0..count).map(move |offset| EndpointIndex((first.0 + offset) % count))
+    }
+
+    fn preferred(&self) -> EndpointIndex {
+        EndpointIndex(self.preferred.load(Ordering::Relaxed))
+    }
+
+    /// Records a response, and makes its endpoint the preferred one. The leader only replaces one that has failed, or it would
+    /// get the watches of all clients that write.
     pub(crate) fn succeeded(&self, connection: &Connection) {
         self.member(connection).succeeded(connection);
-        if self.preferred.load(Ordering::Relaxed) != connection.endpoint.0 {
-            self.preferred.store(connection.endpoint.0, Ordering::Relaxed);
+        let (responder, preferred) = (connection.endpoint, self.preferred());
+        if responder != preferred
+            && (self.leader.endpoint() != Some(responder) || self.members[preferred.0].has_failed())
+        {
+            self.preferred.store(responder.0, Ordering::Relaxed);
         }
     }
 
@@ -184,11 +217,13 @@ impl EndpointPool {
             None if connection.note_timeout(sent_at) < self.stagger => Fault::Unrelated,
             None => Fault::Silent,
         };
+        self.leader.failed(connection.endpoint);
         self.member(connection).failed(connection, fault)
     }
 
     /// Records that a connection was silent while another responded.
     pub(crate) fn was_silent(&self, connection: &Arc<Connection>) {
+        self.leader.failed(connection.endpoint);
         self.member(connection).failed(connection, Fault::Silent);
     }
 

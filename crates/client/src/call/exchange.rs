@@ -1,7 +1,7 @@
 //! Hides an operation's types from the retry loop, which is thus compiled once.
 
 use futures::future::BoxFuture;
-use quorate_proto::{ConvertError, v1};
+use quorate_proto::{ConvertError, internal::InHeader as _, v1};
 use tonic::Status;
 
 use super::{Carried, Operation, Safety};
@@ -51,7 +51,7 @@ impl<O: Operation> Exchange for TypedExchange<O> {
             let context = carried.context.as_ref().filter(|_| O::HAS_CONTEXT_HEADER).cloned();
             let mut request = tonic::Request::new(self.operation.request(carried));
             if let Some(context) = context {
-                quorate_proto::internal::insert_context(request.metadata_mut(), &context);
+                context.insert_into(request.metadata_mut());
             }
             let response = O::send(channel, bytes_max, request).await?.into_inner();
             Ok(O::header(self.response.insert(response)))

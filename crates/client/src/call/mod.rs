@@ -26,6 +26,7 @@ pub(crate) mod endpoint_pool;
 mod exchange;
 mod http2;
 pub(crate) mod in_flight;
+mod leader;
 pub(crate) mod log_limit;
 mod not_a_future;
 pub(crate) mod pages;
@@ -56,6 +57,7 @@ use crate::{
     client::Client,
     config::Endpoint,
     error::Error,
+    sessions::session::Opening,
 };
 
 /// A call's result, with its response header.
@@ -255,6 +257,10 @@ struct Options {
     started: Option<Instant>,
     via: Option<Endpoint>,
     reason: Option<Arc<str>>,
+    /// The session that the call opens.
+    opening: Option<Arc<Opening>>,
+    /// Whether a write may be applied more than once, and so needs no sequence number.
+    is_idempotent: bool,
 }
 
 impl<O: Operation> Call<O> {
@@ -276,6 +282,18 @@ impl<O: Operation> Call<O> {
     /// Copies this call's timeout, endpoint, consistency and reason to `step`.
     pub(crate) fn step<S>(&self, step: Call<S>) -> Call<S> {
         Call { options: self.options.clone(), ..step }
+    }
+
+    /// Makes the call open a session in the same log entry.
+    pub(crate) fn opening(mut self, opening: Arc<Opening>) -> Self {
+        self.options.opening = Some(opening);
+        self
+    }
+
+    /// Retries a write without a sequence number. The caller knows that a repeated or late attempt does no harm.
+    pub(crate) fn idempotent(mut self) -> Self {
+        self.options.is_idempotent = true;
+        self
     }
 
     /// Sets the timeout for the whole call, including retries. It is propagated to the coordinator.

@@ -14,11 +14,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{FutureExt as _, TryFutureExt as _};
 use http_body::{Frame, SizeHint};
 use tokio::time::Instant;
 use tonic::{Status, body::Body, codegen::Service};
 
-use crate::call::{authorized::ResponseFuture, connection::Connection, pipeline::Pipelined};
+use crate::{
+    call::{authorized::ResponseFuture, connection::Connection, pipeline::Pipelined},
+    sessions::session::Opening,
+};
 
 /// A flag that records whether a request was sent. Clones share the flag.
 #[derive(Debug, Clone, Default)]
@@ -42,17 +46,23 @@ pub struct MarkingChannel {
     mark: SentMark,
     /// The deadline of this call, if it may be pipelined.
     deadline: Option<Instant>,
+    opening: Option<Arc<Opening>>,
 }
 
 impl MarkingChannel {
     pub(crate) fn new(connection: Arc<Connection>, mark: SentMark) -> Self {
-        Self { connection, mark, deadline: None }
+        Self { connection, mark, deadline: None, opening: None }
     }
 
     /// Allows the call to be pipelined. The deadline is sent to the coordinator whether or not it
     /// is.
     pub(crate) fn until(self, deadline: Instant) -> Self {
         Self { deadline: Some(deadline), ..self }
+    }
+
+    /// Makes the call open a session. That needs headers, so the call is not pipelined.
+    pub(crate) fn opening(self, opening: Option<Arc<Opening>>) -> Self {
+        Self { opening, ..self }
     }
 
     /// Sends a request on the pipelining stream.
@@ -63,7 +73,7 @@ impl MarkingChannel {
         &self,
         request: tonic::Request<M>,
     ) -> Result<Result<tonic::Response<M::Answer>, Status>, tonic::Request<M>> {
-        let Some(deadline) = self.deadline else { return Err(request) };
+        let (Some(deadline), None) = (self.deadline, &self.opening) else { return Err(request) };
         let (metadata, extensions, message) = request.into_parts();
         match self.connection.pipeline.call(message, deadline, self.mark.clone()).await {
             Ok(answer) => Ok(answer.map(tonic::Response::new)),
@@ -88,8 +98,14 @@ impl Service<http::Request<Body>> for MarkingChannel {
             request.headers_mut().extend(timed.into_parts().0.into_headers());
         }
         let mark = self.mark.clone();
-        let request = request.map(|body| Body::new(MarkedBody { body, mark }));
-        self.connection.channel.clone().call(request)
+        let mut request = request.map(|body| Body::new(MarkedBody { body, mark }));
+        let Some(opening) = self.opening.clone() else {
+            return self.connection.channel.clone().call(request);
+        };
+
+        opening.add_to_request(request.headers_mut());
+        let response = self.connection.channel.clone().call(request);
+        response.inspect_ok(move |response| opening.read_response(response.headers())).boxed()
     }
 }
 

@@ -161,6 +161,7 @@ fn summary(key: &Key, record: &Versioned<Record>) -> String {
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
         | TypedRecord::LastSwitch(..)
+        | TypedRecord::ProvisionalId(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => String::new(),

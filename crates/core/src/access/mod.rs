@@ -249,6 +249,7 @@ impl State {
         account: Option<&AccountName>,
         id: SessionId,
     ) -> Result<(), Rejection> {
+        let id = self.real_session_id(id);
         let owner = self.session(id).and_then(Session::attribution).map(|it| it.account);
         match owner {
             Some(owner) if account != Some(&owner) => {

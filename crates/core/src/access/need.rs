@@ -146,7 +146,9 @@ impl Command {
                 (of.collect(), vec![*session])
             }
             Self::ReleasePartition { id, epoch: _ } => one(Write, Key::partition(id)),
-            Self::OpenSession { ttl_ms: _, label: _ } => (vec![], vec![]),
+            Self::OpenSession { ttl_ms: _, label: _ } | Self::OpenSessionOnce { .. } => {
+                (vec![], vec![])
+            }
             Self::CloseSession { id } => (vec![], vec![*id]),
             Self::RegisterWorker(command) => {
                 (vec![Need::of(Write, Key::worker(&command.name))], vec![command.session])

@@ -27,9 +27,11 @@
 //! tracks them in memory, and only the resulting expiry is a command.
 //!
 //! `session_records` is the index of what each session holds. `requests` stores the cached replies,
-//! and `apply::exactly_once` has the rules for them.
+//! and `apply::exactly_once` has the rules for them. `provisional` lets a session open together
+//! with its first write.
 
 pub(crate) mod apply;
 pub(crate) mod invariant;
+pub(crate) mod provisional;
 pub(crate) mod requests;
 pub(crate) mod session_records;

@@ -97,6 +97,7 @@ impl Builder {
         }
         if key.kind.is_internal() {
             let restored = match key.kind {
+                Kind::ProvisionalId => self.state.restore_provisional_id(&key, &record),
                 Kind::LastSwitch => self.state.restore_last_switch(&key, &record.value),
                 Kind::LastWrite => self.state.restore_last_write(&key, &record.value),
                 Kind::Expiry => self.state.restore_deadline(&key, &record),
@@ -223,14 +224,15 @@ impl State {
     pub fn into_records(mut self) -> impl Iterator<Item = (Key, Arc<Versioned<Record>>)> {
         self.history = History::starting_at(self.revision);
         let records = mem::take(&mut self.records);
-        let single = self.last_switch_record().into_iter().chain(self.last_write_record());
+        let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
+        let ids: Vec<_> = mem::take(&mut self.provisional_ids).records_from(&lowest).collect();
+        let single =
+            ids.into_iter().chain(self.last_switch_record()).chain(self.last_write_record());
         self.last_switch = None;
         self.last_write = None;
         let deadlines = mem::take(&mut self.deadlines).into_records();
-        let internal = iter::once(self).flat_map(|rest| {
-            let lowest = Key { kind: Kind::ALL[0], bytes: Bytes::new() };
-            rest.records_from(&lowest).collect::<Vec<_>>()
-        });
+        let internal =
+            iter::once(self).flat_map(move |rest| rest.records_from(&lowest).collect::<Vec<_>>());
         records.into_entries().chain(single).chain(deadlines).chain(internal)
     }
 
@@ -240,6 +242,7 @@ impl State {
     #[must_use]
     pub fn changed_since(&self, older: &State) -> Vec<Key> {
         let mut keys = self.records.differences(&older.records);
+        keys.append(&mut self.provisional_ids.changed_since(&older.provisional_ids));
         keys.extend((self.last_switch != older.last_switch).then(|| switch::KEY.clone()));
         keys.extend((self.last_write != older.last_write).then(|| writes::KEY.clone()));
         keys.append(&mut self.deadlines.changed_since(&older.deadlines));

@@ -248,6 +248,16 @@ pub enum Command {
         /// If the cluster's revision is lower, it is raised to this one, and the history is dropped.
         revision: Revision,
     },
+    /// Like `OpenSession`, but idempotent. Until the client learns the session's id, its requests name it by `provisional`.
+    #[doc(hidden)]
+    OpenSessionOnce {
+        /// The id that the client has made up.
+        provisional: SessionId,
+        /// The time to live after the last keep-alive, in milliseconds.
+        ttl_ms: u64,
+        /// A label that identifies the client. May be empty.
+        label: String,
+    },
 }
 
 /// A network whose partitions the leader splits or merges.

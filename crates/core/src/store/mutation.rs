@@ -136,6 +136,8 @@ pub enum InternalMutation {
     LateReportReleases,
     /// A worker that was cut off keeps its state, although another worker has owned the partition meanwhile.
     KeepsStaleState,
+    /// The leader and one follower confirm a read although they are no quorum. A schedule of the test kit plants this.
+    PairConfirmsRead,
 }
 
 impl InternalMutation {

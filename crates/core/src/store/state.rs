@@ -90,6 +90,8 @@ pub struct State {
     pub(crate) active_policies: imbl::OrdMap<PartitionId, Arc<PolicyRecord>>,
     /// The summary of the deletions that have left the history.
     pub(crate) deletions: InternalRecords,
+    /// The sessions that provisional ids have opened.
+    pub(crate) provisional_ids: InternalRecords,
     /// The deadlines of the entries that have a time to live.
     pub(crate) deadlines: Deadlines,
     /// The last write of data, if one was recorded.
@@ -125,6 +127,7 @@ impl State {
             policies: InternalRecords::default(),
             active_policies: imbl::OrdMap::new(),
             deletions: InternalRecords::default(),
+            provisional_ids: InternalRecords::default(),
             deadlines: Deadlines::default(),
             last_write: None,
             last_switch: None,
@@ -178,6 +181,7 @@ impl State {
                     self.quotas.records.sum(),
                     self.policies.sum(),
                     self.deletions.sum(),
+                    self.provisional_ids.sum(),
                     self.deadlines.sum(),
                     self.last_write_hash(),
                     self.last_switch_hash(),
@@ -207,6 +211,7 @@ impl State {
             + self.quotas.records.count()
             + self.policies.count()
             + self.deletions.count()
+            + self.provisional_ids.count()
             + self.deadlines.count()
             + usize::from(self.last_write.is_some())
             + usize::from(self.last_switch.is_some());
@@ -347,7 +352,7 @@ impl State {
         let first = self.deadlines.records_from(start).chain(self.deletions.records_from(start));
         let last_switch = self.last_switch_record().filter(|(key, _)| key >= start);
         let last_write = self.last_write_record().filter(|(key, _)| key >= start);
-        let single = last_switch.into_iter().chain(last_write);
+        let single = self.provisional_ids.records_from(start).chain(last_switch).chain(last_write);
         single.chain(first).chain(self.requests.records_from(start)).chain(rest)
     }
 

@@ -87,6 +87,7 @@ pub fn record_value(key: &Key, record: &Record) -> Value {
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
         | TypedRecord::LastSwitch(..)
+        | TypedRecord::ProvisionalId(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => Value::Null,

@@ -150,6 +150,7 @@ fn value(key: &Key, record: &Record) -> v1::record::Value {
         | TypedRecord::Deletions(..)
         | TypedRecord::Expiry(..)
         | TypedRecord::LastSwitch(..)
+        | TypedRecord::ProvisionalId(..)
         | TypedRecord::LastWrite(..)
         | TypedRecord::Quota(..)
         | TypedRecord::Policy(..) => none(),

@@ -130,6 +130,7 @@ fn is_control(command: &Command) -> bool {
     matches!(
         command,
         Command::OpenSession { .. }
+            | Command::OpenSessionOnce { .. }
             | Command::Etcd(EtcdCommand::Grant { .. })
             | Command::CloseSession { .. }
             | Command::Evict(_)

@@ -19,9 +19,12 @@ use super::{
 };
 use crate::{
     call::Call,
-    error::Error,
+    cluster::GetStatus,
+    error::{Error, ErrorKind},
     internal::when_some,
-    sessions::session::{Retries, Session, SessionLoss, SessionOptions},
+    sessions::session::{
+        Opening, Retries, Session, SessionLoss, SessionOptions, Unclaimed, has_ended,
+    },
 };
 
 /// The first and the longest pause before asking why the request waits.
@@ -118,11 +121,40 @@ impl Acquire {
     }
 
     async fn enqueue(&self) -> Result<(Session, AllocationId), AcquireError> {
+        if let Some(queued) = self.enqueue_and_open().await? {
+            return Ok(queued);
+        }
         let session = self.pool.client.open_session(self.session.clone()).await?;
         match Call::new(&self.pool.client, Enqueue(self.request.clone(), session.id())).await {
             Ok(queued) => Ok((session, queued.value)),
             Err(error) => Err(abandon(&session, error.into()).await),
         }
+    }
+
+    /// Opens the session and makes the request in one call. Returns `None` if the cluster has done neither.
+    async fn enqueue_and_open(&self) -> Result<Option<(Session, AllocationId)>, Error> {
+        let client = &self.pool.client;
+        let SessionOptions { ttl, label, margin } = self.session.clone();
+        let label = label.unwrap_or_else(|| client.config().label.clone());
+        let status = Call::new(client, GetStatus);
+        let Some(opening) = Opening::prepare(status, ttl, label).await? else { return Ok(None) };
+
+        let sent_at = client.config().clock.now();
+        let unclaimed = Unclaimed::new(client, &opening);
+        let enqueue = Call::new(client, Enqueue(self.request.clone(), opening.provisional));
+        let id = match enqueue.opening(opening.clone()).await {
+            Ok(queued) => queued.value,
+            Err(error) if has_ended(&error) => return Ok(None),
+            Err(error) => {
+                if error.kind() == ErrorKind::Rejected {
+                    unclaimed.close().await;
+                }
+                return Err(error.before_write());
+            }
+        };
+
+        let session = unclaimed.claim().await.map_err(Error::before_write)?;
+        Ok(Some((client.keep_session(session, ttl, margin, sent_at), id)))
     }
 
     /// Returns `None` if the session ran out.

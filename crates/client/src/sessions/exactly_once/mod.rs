@@ -6,15 +6,21 @@
 //!          acknowledged advances past it <- finished <- the call ends, with any outcome
 //! ```
 //!
+//! A client's first write opens the session itself, under a provisional id ([`Opening`]). Writes that begin before its response
+//! has named the session open it by the same id, and so join it.
+//!
 //! Invariants: a sequence number belongs to one call and is marked finished when that call ends, so
 //! an abandoned write is never applied after a later one. A session that has ended issues no more
 //! sequence numbers.
 
 mod serials;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -28,11 +34,14 @@ use tokio::{
 
 use self::serials::Serials;
 use crate::{
-    call::Call,
+    call::{Call, Operation},
     client::Client,
+    cluster::GetStatus,
     config::Endpoint,
     error::Error,
-    sessions::session::{Lease, Link, OpenSession, SessionLoss, close, close_in_background},
+    sessions::session::{
+        Lease, Link, OpenSession, Opening, SessionLoss, close, close_in_background, has_ended,
+    },
 };
 
 /// The deduplication state of one client's writes.
@@ -52,7 +61,12 @@ pub(crate) struct Issued(Option<(SessionId, Serial)>);
 /// A deduplication session with its window of sequence numbers.
 #[derive(Debug)]
 struct DedupSession {
-    lease: Arc<Lease>,
+    /// The id by which it was known first, which may be provisional.
+    first_id: SessionId,
+    /// Set if the first write was to open the session.
+    opening: Option<Arc<Opening>>,
+    /// Set once the session's id is known.
+    lease: OnceLock<Arc<Lease>>,
     serials: Mutex<Serials>,
     window_advanced: Notify,
 }
@@ -80,7 +94,7 @@ impl Writes {
         loop {
             let dedup = match self.current() {
                 Some(dedup) => dedup,
-                None => self.open(client, via, deadline).await?,
+                None => Box::pin(self.open(Step { client, via, deadline })).await?,
             };
             if let Some(ticket) = DedupSession::begin(&dedup, deadline).await? {
                 return Ok(ticket);
@@ -89,115 +103,187 @@ impl Writes {
     }
 
     pub(crate) fn issued(&self) -> Issued {
-        Issued(self.dedup.lock().as_ref().map(|it| (it.lease.id(), it.serials.lock().issued())))
+        Issued(self.dedup.lock().as_ref().map(|it| (it.first_id, it.serials.lock().issued())))
     }
 
     /// Returns whether none of `issued` can be applied after a write that begins now: that write
     /// acknowledges them all, or the cluster has ended their session.
     pub(crate) fn retires(&self, issued: Issued) -> bool {
         let is_open = self.dedup.lock().as_ref().zip(issued.0).is_some_and(|(it, (id, serial))| {
-            it.lease.id() == id && it.serials.lock().acknowledged() < serial
+            it.first_id == id && it.serials.lock().acknowledged() < serial
         });
         !is_open && !self.has_closed.load(Ordering::SeqCst)
     }
 
     fn current(&self) -> Option<Arc<DedupSession>> {
-        self.dedup.lock().clone().filter(|dedup| dedup.lease.remaining().is_ok())
+        let is_alive = |lease: &Arc<Lease>| lease.remaining().is_ok();
+        self.dedup.lock().clone().filter(|dedup| dedup.lease.get().is_some_and(is_alive))
     }
 
-    async fn open(
-        &self,
-        client: &Client,
-        via: Option<&Endpoint>,
-        deadline: Instant,
-    ) -> Result<Arc<DedupSession>, Error> {
+    /// Returns a session that is open, or one that the caller's write must open.
+    async fn open(&self, step: Step<'_>) -> Result<Arc<DedupSession>, Error> {
         let late = |_| Error::deadline_exceeded("timed out opening a session");
-        let _opening = timeout_at(deadline, self.opening.lock()).await.map_err(late)?;
+        let _opening = timeout_at(step.deadline, self.opening.lock()).await.map_err(late)?;
         // Another write may have opened one while this one waited for the lock.
         if let Some(dedup) = self.current() {
             return Ok(dedup);
         }
 
+        let client = step.client;
         let config = client.config();
-        let label = config.label.clone();
-        let clock = config.clock.clone();
-        let operation = OpenSession::new(config.exactly_once_ttl, label, clock.clone());
-        let mut call = Call::new(client, operation);
-        call = call.timeout(deadline.saturating_duration_since(Instant::now()));
-        if let Some(endpoint) = via {
-            call = call.via(endpoint);
+        let (ttl, label) = (config.exactly_once_ttl, config.label.clone());
+        let earlier = self.dedup.lock().clone();
+        if let Some(earlier) = earlier {
+            if earlier.find(step).await? {
+                return Ok(earlier);
+            }
+        } else {
+            let status = step.limit(Call::new(client, GetStatus));
+            if let Some(opening) = Opening::prepare(status, ttl, label.clone()).await? {
+                let dedup = DedupSession::new(opening.provisional, Some(opening));
+                return Ok(self.dedup.lock().insert(dedup).clone());
+            }
         }
-        let opened = call.await.map_err(Error::before_write)?.value;
 
-        // No local expiry is needed here: the cluster reports when the session has ended.
-        let lease = Arc::new(Lease::new(opened.id, clock.now(), None, clock));
-        client.keeper().keep(lease.clone(), opened.ttl);
-
-        let dedup =
-            DedupSession { lease, serials: Mutex::default(), window_advanced: Notify::new() };
-        let dedup = Arc::new(dedup);
+        let open = Call::new(client, OpenSession::new(ttl, label, config.clock.clone()));
+        let opened = step.limit(open).await.map_err(Error::before_write)?.value;
+        let dedup = DedupSession::new(opened.id, None);
+        dedup.keep(client, opened.id, opened.ttl);
         *self.dedup.lock() = Some(dedup.clone());
         Ok(dedup)
     }
 
-    /// Closes the session, if there is one.
+    /// Closes the session, if there is one. One whose id is not known expires.
     pub(crate) async fn close(&self, client: &Client) {
         self.has_closed.store(true, Ordering::SeqCst);
-        let Some(dedup) = self.dedup.lock().take() else { return };
-        dedup.lease.end(SessionLoss::Closed);
-        client.keeper().forget(dedup.lease.id());
-        if let Err(error) = close(client, dedup.lease.id()).await {
+        let Some(lease) = self.take() else { return };
+        lease.end(SessionLoss::Closed);
+        client.keeper().forget(lease.id());
+        if let Err(error) = close(client, lease.id()).await {
             log::debug!(%error, "cannot close the client's session");
         }
     }
 
     /// Closes the session in the background. Called when the client is dropped.
     pub(crate) fn leave(&self, link: &Arc<Link>) {
-        let Some(dedup) = self.dedup.lock().take() else { return };
-        if dedup.lease.remaining().is_ok() {
-            close_in_background(link, dedup.lease.id());
+        if let Some(lease) = self.take().filter(|lease| lease.remaining().is_ok()) {
+            close_in_background(link, lease.id());
+        }
+    }
+
+    /// Takes the session, if its id is known. Otherwise it stays, so that the next write retires the first one.
+    fn take(&self) -> Option<Arc<Lease>> {
+        let dedup = self.dedup.lock().take_if(|dedup| dedup.lease.get().is_some())?;
+        dedup.lease.get().cloned()
+    }
+}
+
+/// The limits that a write sets for the calls that prepare it.
+#[derive(Clone, Copy)]
+struct Step<'a> {
+    client: &'a Client,
+    via: Option<&'a Endpoint>,
+    deadline: Instant,
+}
+
+impl Step<'_> {
+    fn limit<O: Operation>(self, call: Call<O>) -> Call<O> {
+        let call = call.timeout(self.deadline.saturating_duration_since(Instant::now()));
+        match self.via {
+            Some(endpoint) => call.via(endpoint),
+            None => call,
         }
     }
 }
 
 impl DedupSession {
+    fn new(first_id: SessionId, opening: Option<Arc<Opening>>) -> Arc<Self> {
+        let (lease, serials, window_advanced) = Default::default();
+        Arc::new(Self { first_id, opening, lease, serials, window_advanced })
+    }
+
+    /// Starts renewing the session, unless that has happened already.
+    fn keep(&self, client: &Client, id: SessionId, ttl: Duration) {
+        self.lease.get_or_init(|| {
+            let clock = client.config().clock.clone();
+            // No local expiry is needed here: the cluster reports when the session has ended.
+            let lease = Arc::new(Lease::new(id, clock.now(), None, clock));
+            client.keeper().keep(lease.clone(), ttl);
+            lease
+        });
+    }
+
+    /// Learns the id of the session that the first write was to open. Returns false if that session is over, so that the write
+    /// can no longer be applied.
+    async fn find(&self, step: Step<'_>) -> Result<bool, Error> {
+        let Some(opening) = self.opening.as_ref().filter(|_| self.lease.get().is_none()) else {
+            return Ok(self.lease.get().is_some_and(|lease| lease.remaining().is_ok()));
+        };
+        match step.limit(opening.open(step.client)).await {
+            Ok(opened) => self.keep(step.client, opened.value.id, opened.value.ttl),
+            Err(error) if has_ended(&error) => return Ok(false),
+            Err(error) => return Err(error.before_write()),
+        }
+        Ok(true)
+    }
+
     /// Waits for a free sequence number. Returns `None` if the session has ended.
     async fn begin(dedup: &Arc<Self>, deadline: Instant) -> Result<Option<Ticket>, Error> {
+        let ticket =
+            || dedup.serials.lock().begin().map(|serial| Ticket { dedup: dedup.clone(), serial });
+        let Some(lease) = dedup.lease.get() else { return Ok(ticket()) };
         loop {
             // Register before the checks, so that an advance after them is not missed.
             let mut window_advanced = std::pin::pin!(dedup.window_advanced.notified());
             window_advanced.as_mut().enable();
-            if dedup.lease.remaining().is_err() {
+            if lease.remaining().is_err() {
                 return Ok(None);
             }
-            if let Some(serial) = dedup.serials.lock().begin() {
-                return Ok(Some(Ticket { dedup: dedup.clone(), serial }));
+            if let Some(ticket) = ticket() {
+                return Ok(Some(ticket));
             }
 
             let full = |_| Error::deadline_exceeded("this client has too many writes in flight");
             tokio::select! {
                 biased;
                 window_advanced = timeout_at(deadline, window_advanced) => window_advanced.map_err(full)?,
-                _ = dedup.lease.lost() => {}
+                _ = lease.lost() => {}
             }
         }
     }
 }
 
 impl Ticket {
-    /// Returns the deduplication context to send with an attempt.
-    pub(crate) fn context(&self) -> v1::WriteContext {
+    /// Returns the deduplication context to send with an attempt. `opening` is what that attempt carries.
+    pub(crate) fn context(&self, opening: Option<&Opening>) -> v1::WriteContext {
+        let known = || self.dedup.lease.get().map(|lease| lease.id());
         v1::WriteContext {
-            session: Some(self.dedup.lease.id().into()),
+            session: opening.map(|it| it.provisional).or_else(known).map(Into::into),
             serial: self.serial.0,
             acknowledged: self.dedup.serials.lock().acknowledged().0,
             ..v1::WriteContext::default()
         }
     }
 
+    /// Returns the session that the next attempt must open, while its id is not known.
+    pub(crate) fn opening(&self) -> Option<Arc<Opening>> {
+        self.dedup.opening.as_ref().filter(|_| self.dedup.lease.get().is_none()).cloned()
+    }
+
+    /// Starts renewing the session, if a response has just named it.
+    pub(crate) fn keep_opened(&self, client: &Client) {
+        if let Some(opening) = self.opening()
+            && let Some(id) = opening.opened()
+        {
+            self.dedup.keep(client, id, opening.ttl());
+        }
+    }
+
     /// Records that the cluster reported the session as ended.
     pub(crate) fn session_ended(&self) {
-        self.dedup.lease.end(SessionLoss::Ended);
+        if let Some(lease) = self.dedup.lease.get() {
+            lease.end(SessionLoss::Ended);
+        }
     }
 }
 

@@ -13,6 +13,7 @@ mod clock;
 mod holding;
 mod keeper;
 mod lease;
+mod opening;
 mod remote;
 mod stream;
 mod waiting;
@@ -20,7 +21,7 @@ mod waiting;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -36,6 +37,7 @@ pub(crate) use self::{
     holding::Holding,
     keeper::Keeper,
     lease::{Lease, validity},
+    opening::{Opening, Unclaimed},
     remote::{OpenSession, close, close_in_background},
     waiting::Retries,
 };
@@ -61,6 +63,8 @@ pub(crate) struct Link {
     pub(crate) pool: EndpointPool,
     pub(crate) watermark: Watermark,
     pub(crate) embedding: Embedding,
+    /// Whether the cluster is known to open a session together with a write.
+    pub(crate) has_provisional_ids: AtomicBool,
     /// Shared by all watches, which fail together.
     pub(crate) watch_log: Mutex<LogLimit>,
 }
@@ -116,15 +120,26 @@ impl Client {
         let SessionOptions { ttl, label, margin } = options;
         let clock = self.config().clock.clone();
         let label = label.unwrap_or_else(|| self.config().label.clone());
-        let operation = OpenSession::new(ttl, label, clock.clone());
+        let operation = OpenSession::new(ttl, label, clock);
         let t0 = operation.sent_at();
         let opened = Call::new(self, operation).await.map_err(Error::before_write)?.value;
-        let margin = margin.unwrap_or_else(|| (opened.ttl / 10).max(MARGIN_MIN));
-        let validity = validity(opened.ttl, margin);
-        let lease = Arc::new(Lease::new(opened.id, t0.get(), Some(validity), clock));
-        self.keeper().keep(lease.clone(), opened.ttl);
+        Ok(self.keep_session(opened.id, opened.ttl, margin, t0.get()))
+    }
+
+    /// Starts renewing a session. It was opened after the session clock showed `sent_at`.
+    pub(crate) fn keep_session(
+        &self,
+        id: SessionId,
+        ttl: Duration,
+        margin: Option<Duration>,
+        sent_at: Duration,
+    ) -> Session {
+        let margin = margin.unwrap_or_else(|| (ttl / 10).max(MARGIN_MIN));
+        let clock = self.config().clock.clone();
+        let lease = Arc::new(Lease::new(id, sent_at, Some(validity(ttl, margin)), clock));
+        self.keeper().keep(lease.clone(), ttl);
         let (client, places) = (self.clone(), AtomicU64::new(0));
-        Ok(Session(Arc::new(SessionState { client, lease, ttl: opened.ttl, places })))
+        Session(Arc::new(SessionState { client, lease, ttl, places }))
     }
 }
 
@@ -242,8 +257,8 @@ impl SessionState {
     }
 }
 
-/// Returns whether a close failed because the session had already ended.
-fn has_ended(error: &Error) -> bool {
+/// Returns whether a call failed because its session had ended.
+pub(crate) fn has_ended(error: &Error) -> bool {
     error.kind() == ErrorKind::Rejected
         && error.reason() == Some(quorate_proto::Reason::SessionExpired)
 }

@@ -76,7 +76,7 @@ impl Operation for OpenSession {
 
     fn request(&self, carried: Carried) -> v1::OpenSessionRequest {
         self.sent_at.set(self.clock.now());
-        let ttl_ms = u64::try_from(self.ttl.as_millis()).unwrap_or(u64::MAX);
+        let ttl_ms = millis(self.ttl);
         v1::OpenSessionRequest { ttl_ms, label: self.label.clone(), context: carried.context }
     }
 
@@ -84,6 +84,10 @@ impl Operation for OpenSession {
         let id = answer.session.ok_or_else(|| ConvertError::new("session", "required"))?.into();
         Ok(OpenedSession { id, ttl: Duration::from_millis(answer.ttl_ms) })
     }
+}
+
+pub(super) fn millis(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Closes a session.

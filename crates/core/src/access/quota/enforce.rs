@@ -233,6 +233,7 @@ fn is_subject_to_quotas(command: &Command) -> bool {
         | Command::ReshapeNetwork(_)
         | Command::DefineNetwork(_)
         | Command::OpenSession { .. }
+        | Command::OpenSessionOnce { .. }
         | Command::RegisterWorker(_)
         | Command::PutPool { .. }
         | Command::RequestAllocation(_)

@@ -105,7 +105,8 @@ pub const LEVELS: &[(Level, &str)] = &[
          change in one command; a drained worker that stops is asked again for the partitions that it could not save; \
          a worker is owed its share until it has it; failures that a network's partitions share open its circuit breaker; \
          errors are forgotten after 30 s; the leader moves partitions whose tasks fail; a worker that was cut off can keep its \
-         state; lost state is recorded",
+         state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
+         counts toward the quorum",
     ),
 ];
 
@@ -206,6 +207,12 @@ pub const WITH_HEARTBEATS: Level = Level(12);
 /// whose state was lost.
 #[doc(hidden)]
 pub const WITH_BREAKERS: Level = Level(12);
+/// From this level, a request can name its session by a provisional id.
+#[doc(hidden)]
+pub const WITH_PROVISIONAL_IDS: Level = Level(12);
+/// From this level, every leader accepts a request for a read index that carries the follower's term.
+#[doc(hidden)]
+pub const WITH_READ_TERMS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

@@ -149,7 +149,7 @@ impl State {
     /// Returns a request's outcome, if it was applied and its reply is still cached.
     #[must_use]
     pub fn kept_reply(&self, call: &Call) -> Option<&Outcome> {
-        let kept = self.requests.reply(call.session, call.serial)?;
+        let kept = self.requests.reply(self.real_session_id(call.session), call.serial)?;
         if kept.digest != call.digest {
             return None;
         }

@@ -49,6 +49,7 @@ use crate::{
         exactly_once::{self, Admission},
         session,
     },
+    sessions::provisional,
     store::{
         command::{Call, Command, Origin, Request},
         kind::Kind,
@@ -116,7 +117,8 @@ pub fn apply(state: &mut State, at: Stamp, command: &Command) -> Applied {
 pub fn apply_request(state: &mut State, at: Stamp, request: &Request) -> Applied {
     state.advance_clock(at.time_ms);
 
-    let Request { command, call, origin } = request;
+    let resolved = provisional::resolve(state, request);
+    let Request { command, call, origin } = resolved.as_ref().unwrap_or(request);
     let admitted = state.admits(command).and_then(|()| owns_call(state, origin, call.as_ref()));
     let applied = match (admitted, call) {
         (Err(rejection), _) => unchanged(state, Err(rejection)),
@@ -212,6 +214,12 @@ fn run(
     if let Ok(Reply::Evict { id, .. }) = outcome.result {
         exactly_once::drop_large_replies(state, id);
     }
+    if let Command::OpenSessionOnce { provisional, .. } = command
+        && let Ok(Reply::OpenSession { id, .. }) = outcome.result
+        && event.is_some()
+    {
+        state.remember_provisional_id(*provisional, id);
+    }
     if let Command::Switch { above, .. } = command
         && let Ok(Reply::OpenSession { id, .. }) = outcome.result
     {
@@ -256,6 +264,9 @@ fn evaluate(
         Command::DeleteNetwork { name } => definition::delete(&mut draft, name)?,
         Command::OpenSession { ttl_ms, label } => {
             session::open(&mut draft, *ttl_ms, label, origin)?
+        }
+        Command::OpenSessionOnce { provisional, ttl_ms, label } => {
+            provisional::open(&mut draft, *provisional, *ttl_ms, label, origin)?
         }
         Command::CloseSession { id } => session::close(&mut draft, *id)?,
         Command::ExpireSession { id, term } => session::expire(&mut draft, at, *id, *term)?,

@@ -37,8 +37,8 @@ use crate::{
         key::{AllocationId, ConnectionId, Key, LoadId, PartitionId, ReplyId, WindowId},
         level::{
             Level, WITH_ACCESS, WITH_ACTIONS, WITH_DELETIONS, WITH_DESCRIPTIONS, WITH_EXPIRY,
-            WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_QUOTAS, WITH_REPLICAS,
-            WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT, WITH_VIEWS,
+            WITH_LAST_WRITE, WITH_LEASES, WITH_LINKS, WITH_POLICIES, WITH_PROVISIONAL_IDS,
+            WITH_QUOTAS, WITH_REPLICAS, WITH_REPORTS, WITH_SWITCHES, WITH_THROUGHPUT, WITH_VIEWS,
         },
         name::Name,
     },
@@ -59,6 +59,7 @@ use crate::{
         standbys::Replicas,
         status::PartitionStatus,
     },
+    sessions::provisional::ProvisionalId,
     store::{
         record::{
             Entry, KeptReply, Load, Member, Network, Partition, PartitionState, Session, Window,
@@ -551,6 +552,20 @@ define_kinds! {
         area: Area::Settings,
         id: Bytes,
         value: LastSwitch,
+        network: None,
+        worker: None,
+        session: None,
+        size: |_| 0,
+        notice: None,
+    }
+
+    /// Internal: the session that a client's provisional id has opened.
+    ProvisionalId(Arc<ProvisionalId>) = 247 {
+        name: "provisional_id",
+        since: WITH_PROVISIONAL_IDS,
+        area: Area::Members,
+        id: Bytes,
+        value: ProvisionalId,
         network: None,
         worker: None,
         session: None,

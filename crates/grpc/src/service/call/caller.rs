@@ -1,5 +1,7 @@
 //! The identity and deadline of a call.
 
+use std::sync::Arc;
+
 use prost::Message;
 use quorate_core::{Command, SessionId, State};
 use quorate_proto::ErrorDetails;
@@ -7,6 +9,7 @@ use quorate_replica::config::Limits;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::opening::Opening;
 use crate::{
     identity::Identity,
     rpc::{
@@ -27,6 +30,8 @@ pub struct Caller {
     pub share: Share,
     /// What it has done so far, for the log of slow requests.
     pub trace: Trace,
+    /// The session that it opens together with its write.
+    pub opening: Option<Arc<Opening>>,
 }
 
 impl Caller {
@@ -54,10 +59,8 @@ impl Caller {
         let identity = extensions.remove().unwrap_or_default();
         let trace: Trace = extensions.remove().unwrap_or_default();
         trace.enter(Stage::Work);
-        (
-            message,
-            Self { identity, deadline, trace, share: extensions.remove().unwrap_or_default() },
-        )
+        let share = extensions.remove().unwrap_or_default();
+        (message, Self { identity, deadline, trace, share, opening: extensions.remove() })
     }
 
     /// Builds the response to a read, which may be large. `build` runs again if the response had to wait for memory.

@@ -9,6 +9,7 @@ pub mod caller;
 pub(crate) mod coalescing;
 pub mod connection_limit;
 pub(crate) mod dispatch;
+pub mod opening;
 pub(crate) mod pipeline;
 pub mod read;
 pub mod request_memory;
@@ -36,6 +37,7 @@ use tower::{Layer, Service};
 use super::call::{
     admission::Admission,
     connection_limit::ConnectionContext,
+    opening::Opening,
     request_memory::{RequestMemory, too_slow},
     request_size::name_limit,
     served_body::ServedBody,
@@ -126,6 +128,13 @@ impl CallLayer {
         request.extensions_mut().insert(identity.clone());
         request.extensions_mut().insert(timed.trace.clone());
         timed.identity = identity.clone();
+        let opening = match Opening::of(request.headers()) {
+            Ok(opening) => opening,
+            Err(refused) => return refused.into_http(),
+        };
+        if let Some(opening) = &opening {
+            request.extensions_mut().insert(opening.clone());
+        }
         let (request, _held) = self.memory.receive(request, identity.clone());
         let answer = AssertUnwindSafe(async { inner.call(request).await }).catch_unwind();
         let Ok(answer) = timeout(self.answer_max(path), answer).await else {
@@ -137,6 +146,9 @@ impl CallLayer {
                     && let Some((admission, _)) = &admission
                 {
                     admission.audit.answered(&identity, path, &status);
+                }
+                if let Some(opening) = opening {
+                    opening.report(response.headers_mut());
                 }
                 framed::unwrap(&mut response);
                 let panics = self.panics.clone();

@@ -176,7 +176,13 @@ async fn answer(
     let timeout = (call.timeout_ms > 0).then(|| Duration::from_millis(call.timeout_ms.into()));
     let deadline = timed.began + deadline::allowed(timeout, &common.limits);
     let share = stream.of_call();
-    let caller = Caller { identity, deadline, share: share.clone(), trace: timed.trace.clone() };
+    let caller = Caller {
+        identity,
+        deadline,
+        share: share.clone(),
+        trace: timed.trace.clone(),
+        opening: None,
+    };
 
     let answered = AssertUnwindSafe(ask(&store, call.request, caller)).catch_unwind().await;
     let answer = answered.unwrap_or_else(|panic| {

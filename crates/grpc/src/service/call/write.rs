@@ -217,6 +217,8 @@ impl Writer {
         self.wait_for_level(command.since(), sender.caller.deadline).await;
         let origin = self.admit(&command, sender).await?;
 
+        let opening = self.opening(sender).filter(|it| *it != command);
+        let opening = opening.map(|it| Box::new(Request { origin: origin.clone(), ..it.into() }));
         let request = match self.disk_refusal(&command, &origin, sender).await? {
             // Without the caller's account, which may not send this command. `admit` has checked its session.
             Some(refusal) => Request { call: sender.call, ..refusal.into() },
@@ -226,17 +228,29 @@ impl Writer {
         let Caller { identity, deadline, trace, .. } = &sender.caller;
         trace.touch(|| first_range(&request.command));
         trace.enter(Stage::Commit);
+        let store = self.coordinator.store();
         let committed =
-            self.coordinator.store().propose_as(identity.flow(), request, *deadline).await;
+            store.propose_after(opening.as_deref(), identity.flow(), request, *deadline).await;
         trace.enter(Stage::Work);
 
-        committed.map_err(|unanswered| {
+        let (opened, committed) = committed.map_err(|unanswered| {
             if matches!(unanswered, Unanswered::Overloaded { .. }) {
                 self.shedding.count(Resource::WriteQueue, identity);
             }
             self.metrics.failed.with_label_values(&[status::reason(&unanswered)]).inc();
             status::write(&unanswered)
-        })
+        })?;
+        if let Some((opening, opened)) = sender.caller.opening.as_ref().zip(opened)
+            && let Ok(Reply::OpenSession { id, .. }) = opened.outcome.result
+        {
+            opening.opened.get_or_init(|| id);
+        }
+        Ok(committed)
+    }
+
+    /// Returns the command that opens the sender's session, if it has asked for that.
+    pub(crate) fn opening(&self, sender: &Sender) -> Option<Command> {
+        sender.caller.opening.as_ref()?.command_in(self.coordinator.cluster_id())
     }
 }
 

@@ -17,7 +17,7 @@ use quorate_platform::log;
 use quorate_proto::{
     ConvertError, ErrorDetails, Reason,
     convert::write::origin,
-    internal::read_context,
+    internal::InHeader as _,
     v1::{self, cluster_service_server::ClusterService},
 };
 use quorate_replica::{
@@ -152,7 +152,7 @@ impl ClusterService for Cluster {
         &self,
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
-        let context = read_context(request.metadata())?;
+        let context = v1::WriteContext::read_from(request.metadata())?;
         let (request, caller) = self.reader.open(request);
         let target = match request.target_id {
             0 => None,

@@ -57,7 +57,8 @@ impl SessionService for Sessions {
         let (request, caller) = self.writer.open(request);
         let v1::OpenSessionRequest { ttl_ms, label, context } = request;
         let sender = Sender::new(context, &(ttl_ms, &label), caller)?;
-        let command = Command::OpenSession { ttl_ms, label };
+        let command =
+            self.writer.opening(&sender).unwrap_or(Command::OpenSession { ttl_ms, label });
         let (header, reply) = self.writer.commit(command, &sender).await?;
         let Reply::OpenSession { id, ttl_ms } = reply else { return Err(wrong_reply(&reply)) };
         let (header, session) = (Some(header.into()), Some(id.into()));

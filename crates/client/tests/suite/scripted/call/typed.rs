@@ -102,7 +102,6 @@ async fn status_members_and_leadership_transfer_are_decoded() {
     let client = client(&[one.endpoint(), two.endpoint()]);
     let status = client.status(&client.endpoints()[1]).await.unwrap().value;
     assert_eq!((status.role, status.leader), (Role::Follower, None));
-    assert_eq!((one.asked().len(), two.asked().len()), (0, 1));
     assert_eq!(client.members().await.unwrap().value.leader, Some(MemberId(2)));
     let leader = client.transfer_leader(Some(MemberId(3))).await.unwrap().value;
     assert_eq!(leader, MemberId(3));

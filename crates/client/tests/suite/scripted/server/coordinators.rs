@@ -17,11 +17,12 @@ impl cluster::ClusterService for Script {
         Err(Status::unimplemented(""))
     }
 
+    /// Not scripted, since clients ask for it by themselves.
     async fn status(
         &self,
-        request: Request<v1::StatusRequest>,
+        _request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
-        let header = Some(self.answer(Asked::Other, &request).await?);
+        let header = Some(super::header(1));
         let role = v1::MemberRole::Follower.into();
         let response = v1::StatusResponse { header, role, ..v1::StatusResponse::default() };
         Ok(Response::new(response))

@@ -3,11 +3,17 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
-use quorate_client::{Client, SessionOptions, Start, WatchEvent, WatchOptions};
+use quorate_client::{
+    Client, Error, ErrorKind, FoundRecord, Response, SessionOptions, Start, WatchEvent,
+    WatchOptions,
+};
 use quorate_core::{Filter, Key, Kind, MemberId, Name, Record, Revision};
 use quorate_proto::v1::{self, store_service_client::StoreServiceClient};
-use quorate_testkit::{SimCluster, internal::simulated};
-use tokio::time::sleep;
+use quorate_testkit::{
+    SimCluster,
+    internal::{SimProgram, simulated},
+};
+use tokio::{task::JoinHandle, time::sleep};
 
 const IN_FLIGHT: u64 = 1_000;
 
@@ -97,4 +103,61 @@ async fn a_retry_gets_the_cached_response_even_if_it_exceeds_a_new_limit() {
     let mut other = put;
     other.context.as_mut().unwrap().serial = 2;
     store.put(other).await.unwrap_err();
+}
+
+/// Starts a new client's first write, and returns once that has reached a coordinator, but no response can come back.
+async fn first_write_without_response(
+    cluster: &SimCluster,
+    program: &SimProgram,
+    client: &Client,
+) -> JoinHandle<Result<Response<Option<FoundRecord>>, Error>> {
+    let writing = program.spawn(client.put("counter", "first").into_future());
+    // The response to its status has arrived when the client has seen a revision.
+    while client.seen_revision() == Revision(0) {
+        sleep(Duration::from_millis(1)).await;
+    }
+    program.lose_responses();
+    while applied(&cluster.client()).await == 0 {}
+    writing
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_first_write_is_applied_once_in_one_session_despite_a_lost_response_and_a_new_leader() {
+    let mut cluster = SimCluster::serving(3).await;
+    let (program, operator) = (cluster.program(), cluster.client());
+    operator.put("other", "v").await.unwrap();
+    let client = program.client();
+    let writing = first_write_without_response(&cluster, &program, &client).await;
+    let joining = program.spawn(client.put("second", "v").into_future());
+
+    cluster.crash(cluster.leader(Duration::ZERO).await.unwrap());
+    sleep(Duration::from_secs(1)).await;
+    program.heal();
+    writing.await.unwrap().unwrap();
+    joining.await.unwrap().unwrap();
+
+    sleep(3 * client.config().exactly_once_ttl).await;
+    assert_eq!(applied(&operator).await, 1);
+    let sessions = operator.list_sessions().await.unwrap().value;
+    assert_eq!(
+        sessions.len(),
+        2,
+        "the operator's and the program's, which is renewed: {sessions:?}"
+    );
+}
+
+#[tokio::test(crate = "simulated")]
+async fn a_first_write_that_is_retried_after_its_session_has_expired_is_not_applied_again() {
+    let cluster = SimCluster::serving(3).await;
+    let (program, operator) = (cluster.program(), cluster.client());
+    operator.put("other", "v").await.unwrap();
+    let client = program.client_with(|config| config.timeout = Duration::from_secs(120));
+    let writing = first_write_without_response(&cluster, &program, &client).await;
+
+    sleep(2 * client.config().exactly_once_ttl).await;
+    program.heal();
+    assert_eq!(writing.await.unwrap().unwrap_err().kind(), ErrorKind::OutcomeUnknown);
+    assert_eq!(applied(&operator).await, 1);
+    client.put("counter", "second").await.unwrap();
+    assert_eq!(applied(&operator).await, 2);
 }

@@ -22,6 +22,7 @@ mod level_9;
 mod links;
 mod policy;
 mod pools;
+mod provisional;
 mod quota;
 mod replicas;
 mod reports;
@@ -466,6 +467,7 @@ fn stored_bytes_stay_the_same() {
     heartbeats::add(&mut golden);
     breakers::add(&mut golden);
     last_write::add(&mut golden);
+    provisional::add(&mut golden);
     actions::add(&mut golden);
     gate::add(&mut golden);
     golden.add("event", &event());

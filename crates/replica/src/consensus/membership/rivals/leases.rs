@@ -28,7 +28,9 @@ impl Rivals {
     /// Returns how long `command` must wait at most for the holders of another cluster. `None`: it need not.
     pub(crate) fn lease_wait(&self, command: &Command) -> Option<Duration> {
         let lease = Lease::granted_by(command);
-        if lease.is_none() && !matches!(command, Command::OpenSession { .. }) {
+        if lease.is_none()
+            && !matches!(command, Command::OpenSession { .. } | Command::OpenSessionOnce { .. })
+        {
             return None;
         }
         let view = self.members.published.load();
