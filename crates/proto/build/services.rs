@@ -3,9 +3,10 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 14] = [
+const ADDED: [(&str, &str); 15] = [
     ("ClusterService", "Replication"),
     ("ConnectionService", "ListPaths"),
+    ("ForwardService", "ReadIndexInTerm"),
     ("HolderService", "GetShare"),
     ("PartitionService", "CreateShardSet"),
     ("PartitionService", "DeleteShardSet"),

@@ -194,6 +194,16 @@ impl Peer for SimPeer {
             .await
     }
 
+    async fn read_index_in_term(
+        &self,
+        request: v1::ReadIndexInTermRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        self.shown("read-index", request, |server, it| async move {
+            server.read_index_in_term(it).await
+        })
+        .await
+    }
+
     async fn read_index(
         &self,
         request: v1::ReadIndexRequest,

@@ -115,6 +115,24 @@ async fn a_delayed_probe_confirms_no_later_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_confirms_no_read_if_it_and_the_leader_are_no_quorum() {
+    #[cfg(feature = "mutations")]
+    if std::env::var_os("QUORATE_PAIR_CONFIRMS").is_some() {
+        quorate_core::mutation::InternalMutation::PairConfirmsRead.plant();
+    }
+    let (cluster, old, others) = start(5, 1).await;
+    let (follower, majority) = (others[3], &others[..3]);
+    assert!(read(&cluster, follower, 100 * MS).await);
+    cluster.network().partition(&[old, follower], majority);
+    sleep(20 * MS).await;
+    majority.iter().for_each(|id| cluster.doubt_leader(*id).unwrap());
+    sleep(280 * MS).await;
+    assert!(write(&cluster, majority[0], 1, 80 * MS).await, "no new leader");
+    assert!(!read(&cluster, follower, 300 * MS).await, "the read is stale");
+    cluster.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn calls_on_a_follower_leave_a_frozen_leader_for_its_successor() {
     for seed in 0..5 {
         let (cluster, first, others) = start(3, seed).await;
@@ -228,8 +246,20 @@ async fn reads_probe_the_quickest_voter_until_it_is_late() {
 #[cfg(feature = "mutations")]
 #[test]
 fn that_schedule_finds_a_probe_that_is_stamped_late() {
+    finds_a_stale_read("a_delayed_probe_confirms", "QUORATE_LATE_PROBES");
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn that_schedule_finds_a_pair_that_is_taken_for_a_quorum() {
+    finds_a_stale_read("a_follower_confirms_no_read", "QUORATE_PAIR_CONFIRMS");
+}
+
+/// Runs a schedule in a process of its own, where `variable` plants a mutation.
+#[cfg(feature = "mutations")]
+fn finds_a_stale_read(schedule: &str, variable: &str) {
     let mut test = std::process::Command::new(std::env::current_exe().unwrap());
-    test.args(["--include-ignored", "a_delayed_probe_confirms"]).env("QUORATE_LATE_PROBES", "1");
+    test.args(["--include-ignored", schedule]).env(variable, "1");
     let said =
         String::from_utf8(test.env_remove("RUST_TEST_NOCAPTURE").output().unwrap().stdout).unwrap();
     assert!(said.contains("the read is stale"), "no read was stale: {said}");

@@ -280,6 +280,7 @@ describe! {
     v1::ProposeRequest: |it| format!("commands={}", it.commands.len());
     v1::ProposeResponse: |it| format!("replies={}", it.replies.len());
     v1::ReadIndexRequest: |_| "";
+    v1::ReadIndexInTermRequest: |it| format!("term={}", it.term);
     v1::ReadIndexResponse: |it| match it.result {
         Some(v1::read_index_response::Result::Index(index)) => format!("index {index}"),
         _ => "refused".to_owned(),

@@ -16,7 +16,7 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{AppendError, AppendResult, VoteResponse},
 };
-use quorate_core::{ClusterId, MemberId, SessionId};
+use quorate_core::{ClusterId, LogIndex, MemberId, SessionId, Term};
 use quorate_proto::v1::{
     self, forwarded_keep_alives_response::Result as KeepAnswer,
     hand_over_response::Result as HandOverAnswer, read_index_response::Result as ReadAnswer,
@@ -195,6 +195,14 @@ impl PeerService {
 
 fn sender(header: Option<v1::PeerHeader>) -> MemberId {
     MemberId(header.map_or(0, |header| header.from))
+}
+
+fn read_index_response(index: Result<LogIndex, Unanswered>) -> v1::ReadIndexResponse {
+    let result = match index {
+        Ok(index) => ReadAnswer::Index(index.get()),
+        Err(error) => ReadAnswer::Error(peer_errors::to_wire(&error)),
+    };
+    v1::ReadIndexResponse { result: Some(result) }
 }
 
 fn stopped(error: impl std::fmt::Display) -> PeerError {
@@ -391,12 +399,17 @@ impl Peer for PeerService {
     ) -> Result<v1::ReadIndexResponse, PeerError> {
         let serving = self.checked(request.header)?;
         self.learned.interested.note(sender(request.header));
-        let index = serving.reads.index_as_leader().await;
-        let result = match index {
-            Ok(index) => ReadAnswer::Index(index.get()),
-            Err(error) => ReadAnswer::Error(peer_errors::to_wire(&error)),
-        };
-        Ok(v1::ReadIndexResponse { result: Some(result) })
+        Ok(read_index_response(serving.reads.index_as_leader().await))
+    }
+
+    async fn read_index_in_term(
+        &self,
+        request: v1::ReadIndexInTermRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        let serving = self.checked(request.header)?;
+        let follower = sender(request.header);
+        self.learned.interested.note(follower);
+        Ok(read_index_response(serving.reads.index_for(follower, Term(request.term)).await))
     }
 
     async fn keep_alive(

@@ -4,7 +4,24 @@
 //! confirms its leadership with `probes`, and a follower asks the leader once for all its readers. Each reader then waits
 //! until that index is applied locally, and reads the local state.
 //!
-//! Invariant: only responses to requests sent after a round began confirm it ([`Acknowledgements`]).
+//! # Why a follower's request can replace the probes
+//!
+//! Probes establish one fact: each voter of some quorum was still in the leader's term at a moment after the reads had arrived.
+//! A later leader needs the vote of one of them, and terms never fall. So no later leader had been elected when the reads
+//! arrived, and every write acknowledged by then is covered by this leader's commit index.
+//!
+//! A follower can give the same evidence unasked. After its round has begun, it reads its term and sends that along. The leader
+//! reads its own term, commit index and membership after the request has arrived, and so after the reads too. If both terms are
+//! equal and the two members are a quorum, the fact holds without a probe. No clock is involved, and a request may be
+//! arbitrarily late: it only vouches for reads that are older than itself.
+//!
+//! The quorum is the one that probes must reach: a majority of each configuration of the leader's newest membership. Raft's rule
+//! for changes of membership makes it intersect the electors of the next leader. A learner does not count, and with four or more
+//! voters two members are no majority; the leader then probes as usual.
+//!
+//! Both members ask openraft's core for their term. Its metrics would not do: they show a vote only after it has been cast.
+//!
+//! Invariant: only what a voter did after a round began confirms that round ([`Acknowledgements`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,15 +34,22 @@ use openraft::{
 use parking_lot::Mutex;
 use quorate_core::{
     ClusterId, LogIndex, MemberId, Term,
-    mutation::{Mutation, planted},
+    level::WITH_READ_TERMS,
+    mutation::{InternalMutation, Mutation, planted},
 };
 use quorate_proto::v1::{self, read_index_response::Result as Wire};
+use quorate_storage::{Published, Vote};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Raft, acknowledgements::Acknowledgements, commit_delay::INTEREST, leader_of, leading_term,
-    peer_errors, probes::Probes, rounds::Rounds, while_leader,
+    Raft,
+    acknowledgements::{Acknowledgements, is_quorum},
+    commit_delay::INTEREST,
+    leader_of, leading_term, peer_errors,
+    probes::Probes,
+    rounds::Rounds,
+    while_leader,
 };
 use crate::{
     outcome::{Fate, Unanswered},
@@ -46,6 +70,7 @@ pub(crate) struct Reads(Arc<Shared>);
 
 struct Shared {
     raft: Raft,
+    published: Arc<Published>,
     probes: Probes,
     confirming: Rounds<Index>,
     asking: Rounds<Index>,
@@ -66,6 +91,20 @@ impl Reads {
         self.0.confirming.join().await.unwrap_or(Err(STOPPED))
     }
 
+    /// Like `index_as_leader`, for a member that followed this one in `term` after its reads had arrived.
+    pub(crate) async fn index_for(&self, follower: MemberId, term: Term) -> Index {
+        let shared = &self.0;
+        let confirmed = within(shared.probes.timeout, async {
+            let (position, is_quorum) =
+                join(shared.position(), shared.is_quorum_with(follower, term)).await;
+            position.map(|(own_term, index)| (is_quorum && own_term == term).then_some(index))
+        });
+        match confirmed.await? {
+            Some(index) => Ok(index),
+            None => self.index_as_leader().await,
+        }
+    }
+
     /// Makes the leader send this follower each commit position at once, for a while: see `commit_delay`.
     pub(crate) fn expect_commits(&self) {
         let is_due = self.0.asked_at.lock().is_none_or(|at| at.elapsed() >= INTEREST / 2);
@@ -77,7 +116,7 @@ impl Reads {
 
 /// Starts the rounds, which run until `stop`.
 pub(crate) fn start(
-    raft: Raft,
+    (raft, published): (Raft, Arc<Published>),
     acknowledgements: Arc<Acknowledgements>,
     transport: Arc<dyn Transport>,
     cluster: ClusterId,
@@ -97,6 +136,7 @@ pub(crate) fn start(
     };
     let shared = Arc::new(Shared {
         raft,
+        published,
         probes,
         confirming: Rounds::new(),
         asking: Rounds::new(),
@@ -134,7 +174,14 @@ impl Shared {
 
         let cluster_id = self.probes.cluster.get();
         let header = v1::PeerHeader { cluster_id, from: me, to: leader.get() };
-        let asked = peer.read_index(v1::ReadIndexRequest { header: Some(header) });
+        let asked = async {
+            let Some(term) = self.term_under(leader).await else {
+                return peer.read_index(v1::ReadIndexRequest { header: Some(header) }).await;
+            };
+            let mut request = v1::ReadIndexInTermRequest::default();
+            (request.header, request.term) = (Some(header), term.get());
+            peer.read_index_in_term(request).await
+        };
         let answer = while_leader(&self.raft, leader, asked).await;
         let answer = answer.ok_or_else(|| no_quorum(None, "leadership is changing".into()))?;
         let answer = answer.map_err(|error| no_quorum(Some(leader), error.to_string()))?;
@@ -145,30 +192,55 @@ impl Shared {
         }
     }
 
+    /// Returns this member's term, if it follows `leader` in it, and every leader accepts it in a request.
+    async fn term_under(&self, leader: MemberId) -> Option<Term> {
+        if self.published.load().state.level() < WITH_READ_TERMS {
+            return None;
+        }
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        let term = vote.leader_id.term;
+        (vote == Vote::new_committed(term, leader.get())).then_some(Term(term))
+    }
+
+    /// Returns whether this member leads in `term`, and is a quorum together with `follower`.
+    async fn is_quorum_with(&self, follower: MemberId, term: Term) -> bool {
+        let me = *self.raft.node_id();
+        let checked = self.raft.with_raft_state(move |state| {
+            let membership = state.membership_state.effective().membership();
+            let is_enough = is_quorum(membership, |id| id == me || id == follower.get())
+                || InternalMutation::PairConfirmsRead.is_planted();
+            is_enough && *state.vote_ref() == Vote::new_committed(term.get(), me)
+        });
+        checked.await.unwrap_or(false)
+    }
+
     /// Runs one round on the leader: waits until a quorum has acknowledged requests sent after this call.
     async fn confirm(&self) -> Index {
         let raft = &self.raft;
-        let acknowledgements = &self.probes.acknowledgements;
         if planted(Mutation::ReadWithoutQuorum) && raft.is_leader() {
             let applied = raft.metrics().borrow_watched().last_applied;
             return Ok(LogIndex(applied.map_or(0, |id| id.index)));
         }
 
-        let deposed = |leader| no_quorum(leader, "this coordinator is no longer the leader".into());
+        let began = self.probes.acknowledgements.stamp();
+        let (term, index) = self.position().await?;
+        self.probes.confirm(raft, term, began).await.map_err(|_| deposed(None))?;
+        Ok(index)
+    }
+
+    /// Returns the term in which this member leads, and its read index. A quorum has yet to confirm both.
+    async fn position(&self) -> Result<(Term, LogIndex), Unanswered> {
         // After a step-down, openraft may be waiting for the disk.
-        let has_resigned = |term| acknowledgements.has_resigned(term);
-        if leading_term(raft).is_some_and(has_resigned) {
+        let has_resigned = |term| self.probes.acknowledgements.has_resigned(term);
+        if leading_term(&self.raft).is_some_and(has_resigned) {
             return Err(deposed(None));
         }
 
-        let began = acknowledgements.stamp();
         // openraft's lease only saves its own heartbeats here. The position is in the leader's own term.
-        match raft.get_read_linearizer(LinearizerOption::new(None, true)).await {
+        match self.raft.get_read_linearizer(LinearizerOption::new(None, true)).await {
             Ok(linearizer) => {
                 let position = linearizer.read_log_id();
-                let term = Term(position.committed_leader_id().term);
-                self.probes.confirm(raft, term, began).await.map_err(|_| deposed(None))?;
-                Ok(LogIndex(position.index()))
+                Ok((Term(position.committed_leader_id().term), LogIndex(position.index())))
             }
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
                 Err(deposed(to.leader_id.map(MemberId)))
@@ -181,9 +253,16 @@ impl Shared {
     }
 }
 
-async fn within(limit: Duration, round: impl Future<Output = Index>) -> Index {
+async fn within<T>(
+    limit: Duration,
+    round: impl Future<Output = Result<T, Unanswered>>,
+) -> Result<T, Unanswered> {
     let late = |_| no_quorum(None, format!("no quorum responded within {limit:?}"));
     tokio::time::timeout(limit, round).await.map_err(late)?
+}
+
+fn deposed(leader: Option<MemberId>) -> Unanswered {
+    no_quorum(leader, "this coordinator is no longer the leader".into())
 }
 
 fn no_quorum(leader: Option<MemberId>, message: String) -> Unanswered {

@@ -63,7 +63,7 @@ impl Replica {
         let contact =
             Contact::start(raft.clone(), heard.clone(), acks, timing, tasks, stop.clone());
         let proposer = self.start_proposer(raft.clone(), cluster, contact.clone(), published);
-        let reads = self.start_reads(raft.clone(), cluster);
+        let reads = self.start_reads((raft.clone(), published.clone()), cluster);
         let members =
             Members::new(self.members(&raft, cluster, (&proposer, &reads), &contact, published));
         self.bound_log(&members, checkpoints.clone());
@@ -266,7 +266,7 @@ impl Replica {
         dispatcher.start(published.clone(), self.stop.clone())
     }
 
-    fn start_reads(&self, raft: Raft, cluster: ClusterId) -> Reads {
+    fn start_reads(&self, raft: (Raft, Arc<Published>), cluster: ClusterId) -> Reads {
         let (transport, round_max) =
             (self.environment.transport.clone(), self.config.raft.call_max());
         let (acknowledgements, stop) = (self.acknowledgements.clone(), self.stop.clone());

@@ -157,6 +157,13 @@ impl Peer for LocatedPeer {
         self.now().propose(requests).await
     }
 
+    async fn read_index_in_term(
+        &self,
+        request: v1::ReadIndexInTermRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        self.now().read_index_in_term(request).await
+    }
+
     async fn read_index(
         &self,
         request: v1::ReadIndexRequest,

@@ -293,6 +293,13 @@ impl Peer for GrpcPeer {
         Ok(incoming(self.forward().await?.propose(Outgoing(requests)).await?.into_inner()))
     }
 
+    async fn read_index_in_term(
+        &self,
+        request: v1::ReadIndexInTermRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        Ok(self.forward().await?.read_index_in_term(self.unary(request)).await?.into_inner())
+    }
+
     async fn read_index(
         &self,
         request: v1::ReadIndexRequest,

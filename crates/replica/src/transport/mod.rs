@@ -123,6 +123,15 @@ pub trait Peer: Send + Sync + 'static {
         request: v1::ReadIndexRequest,
     ) -> Result<v1::ReadIndexResponse, PeerError>;
 
+    /// Like `read_index`, and confirms the peer's leadership.
+    #[doc(hidden)]
+    async fn read_index_in_term(
+        &self,
+        request: v1::ReadIndexInTermRequest,
+    ) -> Result<v1::ReadIndexResponse, PeerError> {
+        self.read_index(v1::ReadIndexRequest { header: request.header }).await
+    }
+
     /// Forwards session keep-alives to the leader.
     async fn keep_alive(
         &self,

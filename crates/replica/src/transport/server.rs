@@ -265,6 +265,13 @@ impl ForwardService for PeerServer {
         Ok(self.outgoing(self.peer.propose(self.requests(request)).await?))
     }
 
+    async fn read_index_in_term(
+        &self,
+        request: Request<v1::ReadIndexInTermRequest>,
+    ) -> Result<Response<v1::ReadIndexResponse>, Status> {
+        Ok(Response::new(self.peer.read_index_in_term(request.into_inner()).await?))
+    }
+
     async fn read_index(
         &self,
         request: Request<v1::ReadIndexRequest>,
