@@ -65,13 +65,12 @@ impl Session {
     /// Fails like [`Session::lock`].
     pub async fn try_lock(&self, name: &str) -> Result<Option<Lock>, LockError> {
         let entry = QueueEntry::take(self, name, Bytes::new(), Duration::ZERO).await?;
-        match entry.predecessor().await? {
-            (revision, None) => Ok(Some(Lock(entry.hold(revision)))),
-            (_, Some(_)) => {
-                entry.leave().await?;
-                Ok(None)
-            }
+        let (revision, ahead) = entry.entries_ahead().await?;
+        if ahead.is_empty() {
+            return Ok(Some(Lock(entry.hold(revision))));
         }
+        entry.leave().await?;
+        Ok(None)
     }
 }
 

@@ -6,15 +6,19 @@ use bytes::Bytes;
 use quorate_platform::log;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Lock, LockError, LockLoss, queue::QueueEntry};
+use super::{
+    Lock, LockError, LockLoss,
+    queue::{QueueEntry, SessionUse},
+};
 use crate::{
     client::Client,
+    error::Error,
     internal::when_some,
     sessions::session::{Retries, Session, SessionLoss, SessionOptions},
 };
 
 /// Opens a session and acquires a lock with it. Queues again if the session expires. `limit` also covers the wait for the
-/// cluster.
+/// cluster. Release the lock by closing its session.
 ///
 /// # Errors
 /// Fails like [`Session::lock_within`].
@@ -34,7 +38,7 @@ pub async fn lock_in_new_session(
             }
         };
         let left = retries.deadline.map(|it| it.saturating_duration_since(Instant::now()));
-        let error = match lock_in_own_session(&session, name, left).await {
+        let error = match acquire(&session, SessionUse::Ends, name, left).await {
             Ok(lock) => return Ok(lock),
             Err(error) => error,
         };
@@ -67,12 +71,23 @@ pub async fn lock_in_own_session(
     name: &str,
     limit: Option<Duration>,
 ) -> Result<Lock, LockError> {
+    acquire(session, SessionUse::Continues, name, limit).await
+}
+
+async fn acquire(
+    session: &Session,
+    session_use: SessionUse,
+    name: &str,
+    limit: Option<Duration>,
+) -> Result<Lock, LockError> {
     if limit == Some(Duration::ZERO) {
         return session.try_lock(name).await?.ok_or(LockError::Timeout);
     }
     let mut retries = Retries::new(limit);
-    let entry =
-        QueueEntry::take(session, name, Bytes::new(), limit.unwrap_or(Duration::MAX)).await?;
+    let patience = limit.unwrap_or(Duration::MAX);
+    let joined = QueueEntry::join(session, session_use, name, Bytes::new(), patience).await;
+    // An entry that may have been written is deleted with the session, so the lock is certainly not taken.
+    let entry = joined.map_err(Error::before_write)?;
     retries.has_queued = true;
 
     let timeout = when_some(retries.deadline.map(sleep_until));

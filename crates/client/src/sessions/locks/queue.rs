@@ -2,9 +2,12 @@
 //!
 //! ```text
 //!   NAME/SESSION/NUMBER   created 7   head of the queue: the holder
-//!   NAME/SESSION/NUMBER   created 9   waits until the one created at 7 is deleted
-//!   NAME/SESSION/NUMBER   created 12  waits until the one created at 9 is deleted
+//!   NAME/SESSION/NUMBER   created 9   watches the queue, and holds the lock once the one created at 7 is deleted
+//!   NAME/SESSION/NUMBER   created 12  reads the queue again once the one created at 7 is deleted
 //! ```
+//!
+//! No read delays a lock. The transaction that joins the queue says whether it was empty. A waiter reads the queue while the
+//! entry before it is still there, and no entry can appear ahead of it later. A release wakes two waiters, however many wait.
 //!
 //! Invariants: each queue entry has a unique key, so enqueueing is idempotent. An entry becomes the
 //! holder only when no entry with a lower created revision exists.
@@ -41,7 +44,18 @@ pub(super) struct QueueEntry {
     name: String,
     key: Key,
     epoch: Epoch,
+    /// Whether the queue was empty when this entry joined it.
+    was_first: bool,
     left: bool,
+}
+
+/// Whether an entry's session is used again after the entry has left its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SessionUse {
+    /// Joining must be deduplicated: a late attempt would block the queue for as long as the session lives.
+    Continues,
+    /// The session is closed instead, which makes a late attempt fail.
+    Ends,
 }
 
 /// The entries of a queue, holder first.
@@ -88,12 +102,23 @@ impl QueueEntry {
         value: Bytes,
         limit: Duration,
     ) -> Result<Self, Error> {
+        Self::join(session, SessionUse::Continues, name, value, limit).await
+    }
+
+    /// Like `take`, for any use of the session.
+    pub(super) async fn join(
+        session: &Session,
+        session_use: SessionUse,
+        name: &str,
+        value: Bytes,
+        limit: Duration,
+    ) -> Result<Self, Error> {
         let key = Key::entry(format!("{name}/{}/{}", session.id(), session.next_place()));
         let epoch = Epoch { restore: RestoreEpoch(0), revision: Revision(0) };
         // Constructed before the call, so that `Drop` removes the entry if the call fails or is
         // cancelled.
         let (session, name) = (session.clone(), name.to_owned());
-        let mut entry = Self { session, name, key, epoch, left: false };
+        let mut entry = Self { session, name, key, epoch, was_first: false, left: false };
         let key = &entry.key;
         let (session, began) = (&entry.session, tokio::time::Instant::now());
         let may_retry = |error: &Error| {
@@ -103,9 +128,15 @@ impl QueueEntry {
                 && began.elapsed() < limit
         };
         let taken = loop {
-            let transaction = entry.client().transaction().when_absent(key);
-            let transaction = transaction.put_bound(key, value.clone(), session).or_else().get(key);
-            match transaction.commit().await {
+            let queue = entries(format!("{}/", entry.name));
+            let if_empty = entry.client().transaction().when_absent(queue);
+            // An earlier attempt may have created the entry. Writing it again keeps its place.
+            let otherwise = if_empty.put_bound(key, value.clone(), session).or_else().get(key);
+            let mut join = otherwise.put_bound(key, value.clone(), session).commit();
+            if session_use == SessionUse::Ends {
+                join = join.idempotent();
+            }
+            match join.await {
                 Err(error) if may_retry(&error) => tokio::time::sleep(RETRY).await,
                 taken => break taken?,
             }
@@ -118,6 +149,7 @@ impl QueueEntry {
         };
         let revision = created.unwrap_or(taken.revision());
         entry.epoch = Epoch { restore: taken.header.restore_epoch, revision };
+        entry.was_first = taken.value.succeeded;
         Ok(entry)
     }
 
@@ -128,36 +160,59 @@ impl QueueEntry {
     /// Waits until this entry is at the head of the queue.
     pub(super) async fn wait_for_head(&self) -> Result<Revision, LockError> {
         loop {
-            match self.predecessor().await? {
-                (revision, None) => return Ok(revision),
-                (revision, Some(before)) => {
-                    tokio::select! {
-                        biased;
-                        lost = self.session.lost() => return Err(lost.into()),
-                        deleted = deleted(self.client(), &before, revision) => deleted?,
+            let (revision, ahead) = self.entries_ahead().await?;
+            let moved_up = async {
+                match &ahead[..] {
+                    [] => Ok(Some(revision)),
+                    [holder] => self.succeed(holder, revision).await,
+                    [.., second, _] => {
+                        deleted(self.client(), second, revision).await.map(|()| None)
                     }
                 }
+            };
+            let head = tokio::select! {
+                biased;
+                lost = self.session.lost(), if !ahead.is_empty() => return Err(lost.into()),
+                head = moved_up => head?,
+            };
+            if let Some(revision) = head {
+                return self.check_switch().map(|()| revision);
             }
         }
     }
 
-    /// Returns the revision of the read and this entry's predecessor, if any.
-    pub(super) async fn predecessor(&self) -> Result<(Revision, Option<Key>), LockError> {
+    /// Waits until the only entry ahead is deleted, and returns that revision. `None`: the queue must be read again.
+    async fn succeed(&self, holder: &Key, after: Revision) -> Result<Option<Revision>, Error> {
+        // The same watch shows whether this entry was deleted first, and so has lost its turn.
+        let queue = format!("{}/", self.name).into();
+        let deletion = first_deletion(self.client(), queue, [&self.key, holder], after).await?;
+        Ok(deletion.filter(|(_, key)| *key == holder).map(|(revision, _)| revision))
+    }
+
+    /// Returns a revision, and the entries that were ahead of this one at that revision, holder first.
+    pub(super) async fn entries_ahead(&self) -> Result<(Revision, Vec<Key>), LockError> {
+        if self.was_first && self.session.is_valid() {
+            return self.check_switch().map(|()| (self.epoch.revision, Vec::new()));
+        }
         let QueueListing { revision, places, .. } = tokio::select! {
             biased;
             lost = self.session.lost() => return Err(lost.into()),
             listed = list(self.client(), &self.name) => listed?,
         };
-        if self.session.predates_switch() {
-            // The keeper may not know yet, and the rival's holder may still run.
-            self.session.lease().end(SessionLoss::Ended);
-            return Err(SessionLoss::Ended.into());
-        }
+        self.check_switch()?;
 
         let mine = places.iter().position(|(key, _)| *key == self.key);
         let mine = mine.ok_or(LockError::Gone(LockLoss::Removed))?;
-        let before = mine.checked_sub(1).map(|before| places[before].0.clone());
-        Ok((revision, before))
+        Ok((revision, places.into_iter().take(mine).map(|(key, _)| key).collect()))
+    }
+
+    /// Fails if the cluster has switched from a rival, whose holder may still run. The keeper may not know that yet.
+    fn check_switch(&self) -> Result<(), LockError> {
+        if self.session.predates_switch() {
+            self.session.lease().end(SessionLoss::Ended);
+            return Err(SessionLoss::Ended.into());
+        }
+        Ok(())
     }
 
     /// Deletes this entry from the queue.
@@ -216,18 +271,31 @@ const WITHDRAW_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Waits until `key` is deleted after revision `after`, or the history is compacted. The caller
 /// must read again in both cases.
 async fn deleted(client: &Client, key: &Key, after: Revision) -> Result<(), Error> {
-    let filter = Filter { kinds: vec![KIND], key_prefix: key.bytes.clone(), ..Filter::default() };
+    first_deletion(client, key.bytes.clone(), [key], after).await.map(drop)
+}
+
+/// Watches a prefix after revision `after` until one of `keys` is deleted. Returns the revision and that key, the first one if
+/// several are deleted at once. `None`: the history is compacted.
+async fn first_deletion<'a, const N: usize>(
+    client: &Client,
+    key_prefix: Bytes,
+    keys: [&'a Key; N],
+    after: Revision,
+) -> Result<Option<(Revision, &'a Key)>, Error> {
+    let filter = Filter { kinds: vec![KIND], key_prefix, ..Filter::default() };
     let start = Start::From(after.next());
     let mut watch = client.watch(WatchOptions { start, filter, ..WatchOptions::default() });
     loop {
         match watch.next().await {
-            Ok(WatchEvent::Changes { changes, .. }) => {
-                if changes.iter().any(|change| change.key == *key && change.current.is_none()) {
-                    return Ok(());
+            Ok(WatchEvent::Changes { revision, changes, .. }) => {
+                let is_deleted =
+                    |key: &&Key| changes.iter().any(|it| it.key == **key && it.current.is_none());
+                if let Some(key) = keys.into_iter().find(is_deleted) {
+                    return Ok(Some((revision, key)));
                 }
             }
             Ok(_) => {}
-            Err(error) if error.reason() == Some(Reason::Compacted) => return Ok(()),
+            Err(error) if error.reason() == Some(Reason::Compacted) => return Ok(None),
             Err(error) => return Err(error),
         }
     }

@@ -4,6 +4,7 @@ mod cancellation;
 mod one_address;
 mod proxies;
 mod sockets;
+mod steps;
 
 use futures::TryStreamExt as _;
 use quorate_client::{ErrorKind, Previous, Reason, Role, entries};

@@ -162,3 +162,23 @@ async fn a_lock_that_is_dropped_during_an_outage_is_released_after_it() {
     soon("the lock is free", other.lock("locks/one")).await.unwrap();
     assert!(session.is_valid(), "the lock was freed by the end of its session");
 }
+
+#[tokio::test(crate = "simulated")]
+async fn a_waiter_whose_entry_was_deleted_does_not_succeed_the_holder() {
+    let cluster = SimCluster::serving(3).await;
+    let client = cluster.client();
+    let session = client.open_session(SessionOptions::default()).await.unwrap();
+    let holder = session.lock("locks/one").await.unwrap();
+    let mut waiters = Vec::new();
+    for _ in 0..2 {
+        let session = session.clone();
+        waiters.push(tokio::spawn(async move { session.lock("locks/one").await }));
+        sleep(Duration::from_secs(1)).await;
+    }
+
+    let queue = client.range(entries("locks/one/")).all().await.unwrap().value;
+    let both = client.transaction().delete(holder.key()).delete(&queue[1].0);
+    both.commit().await.unwrap();
+    let results = futures::future::try_join_all(waiters).await.unwrap();
+    assert!(matches!(results[..], [Err(LockError::Gone(LockLoss::Removed)), Ok(_)]), "{results:?}");
+}
