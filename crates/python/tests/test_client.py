@@ -177,6 +177,24 @@ def test_a_lock_keeps_others_out(client, run):
         assert lock.epoch == (0, lock.token)
 
 
+def test_the_next_lock_uses_the_session_of_the_last_one_if_it_can(client):
+    def session_of(**options):
+        with client.lock("again", **options) as lock:
+            return lock.key.split("/")[2]
+
+    first = session_of()
+    assert session_of() == first
+    assert session_of(session=20) != first
+
+    with client.lock("again") as outer, client.lock("other") as inner:
+        assert outer.key.split("/")[2] != inner.key.split("/")[2]
+    assert not list(client.entries("lock/"))
+
+    last = session_of()
+    client.close()
+    assert session_of() != last
+
+
 def test_a_lock_that_nobody_waits_for_any_more_is_free(run):
     async def work(client):
         async with client.session(ttl=60) as session:

@@ -15,7 +15,7 @@ from quorate._tasks import pause
 from quorate.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
-from quorate.sessions import Leadership, Lock, Session
+from quorate.sessions import Leadership, Lock, Session, _SpareSession
 from quorate.shard_sets import ShardSet
 from quorate.sharding import Router, Shards
 from quorate.singletons import Singleton, SingletonContext
@@ -58,6 +58,7 @@ class Client:
         found = options(endpoints, label, ca=ca, cert=cert, key=key, token_file=token_file)
         self.native = _native.Client(**found, blocking=False, timeout=timeout, reason=reason)
         self._callers: dict[tuple[str, str], _native.Caller] = {}
+        self._spare = _SpareSession()
 
     async def __aenter__(self) -> Self:
         return self
@@ -75,6 +76,8 @@ class Client:
     async def close(self) -> None:
         """Tells the cluster that this client is done. Not necessary, but then the cluster remembers it for a while."""
         self._callers.clear()
+        if (spare := self._spare.take()) is not None:
+            await spare.__aexit__(None, None, None)
         await self.native.close()
 
     async def get(self, key: Text, *, local: bool = False) -> Record | None:
@@ -207,7 +210,7 @@ class Client:
     def lock(self, name: str, *, wait: float | None = None, session: Session | float = 10.0) -> Lock:
         """A lock, to be taken by `with`, after at most `wait` seconds. It has a session of its own with this time to live, or
         is bound to the one that is given."""
-        return Lock(self.native, f"lock/{name}", None, wait, session)
+        return Lock(self.native, f"lock/{name}", None, wait, session, self._spare)
 
     def lead(
         self, election: str, value: Text = "", *, wait: float | None = None, session: Session | float = 10.0

@@ -1,12 +1,13 @@
 """Sessions, and what lives as long as they do: locks and leaderships."""
 
 import contextlib
+from collections import deque
 from types import TracebackType
 from typing import Self
 
 from quorate import _native
 from quorate._scope import Scope
-from quorate.errors import LockLost, QuorateError
+from quorate.errors import LockLost, QuorateError, Rejected
 
 Text = str | bytes
 
@@ -70,15 +71,41 @@ class Session:
         await self.native.lost()
 
 
+class _SpareSession:
+    """The session of the lock that a client has released last. Its next lock uses it, and so need not open one."""
+
+    def __init__(self) -> None:
+        # A deque, because threads may share it.
+        self._kept: deque[Session] = deque(maxlen=1)
+
+    def keep(self, session: Session) -> None:
+        """Keeps a session that holds nothing. One that it displaces is closed in the background."""
+        self._kept.append(session)
+
+    def take(self) -> Session | None:
+        """Returns the session, if there is one and it is valid."""
+        try:
+            session = self._kept.pop()
+        except IndexError:
+            return None
+        return session if session.is_valid else None
+
+
 class _Turn:
     """A turn in a queue, for as long as the `with` lasts."""
 
     def __init__(
-        self, client: _native.Client, queue: str, value: Text | None, wait: float | None, session: Session | float
+        self,
+        client: _native.Client,
+        queue: str,
+        value: Text | None,
+        wait: float | None,
+        session: Session | float,
+        _spare: _SpareSession | None = None,
     ) -> None:
         self._client, self._queue, self._value, self._wait = client, queue, value, wait
-        self._own = Session(client, session) if isinstance(session, (int, float)) else None
-        self._session = session if isinstance(session, Session) else None
+        self._session, self._spare = session, _spare
+        self._own: Session | None = None
         self._held: _native.HeldLock | None = None
         self._is_used = False
 
@@ -87,8 +114,7 @@ class _Turn:
             raise RuntimeError(f"this object serves one `with` at a time: ask the client for {self._queue} again")
         self._is_used = True
         try:
-            session = self._session or await self._open()
-            held = await self._client.take(session.native, self._queue, self._value, self._wait, self._own is not None)
+            held = await self._take()
             self._held, self._scope = held, Scope(held)
             await self._scope.begin()
         except BaseException:
@@ -104,19 +130,38 @@ class _Turn:
         # If nobody hears it, it goes with its session.
         with contextlib.suppress(QuorateError):
             await self.native.release()
+            if self._spare is not None and self._own is not None and not is_lost:
+                self._spare.keep(self._own)
+                self._own = None
         await self._close()
         if is_lost:
             raise LockLost(f"{self._queue} was lost before the work was done", None) from error
 
-    async def _open(self) -> Session:
-        if self._own is None:
-            raise RuntimeError("there is no session")
-        return await self._own.__aenter__()
+    async def _take(self) -> _native.HeldLock:
+        if isinstance(self._session, Session):
+            return await self._take_in(self._session)
+
+        spare = self._spare.take() if self._spare is not None else None
+        if spare is not None and spare._ttl == self._session:
+            self._own = spare
+            try:
+                return await self._take_in(spare)
+            except Rejected as rejected:
+                # An operator may have ended it since its last keep-alive.
+                if rejected.reason != "SESSION_EXPIRED":
+                    raise
+        self._own = await Session(self._client, self._session).__aenter__()
+        return await self._take_in(self._own)
+
+    async def _take_in(self, session: Session) -> _native.HeldLock:
+        is_own = session is self._own
+        held: _native.HeldLock = await self._client.take(session.native, self._queue, self._value, self._wait, is_own)
+        return held
 
     async def _close(self) -> None:
-        self._is_used = False
-        if self._own is not None and self._own.is_open:
-            await self._own.__aexit__(None, None, None)
+        own, self._own, self._is_used = self._own, None, False
+        if own is not None:
+            await own.__aexit__(None, None, None)
 
     @property
     def native(self) -> _native.HeldLock:

@@ -16,7 +16,7 @@ from quorate.sync._tasks import pause
 from quorate.sync.grants import Grant
 from quorate.network import Network
 from quorate.pool_values import Allocation, Amount, Capacity, Pool, Tenant, amounts, change
-from quorate.sync.sessions import Leadership, Lock, Session
+from quorate.sync.sessions import Leadership, Lock, Session, _SpareSession
 from quorate.shard_sets import ShardSet
 from quorate.sync.sharding import Router, Shards
 from quorate.sync.singletons import Singleton, SingletonContext
@@ -59,6 +59,7 @@ class Client:
         found = options(endpoints, label, ca=ca, cert=cert, key=key, token_file=token_file)
         self.native = _native.Client(**found, blocking=True, timeout=timeout, reason=reason)
         self._callers: dict[tuple[str, str], _native.Caller] = {}
+        self._spare = _SpareSession()
 
     def __enter__(self) -> Self:
         return self
@@ -76,6 +77,8 @@ class Client:
     def close(self) -> None:
         """Tells the cluster that this client is done. Not necessary, but then the cluster remembers it for a while."""
         self._callers.clear()
+        if (spare := self._spare.take()) is not None:
+            spare.__exit__(None, None, None)
         self.native.close()
 
     def get(self, key: Text, *, local: bool = False) -> Record | None:
@@ -208,7 +211,7 @@ class Client:
     def lock(self, name: str, *, wait: float | None = None, session: Session | float = 10.0) -> Lock:
         """A lock, to be taken by `with`, after at most `wait` seconds. It has a session of its own with this time to live, or
         is bound to the one that is given."""
-        return Lock(self.native, f"lock/{name}", None, wait, session)
+        return Lock(self.native, f"lock/{name}", None, wait, session, self._spare)
 
     def lead(
         self, election: str, value: Text = "", *, wait: float | None = None, session: Session | float = 10.0
