@@ -50,6 +50,7 @@ pub use crate::{
                 fenced_transaction, has_ended, owner_read_revision, resumed, shard_counts,
             },
             run_lock::RunLock,
+            witness::witness,
         },
         standbys::{preview_loss, resize},
     },

@@ -300,6 +300,7 @@ impl Candidate {
                 Ok(())
             }
             led = self.lead((&session, notice.clone()), &mut leadership, &mut job) => led,
+            never = when_some(self.lock.as_ref().map(|it| it.witness(&self.clients.control))) => match never {},
         };
         if let Some(job) = job {
             job.abort();

@@ -76,12 +76,12 @@ impl Processes {
     }
 }
 
-/// Spawns a coordinator without the `QUORATE_` environment variables, which would configure all
+/// Spawns a coordinator without the `QUORATE_` environment variables that would configure all
 /// three members alike.
 fn spawn(member: &Member, log_arguments: &[String]) -> io::Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("QUORATE_") {
+        if name.to_string_lossy().starts_with("QUORATE_") && name != "QUORATE_RUN_DIR" {
             command.env_remove(name);
         }
     }

@@ -1,6 +1,6 @@
 //! A worker during one session: watches the partitions it owns and releases stopped ones.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use quorate_core::{Filter, Kind, Name, PartitionId, mutation::InternalMutation};
@@ -14,6 +14,7 @@ use crate::{
     call::Call,
     client::Client,
     error::Error,
+    internal::when_some,
     keys::records::Count,
     registry::policies::ReportReady,
     sessions::session::Session,
@@ -34,6 +35,8 @@ pub(super) struct Incarnation {
     /// Events not yet delivered to the caller: at most those from one watch message.
     events: VecDeque<OwnershipEvent>,
     suspension: Option<Suspension>,
+    /// Ends the sessions of other holders on this machine when they die.
+    pub(super) witness: Option<BoxFuture<'static, Infallible>>,
     /// A suspension ends only with a lease that lasts beyond this clock reading.
     pub(super) lease_min: Duration,
 }
@@ -79,6 +82,7 @@ impl Incarnation {
             reports: FuturesUnordered::new(),
             events: VecDeque::new(),
             suspension: None,
+            witness: None,
             lease_min: Duration::ZERO,
         }
     }
@@ -135,6 +139,7 @@ impl Incarnation {
                     self.events.extend(self.holdings.released(partition));
                 }
                 Some(()) = self.reports.next() => {}
+                never = when_some(self.witness.as_mut()) => match never {},
                 event = self.watch.next() => match event {
                     Ok(event) => self.apply(event),
                     Err(error) => {

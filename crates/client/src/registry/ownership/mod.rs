@@ -94,6 +94,7 @@ pub(crate) mod outbox;
 pub(crate) mod partition;
 mod registration;
 pub(crate) mod run_lock;
+pub(crate) mod witness;
 mod writes;
 
 use std::{fmt, time::Duration};

@@ -116,12 +116,17 @@ impl Registration {
 
     /// Creates the ownership state for a worker that is now registered under `session`.
     pub(super) fn incarnation(&self, session: Session, has_replicas: bool) -> Incarnation {
-        Incarnation::new(
+        let mut incarnation = Incarnation::new(
             self.client.clone(),
             self.worker.clone(),
             session,
             self.profile.labels.contains_key(WARM_UP_LABEL.0),
             has_replicas,
-        )
+        );
+        if let Some(lock) = self.lock.clone() {
+            let client = self.client.clone();
+            incarnation.witness = Some(async move { lock.witness(&client).await }.boxed());
+        }
+        incarnation
     }
 }

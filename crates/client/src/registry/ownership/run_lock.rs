@@ -1,13 +1,14 @@
-//! Ends the sessions of earlier runs on this machine, where a file lock proves them dead (guarantee 38).
+//! The file lock that proves to others on this machine that a holder is dead (guarantee 38).
 //!
 //! A holder locks a file of its own for as long as it may act, and writes its session there. Whoever gets that lock
-//! later knows that the holder has stopped.
+//! later knows that the holder has stopped. A new run looks for that when it starts, and [`super::witness`] while it runs.
 //!
 //! The file also names itself: the kernel's boot id, with its device and inode. So a copy, another machine and a reboot
 //! all prove nothing. A forked child inherits the lock, which stays held until the child has ended or called `exec`. A
 //! clone of a running virtual machine cannot be told from the original.
 
 use std::{
+    convert::Infallible,
     fs::{self, File},
     io,
     os::unix::fs::FileExt as _,
@@ -20,7 +21,7 @@ use quorate_core::{ClusterId, SessionId};
 use quorate_platform::{lock_identity, log, private, share_with_children, try_lock};
 use serde::{Deserialize, Serialize};
 
-use super::{Ownership, calls::end_crashed};
+use super::{Ownership, calls::end_crashed, witness::witness};
 use crate::client::Client;
 
 const EXTENSION: &str = "holder";
@@ -30,10 +31,10 @@ const OLD: Duration = Duration::from_secs(24 * 3_600);
 
 /// The content of a file.
 #[derive(Debug, Serialize, Deserialize)]
-struct Claim {
+pub(super) struct Claim {
     file: String,
-    cluster: ClusterId,
-    session: SessionId,
+    pub(super) cluster: ClusterId,
+    pub(super) session: SessionId,
 }
 
 /// The lock of one holder. Keep it until the holder can no longer act.
@@ -115,24 +116,29 @@ impl RunLock {
         }
     }
 
+    /// Ends the session of any holder of the client's cluster that dies in this directory from now on.
+    pub async fn witness(&self, client: &Client) -> Infallible {
+        let Some((dir, cluster)) = self.path.parent().zip(client.watermark().cluster_id()) else {
+            return std::future::pending().await;
+        };
+        witness(dir, cluster, |session| end_crashed(client, session)).await
+    }
+
     /// Locks the files whose holders are dead, one at a time.
     fn orphans(&self) -> impl Iterator<Item = Orphan> {
-        let entries = self.path.parent().and_then(|dir| fs::read_dir(dir).ok());
-        entries.into_iter().flatten().flatten().filter_map(|entry| {
-            let path =
-                Some(entry.path()).filter(|it| it.extension().is_some_and(|it| it == EXTENSION))?;
-            let metadata = entry.metadata().ok().filter(fs::Metadata::is_file)?;
-            let is_old = metadata.modified().ok()?.elapsed().is_ok_and(|age| age > OLD);
-            // An empty file may be one that is about to be locked.
-            let is_peer =
-                metadata.len() > 0 && entry.file_name().to_str()?.starts_with(&self.prefix);
-            let file = (is_peer || is_old).then(|| File::open(&path).ok())??;
-            try_lock(&file).ok()?.then_some(())?;
-            let claim = serde_json::from_reader::<_, Claim>(io::BufReader::new(&file)).ok();
-            let claim = claim.filter(|it| lock_identity(&file).as_ref() == Some(&it.file));
-            Some(Orphan { path, claim, is_old, _lock: file })
+        let files = self.path.parent().into_iter().flat_map(holder_files);
+        files.filter_map(|path| {
+            let name = path.file_name()?.to_str()?;
+            let is_peer = name.starts_with(&self.prefix);
+            Orphan::lock(path, is_peer)
         })
     }
+}
+
+/// Returns the files of all holders in a directory, dead or alive.
+pub(super) fn holder_files(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == EXTENSION))
 }
 
 /// Makes a worker record its sessions with the lock, and end those of dead runs before it registers.
@@ -143,12 +149,28 @@ pub(super) fn with_run_lock(mut ownership: Ownership, lock: Option<Arc<RunLock>>
 }
 
 /// The file of a holder that is dead, or a copy of a file.
-struct Orphan {
-    path: PathBuf,
+pub(super) struct Orphan {
+    pub(super) path: PathBuf,
     /// `None` if the file proves nothing.
-    claim: Option<Claim>,
+    pub(super) claim: Option<Claim>,
     is_old: bool,
     _lock: File,
+}
+
+impl Orphan {
+    /// Locks a file, if nobody holds it. Only an old one is tried unless it `is_wanted`.
+    pub(super) fn lock(path: PathBuf, is_wanted: bool) -> Option<Self> {
+        let metadata = fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        let is_old = metadata.modified().ok()?.elapsed().is_ok_and(|age| age > OLD);
+        // An empty file may be one that is about to be locked.
+        let is_due = is_old || (is_wanted && metadata.len() > 0);
+        let file = is_due.then(|| File::open(&path).ok())??;
+        try_lock(&file).ok()?.then_some(())?;
+
+        let claim = serde_json::from_reader::<_, Claim>(io::BufReader::new(&file)).ok();
+        let claim = claim.filter(|it| lock_identity(&file).as_ref() == Some(&it.file));
+        Some(Self { path, claim, is_old, _lock: file })
+    }
 }
 
 impl Drop for RunLock {
@@ -168,6 +190,44 @@ mod tests {
     fn proofs(dir: &Path, scope: &str) -> Vec<bool> {
         let lock = RunLock::create(dir, scope).unwrap().unwrap();
         lock.orphans().map(|it| it.claim.is_some()).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_witness_reports_each_death_in_its_cluster_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let holder = |cluster, revision| {
+            let lock = RunLock::create(dir.path(), "carts").unwrap()?;
+            let session = SessionId { restore: RestoreEpoch(0), revision: Revision(revision) };
+            let (file, cluster) = (lock_identity(&lock.file)?, ClusterId(cluster));
+            serde_json::to_writer(&lock.file, &Claim { file, cluster, session }).unwrap();
+            Some(lock)
+        };
+        let (Some(_alive), foreign) = (holder(1, 1), holder(2, 2)) else {
+            return assert!(quorate_platform::boot_time().is_none(), "Linux has identities");
+        };
+
+        let reported = std::cell::RefCell::new(Vec::new());
+        let end = async |session: SessionId| {
+            reported.borrow_mut().push(session.revision.get());
+            if session.revision == Revision(3) { Err("refused") } else { Ok(()) }
+        };
+        let deaths = async {
+            for dying in [foreign, holder(1, 3), holder(1, 4)] {
+                drop(dying);
+                tokio::time::sleep(Duration::from_secs(2)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            never = witness(dir.path(), ClusterId(1), &end) => match never {},
+            () = deaths => {}
+        }
+        assert_eq!(*reported.borrow(), [3, 4]);
+        assert_eq!(
+            holder_files(dir.path()).count(),
+            3,
+            "only the file of an ended session is deleted"
+        );
     }
 
     #[test]

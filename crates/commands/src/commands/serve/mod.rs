@@ -1,5 +1,6 @@
 //! `serve`: one coordinator in this process.
 
+mod dead_holders;
 mod reload;
 mod systemd;
 
@@ -87,7 +88,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
     systemd::notify("STATUS=waiting for its cluster");
     let dir = config.node.data_dir.display().to_string();
     let node = tokio::select! {
-        started = start(server, services) => started.map_err(|error| {
+        started = start(server, services.clone()) => started.map_err(|error| {
             let error = error.to_string().replace(REJOIN, &rejoin);
             Failure::rejected(format!("this coordinator cannot start: {error}"))
                 .hint(format!("its data directory is {dir}"))
@@ -97,6 +98,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
             return Ok(());
         }
     };
+    let witness = services.spawn(dead_holders::end_sessions(node.coordinator().clone()));
     let failed = tokio::select! {
         fatal = node.failed() => Some(fatal),
         never = reloader.run(&node) => match never {},
@@ -106,6 +108,7 @@ async fn serve(args: Serve, services: Handle) -> Result<()> {
             None
         }
     };
+    witness.abort();
     systemd::notify("STOPPING=1");
     exit_after(SHUTDOWN_TIMEOUT, if failed.is_some() { Exit::Rejected as i32 } else { 0 })?;
     node.shutdown().await;

@@ -6,7 +6,7 @@ use quorate_testkit::internal::until_blocking;
 use rustix::process::Signal;
 
 use super::{STARTED, copy, rig::Sidecar};
-use crate::harness::{Cluster, runs, signal};
+use crate::harness::{Cluster, Running, command, runs, signal};
 
 #[test]
 #[ignore = "slow"]
@@ -19,6 +19,49 @@ fn a_killed_sidecar_takes_over_immediately_when_it_is_restarted() {
     let second = copy(&cluster, "a", "--ttl 10m").receives("gained");
     assert_ne!(second["epoch"], first["epoch"]);
     assert!(!runs(killed.sidecar.program()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_running_copy_takes_over_from_one_that_is_killed_on_its_machine() {
+    let cluster = Cluster::start();
+    let killed = copy(&cluster, "a", "--ttl 10m");
+    let first = killed.receives("gained");
+    let survivor = copy(&cluster, "b", "--ttl 10m");
+    killed.sidecar.signal(Signal::KILL);
+    assert_ne!(survivor.receives("gained")["epoch"], first["epoch"]);
+    assert!(!runs(killed.sidecar.program()));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_coordinator_ends_the_session_of_a_copy_that_is_killed_on_its_machine() {
+    let machine = tempfile::tempdir().unwrap();
+    let on_machine = || {
+        let mut command = command();
+        command.env("QUORATE_RUN_DIR", machine.path().join("run"));
+        command
+    };
+    let cluster = Cluster::start_from(on_machine(), &["--base-port", "0", "--processes"]);
+    let mut sidecar = on_machine();
+    sidecar.args([
+        "--endpoints",
+        &cluster.endpoints,
+        "sidecar",
+        "s",
+        "--shards",
+        "1",
+        "--ttl",
+        "10m",
+    ]);
+    let sidecar =
+        Running::start(sidecar.args(["--", "bash", "-c", &format!("{STARTED}; cat >/dev/null")]));
+
+    let is_owned =
+        || cluster.json(&["partition", "list"]).iter().any(|it| it["state"] == "assigned");
+    until_blocking("the grant", || is_owned().then_some(()));
+    signal(sidecar.child.id(), Signal::KILL);
+    until_blocking("the end of the grant", || (!is_owned()).then_some(()));
 }
 
 #[test]
