@@ -66,6 +66,24 @@ impl CallAdapter {
         }
         Self::new(self.is_blocking).run(py, async { Ok(()) })
     }
+
+    /// Like `close`, for what others may be waiting for. It goes on if the caller is cancelled.
+    pub(crate) fn release<F>(
+        self,
+        py: Python<'_>,
+        release: impl FnOnce() -> F,
+    ) -> PyResult<Py<PyAny>>
+    where
+        F: Future<Output = Result<(), CallError>> + Send + 'static,
+    {
+        let runtime = runtime()?;
+        self.close(py, || {
+            let releasing = runtime.spawn(release());
+            async move {
+                releasing.await.unwrap_or_else(|error| Err(CallError::new("QuorateError", error)))
+            }
+        })
+    }
 }
 
 /// Blocks until `work` completes or a signal handler raises an exception. Other threads and

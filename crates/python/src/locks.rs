@@ -185,7 +185,7 @@ impl HeldLock {
     }
 
     fn release(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
-        self.face.close(py, || {
+        self.face.release(py, || {
             let (turn, in_flight) = (self.turn.lock().take(), self.in_flight.clone());
             self.released.cancel();
             in_flight.close();

@@ -192,6 +192,6 @@ impl HeldGrant {
 
     fn release(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let grant = self.grant.clone();
-        self.face.close(py, || async move { Ok(grant.release().await?) })
+        self.face.release(py, || async move { Ok(grant.release().await?) })
     }
 }

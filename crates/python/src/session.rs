@@ -39,6 +39,6 @@ impl Session {
 
     fn close(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let session = self.session.clone();
-        self.face.close(py, || async move { Ok(session.close().await?) })
+        self.face.release(py, || async move { Ok(session.close().await?) })
     }
 }

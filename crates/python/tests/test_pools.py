@@ -143,3 +143,27 @@ def test_a_pool_that_is_created_if_absent_keeps_later_changes(client):
     client.set_pool("kept", {"slot": 50})
     client.create_pool("kept", {"slot": 2}, if_absent=True)
     assert capacity() == {"slot": 50}
+
+
+@pytest.mark.parametrize("what", ["grant", "lock"])
+def test_a_task_that_is_cancelled_as_it_leaves_still_releases(run, what):
+    async def work(client):
+        await client.create_pool("leaving", {"slot": 1})
+
+        def hold():
+            return client.acquire("leaving", slot=1, ttl=600) if what == "grant" else client.lock("leaving", session=600)
+
+        async def job(held):
+            async with held:
+                asyncio.current_task().cancel()
+
+        # They stay referenced, so only a release can free them. Each job waits for the one before it.
+        all_held = [hold() for _ in range(10)]
+        for held in all_held:
+            [ended] = await asyncio.gather(job(held), return_exceptions=True)
+            assert isinstance(ended, asyncio.CancelledError)
+        async with hold():
+            pass
+        await client.delete_pool("leaving")
+
+    run(work, within=30)

@@ -127,13 +127,15 @@ class _Turn:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         is_lost = await self._scope.end(kind)
-        # If nobody hears it, it goes with its session.
-        with contextlib.suppress(QuorateError):
-            await self.native.release()
-            if self._spare is not None and self._own is not None and not is_lost:
-                self._spare.keep(self._own)
-                self._own = None
-        await self._close()
+        try:
+            # If nobody hears it, it goes with its session.
+            with contextlib.suppress(QuorateError):
+                await self.native.release()
+                if self._spare is not None and self._own is not None and not is_lost:
+                    self._spare.keep(self._own)
+                    self._own = None
+        finally:
+            await self._close()
         if is_lost:
             raise LockLost(f"{self._queue} was lost before the work was done", None) from error
 
