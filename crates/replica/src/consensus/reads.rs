@@ -27,6 +27,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join;
 use openraft::{
+    RaftState,
     async_runtime::watch::WatchReceiver as _,
     errors::{LinearizableReadError, RaftError},
     raft::linearizable_read::LinearizerOption,
@@ -38,8 +39,8 @@ use quorate_core::{
     mutation::{InternalMutation, Mutation, planted},
 };
 use quorate_proto::v1::{self, read_index_response::Result as Wire};
-use quorate_storage::{Published, Vote};
-use tokio::time::Instant;
+use quorate_storage::{Published, TypeConfig, Vote};
+use tokio::{sync::oneshot, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -197,7 +198,7 @@ impl Shared {
         if self.published.load().state.level() < WITH_READ_TERMS {
             return None;
         }
-        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        let vote = self.in_core(|state| *state.vote_ref()).await?;
         let term = vote.leader_id.term;
         (vote == Vote::new_committed(term, leader.get())).then_some(Term(term))
     }
@@ -205,13 +206,23 @@ impl Shared {
     /// Returns whether this member leads in `term`, and is a quorum together with `follower`.
     async fn is_quorum_with(&self, follower: MemberId, term: Term) -> bool {
         let me = *self.raft.node_id();
-        let checked = self.raft.with_raft_state(move |state| {
+        let checked = self.in_core(move |state| {
             let membership = state.membership_state.effective().membership();
             let is_enough = is_quorum(membership, |id| id == me || id == follower.get())
                 || InternalMutation::PairConfirmsRead.is_planted();
             is_enough && *state.vote_ref() == Vote::new_committed(term.get(), me)
         });
         checked.await.unwrap_or(false)
+    }
+
+    /// Reads openraft's current state. Its `with_raft_state` would log an error for each caller that has given up.
+    async fn in_core<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        self.raft.external_request(|state| drop(sender.send(read(state)))).await.ok()?;
+        result.await.ok()
     }
 
     /// Runs one round on the leader: waits until a quorum has acknowledged requests sent after this call.
