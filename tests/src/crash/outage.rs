@@ -197,16 +197,28 @@ async fn answers_nothing(alone: &Coordinator) -> Result<Duration> {
     for round in 0..3 {
         let key = format!("no-quorum/{round}");
         let start = Instant::now();
-        let put = alone.put(&key, b"x").await.map(|_| ());
+        let put = sent(|| alone.put(&key, b"x")).await;
         no_quorum("put", put, true, start, &mut slowest)?;
         let start = Instant::now();
-        let create = alone.create(&key, b"x").await.map(|_| ());
+        let create = sent(|| alone.create(&key, b"x")).await;
         no_quorum("transaction", create, true, start, &mut slowest)?;
         let start = Instant::now();
-        let get = alone.get(&key, Consistency::Linearizable).await.map(|_| ());
+        let get = sent(|| alone.get(&key, Consistency::Linearizable)).await;
         no_quorum("get", get, false, start, &mut slowest)?;
     }
     Ok(slowest)
+}
+
+/// Makes a call that reaches the coordinator. One that loses its quorum sends `GOAWAY`, and tonic cancels a call that it has
+/// queued on that connection without sending it.
+async fn sent<T, F>(call: impl Fn() -> F) -> Result<(), Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    match call().await {
+        Err(failure) if failure.code == Code::Cancelled => call().await.map(drop),
+        result => result.map(drop),
+    }
 }
 
 fn no_quorum(
