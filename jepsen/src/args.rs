@@ -79,7 +79,7 @@ pub(crate) struct RunArgs {
     /// Seeds the choice of faults and operations [default: random].
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// The binary under test [default: next to this program, else target/release, target/debug].
+    /// The binary under test [default: next to this program, else in target/release, target/debug or PATH].
     #[arg(long, value_name = "PATH", env = "QUORATE_BIN", hide_env_values = true)]
     pub(crate) quorate: Option<PathBuf>,
     /// The service of the workload `shards` [default: example_carts, found like the binary under test].
@@ -357,6 +357,7 @@ impl RunArgs {
             None => beside
                 .into_iter()
                 .chain(["target/release", "target/debug"].map(|dir| Path::new(dir).join(name)))
+                .chain(tool::find(name))
                 .collect(),
         };
         let found = candidates.iter().find(|path| path.is_file());
@@ -365,8 +366,9 @@ impl RunArgs {
             None => {
                 let tried: Vec<String> =
                     candidates.iter().map(|path| path.display().to_string()).collect();
+                let elsewhere = if given.is_some() { "" } else { ", or in PATH" };
                 bail!(
-                    "no {name} binary at {}; build it (cargo build --bin {name}) or name it \
+                    "no {name} binary at {}{elsewhere}; install it, build it (cargo build --bin {name}) or name it \
                      ({flag} PATH)",
                     tried.join(", ")
                 )

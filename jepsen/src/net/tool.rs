@@ -24,7 +24,12 @@ pub(crate) fn search_path() -> OsString {
 
 /// Whether a tool is there.
 pub(crate) fn is_installed(name: &str) -> bool {
-    std::env::split_paths(&search_path()).any(|dir| dir.join(name).is_file())
+    find(name).is_some()
+}
+
+/// The first file of this name on the search path.
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
+    std::env::split_paths(&search_path()).map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 /// The id of a process that was not reaped yet.
@@ -41,9 +46,15 @@ pub(crate) fn command(program: &str) -> Command {
 
 /// Runs a tool to its end; its complaint becomes the error.
 pub(crate) async fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
+    read(program, arguments).await.map(drop)
+}
+
+/// Like [`run`], and returns its output.
+pub(crate) async fn read(program: &str, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
     let mut command = command(program);
     let output = command.args(arguments).output().await.with_context(|| program.to_owned())?;
-    told(&format!("{program} {}", arguments.join(" ")), &output)
+    told(&format!("{program} {}", arguments.join(" ")), &output)?;
+    Ok(output.stdout)
 }
 
 /// Runs a tool to its end with this input.

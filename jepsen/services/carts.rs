@@ -1,1 +1,0 @@
-../../crates/quorate/examples/carts.rs
