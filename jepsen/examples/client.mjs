@@ -1,4 +1,4 @@
-// Load for tags.mjs (`client.mjs add`) and tickets.py (`client.mjs increment`). It logs each operation.
+// Load for lists.py (`client.mjs append`), tags.mjs (`add`) and tickets.py (`increment`). It logs each operation.
 import { appendFileSync } from "node:fs";
 
 const workers = process.env.JEPSEN_WORKERS.split(",");
@@ -14,6 +14,7 @@ async function request(method, path) {
       const response = await fetch(`http://${host}/${path}`, { method });
       const body = await response.text();
       if (response.ok) return { type: "ok", value: JSON.parse(body), host };
+      if (response.status === 409) return { type: "fail", error: body };
       if (response.status !== 421) return { type: "info", error: body };
     } catch (error) {
       if (error.cause?.code !== "ECONNREFUSED") return { type: "info", error: error.message };
@@ -25,7 +26,7 @@ async function request(method, path) {
 let lastId = 0;
 setInterval(async () => {
   const [id, key, f] = [++lastId, random(16), random(3) ? process.argv[2] : "read"];
-  const value = f === "add" ? `t${id}` : undefined;
+  const value = f === "add" || f === "append" ? `t${id}` : undefined;
   log({ type: "invoke", id, f, key, value });
   log({ id, ...(await request(f === "read" ? "GET" : "POST", `${key}/${value ?? ""}`)) });
 }, 50);

@@ -183,6 +183,12 @@ pub(crate) fn tell(lines: &[Line], judgement: &Judgement, notes: &[String]) -> i
         for event in &witness.events {
             writeln!(out, "  {}", printable(&event.to_string()))?;
         }
+        if !witness.faults.is_empty() {
+            writeln!(out, "faults around it:")?;
+        }
+        for (_, fault) in &witness.faults {
+            writeln!(out, "  {fault}")?;
+        }
     }
     let findings = findings(judgement, witness.as_ref());
     for [verdict, check, message] in findings.iter().take(FINDINGS_SHOWN) {

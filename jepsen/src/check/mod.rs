@@ -36,7 +36,7 @@ pub(crate) mod watch;
 pub(crate) mod wgl;
 pub(crate) mod witness;
 
-use std::fmt;
+use std::{cmp::Reverse, fmt};
 
 use serde::Serialize;
 
@@ -191,7 +191,7 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
             let found = of_workload(lines, &tracker, values::places(&operations, &pins));
             let live = liveness::check(lines);
             if live.work.iter().any(|windows| windows.done == 0) {
-                coverage.limits.push("the liveness of coordinators was not checked: no majority stayed connected for 10 s of the faults");
+                coverage.limits.push("the liveness of coordinators was not checked: no majority stayed connected for 10 s of the faults".to_owned());
             }
             let held = sessions::check(lines);
             findings.extend(found.findings.into_iter().chain(live.findings).chain(held.findings));
@@ -203,6 +203,13 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
                 }
             }
         }
+    }
+    if let Some(hidden @ 1..) = counts.work.get(counter::HIDDEN_DUPLICATES)
+        && counts.is_of_program
+    {
+        coverage.limits.push(format!(
+            "up to {hidden} duplicates could hide behind increments of unknown outcome; a list (`append`) shows each one"
+        ));
     }
     starvation::excuse(lines, &mut findings);
     // A test that is broken lacks evidence of all kinds. Only the cause is of use.
@@ -217,7 +224,7 @@ pub(crate) fn judge(lines: &[Line]) -> Judgement {
         });
         findings.push(Finding::unknown(Check::Program, cause));
     }
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
+    findings.sort_by_key(Finding::rank);
     let verdict = findings.first().map_or(Verdict::Valid, |finding| finding.verdict);
     Judgement { verdict, counts, coverage, registers, findings, evidence }
 }
@@ -313,6 +320,12 @@ impl Finding {
         Self::invalid(check, told).shown_by(shown.iter().map(|operation| operation.id))
     }
 
+    /// Orders the worst first, and among those the one whose evidence is complete first. Later violations are often
+    /// only consequences.
+    pub(crate) fn rank(&self) -> impl Ord + use<> {
+        (Reverse(self.verdict), self.lines.is_empty(), self.lines.iter().max().copied())
+    }
+
     /// Marks it as a missed deadline.
     pub(crate) fn due(self, deadline: Deadline) -> Self {
         Self { deadline: Some(deadline), ..self }
@@ -363,11 +376,11 @@ impl fmt::Display for Check {
     }
 }
 
-/// Searches every register for an order that explains it; the smallest one without is shrunk.
+/// Searches every register for an order that explains it; the first one to break is shrunk.
 fn linearizability(operations: &[Operation]) -> (usize, Vec<Finding>, Option<Evidence>) {
     let keys = pair::by_key(operations);
     let mut findings = Vec::new();
-    let mut smallest: Option<(KeyId, &[&Operation])> = None;
+    let mut broken: Vec<(KeyId, &[&Operation])> = Vec::new();
     for (key, of_key) in &keys {
         match wgl::search(&register::items(of_key), wgl::STEPS_MAX) {
             wgl::Linearity::Linearizable => {}
@@ -380,14 +393,13 @@ fn linearizability(operations: &[Operation]) -> (usize, Vec<Finding>, Option<Evi
                     Check::Linearizability,
                     format!("{key}: no order of its {} operations explains them", of_key.len()),
                 ));
-                if smallest.is_none_or(|(_, other)| of_key.len() < other.len()) {
-                    smallest = Some((*key, of_key));
-                }
+                broken.push((*key, of_key));
             }
         }
     }
+    let earliest = broken.into_iter().min_by_key(|(_, of_key)| shrink::broken_at(of_key));
     let evidence =
-        smallest.map(|(key, of_key)| Evidence { key, operations: shrink::shortest(of_key) });
+        earliest.map(|(key, of_key)| Evidence { key, operations: shrink::shortest(of_key) });
     (keys.len(), findings, evidence)
 }
 

@@ -20,7 +20,7 @@ const STEPS_MAX: Steps = Steps(200_000);
 /// A short part of a broken register's history that is broken too.
 pub(crate) fn shortest(operations: &[&Operation]) -> Vec<Operation> {
     let all: Vec<Operation> = operations.iter().copied().cloned().collect();
-    let mut kept = shortest_prefix(&all);
+    let mut kept = prefix(&all, broken_at(operations));
     loop {
         let before = kept.len();
         leave_out(&mut kept);
@@ -30,15 +30,13 @@ pub(crate) fn shortest(operations: &[&Operation]) -> Vec<Operation> {
     }
 }
 
-/// The history up to the answer with which it breaks.
-fn shortest_prefix(all: &[Operation]) -> Vec<Operation> {
+/// The time of the response with which a broken history breaks.
+pub(crate) fn broken_at(operations: &[&Operation]) -> Nanos {
+    let all: Vec<Operation> = operations.iter().copied().cloned().collect();
     let mut answers: Vec<Nanos> = all.iter().filter_map(Operation::answered).collect();
     answers.sort_unstable();
-    let first = answers.partition_point(|until| !is_broken(&prefix(all, *until)));
-    match answers.get(first) {
-        Some(until) => prefix(all, *until),
-        None => all.to_vec(),
-    }
+    let first = answers.partition_point(|until| !is_broken(&prefix(&all, *until)));
+    answers.get(first).copied().unwrap_or(Nanos(u64::MAX))
 }
 
 fn prefix(all: &[Operation], until: Nanos) -> Vec<Operation> {

@@ -1,21 +1,24 @@
-//! Picks the shortest proof that a run is invalid, and groups findings that say the same.
+//! Picks the shortest proof of a run's earliest violation, and groups findings that say the same.
 
 use std::fmt::{self, Display};
 
-use super::{Finding, Judgement, Verdict};
+use super::{Finding, Judgement, Verdict, liveness};
 use crate::history::{
-    Line, LineIndex, Nanos, Stage, Step, What,
+    FaultId, Line, LineIndex, Nanos, Stage, Step, What,
     program::{ProgramEvent, Shard},
 };
 
 /// A longer witness shows only its last events, where the contradiction arises.
 const EVENTS_MAX: usize = 20;
+const FAULTS_MAX: usize = 8;
 
 /// A few events that cannot all be right.
 pub(crate) struct Witness {
     pub(crate) title: String,
     /// In the order of their beginnings.
     pub(crate) events: Vec<Shown>,
+    /// The faults that were active meanwhile, or else the last one before.
+    pub(crate) faults: Vec<(FaultId, Shown)>,
 }
 
 /// An operation, or an event without a duration.
@@ -29,20 +32,17 @@ pub(crate) struct Shown {
 impl Witness {
     /// `None` if no violation names lines of the history.
     pub(crate) fn of(lines: &[Line], judgement: &Judgement) -> Option<Self> {
-        let (mut title, shown): (String, Vec<LineIndex>) =
-            if let Some(evidence) = &judgement.evidence {
-                (
-                    format!("{}: no order explains these", evidence.key),
-                    evidence.operations.iter().map(|it| it.id).collect(),
-                )
-            } else {
-                let proved = judgement
-                    .findings
-                    .iter()
-                    .filter(|it| it.verdict == Verdict::Invalid && !it.lines.is_empty());
-                let shortest = proved.min_by_key(|it| it.lines.len())?;
-                (headline(shortest).to_owned(), shortest.lines.clone())
-            };
+        let register = judgement.evidence.iter().map(|evidence| {
+            let shown: Vec<LineIndex> = evidence.operations.iter().map(|it| it.id).collect();
+            (format!("{}: no order explains these", evidence.key), shown)
+        });
+        let others = judgement
+            .findings
+            .iter()
+            .filter(|it| it.verdict == Verdict::Invalid && !it.lines.is_empty())
+            .map(|finding| (headline(finding).to_owned(), finding.lines.clone()));
+        let (mut title, shown) =
+            register.chain(others).min_by_key(|(_, shown)| shown.iter().max().copied())?;
         let from = |index: &LineIndex| &lines[lines.partition_point(|line| line.index < *index)..];
         let mut events: Vec<Shown> = shown.iter().filter_map(|index| show(from(index))).collect();
         events.sort_by_key(|event| event.from);
@@ -50,8 +50,26 @@ impl Witness {
             title = format!("{title} (the last {EVENTS_MAX} of {})", events.len());
             events.drain(..events.len() - EVENTS_MAX);
         }
-        (!events.is_empty()).then_some(Self { title, events })
+        let first = events.first()?.from;
+        let last = events.iter().map(|event| event.until.unwrap_or(event.from)).max()?;
+        Some(Self { title, events, faults: faults_around(lines, first, last) })
     }
+}
+
+fn faults_around(lines: &[Line], first: Nanos, last: Nanos) -> Vec<(FaultId, Shown)> {
+    let mut faults = liveness::faults(lines);
+    faults.retain(|fault| fault.from <= last.0);
+    // The damage may show only after its cause has ended.
+    let latest_end = faults.iter().map(|fault| fault.until).max().unwrap_or_default();
+    faults.retain(|fault| fault.until >= first.0.min(latest_end));
+
+    let latest = &faults[faults.len().saturating_sub(FAULTS_MAX)..];
+    let show = |active: &liveness::Active<'_>| {
+        let until = (active.until < u64::MAX).then_some(Nanos(active.until));
+        let text = format!("{} {}", active.fault.fault, active.fault.detail);
+        (active.fault.id, Shown { from: Nanos(active.from), until, text })
+    };
+    latest.iter().map(show).collect()
 }
 
 impl Display for Shown {

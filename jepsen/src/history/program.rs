@@ -6,6 +6,7 @@ use quorate_core::{Epoch, MemberId};
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Nanos};
+use crate::nemesis::fault::Scenario;
 
 /// How long all shards must stay served after healing. The client makes its last reads meanwhile.
 pub(crate) const STABLE_FOR: Duration = Duration::from_secs(3);
@@ -24,7 +25,7 @@ pub(crate) struct Copies {
     pub(crate) unserved_ms_max: Option<u64>,
 }
 
-/// An operation on a register, counter or set. Values are JSON text.
+/// An operation on a register, counter, set or list. Values are JSON text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LoggedCall {
     /// Names the object. The operations on it determine its type.
@@ -43,6 +44,7 @@ pub(crate) enum Function {
     Cas { expected: String, value: String },
     Increment,
     Add { value: String },
+    Append { value: String },
 }
 
 /// The result of an operation.
@@ -86,6 +88,8 @@ pub(crate) enum ProgramEvent {
     Started,
     /// A copy acted as the owner. `shard` is a partition or its number.
     Act { shard: String, epoch: Epoch, at: Nanos },
+    /// A scenario has met the write or the request that it aims at.
+    Reached { scenario: Scenario },
     /// The wait for all shards to be served, after healing, has ended.
     Recovered,
     /// A planned move without faults has ended.
@@ -96,6 +100,14 @@ pub(crate) enum ProgramEvent {
     Broken { error: String },
 }
 
+impl LoggedAnswer {
+    /// The elements of an array, as JSON text. `null` has none.
+    pub(crate) fn elements(&self) -> Option<Vec<String>> {
+        let elements: Option<Vec<serde_json::Value>> = serde_json::from_str(&self.value).ok()?;
+        Some(elements.iter().flatten().map(ToString::to_string).collect())
+    }
+}
+
 impl Holder {
     /// The name of its host if that is known, and otherwise its own.
     pub(crate) fn name(&self) -> String {
@@ -103,11 +115,15 @@ impl Holder {
     }
 }
 
-/// Shortens a value for a message.
+/// Shortens a value for a message. The end stays, since that is where lists differ.
 pub(crate) fn abridged(text: &str) -> String {
-    match text.char_indices().nth(60) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text.to_owned(),
+    let head = text.char_indices().nth(20);
+    let tail = text.char_indices().nth_back(39);
+    match head.zip(tail) {
+        Some(((head, _), (tail, _))) if head < tail => {
+            format!("{}...{}", &text[..head], &text[tail..])
+        }
+        _ => text.to_owned(),
     }
 }
 
@@ -122,6 +138,7 @@ impl fmt::Display for LoggedCall {
             }
             Function::Increment => write!(f, "increment {key}"),
             Function::Add { value } => write!(f, "add {} to {key}", abridged(value)),
+            Function::Append { value } => write!(f, "append {} to {key}", abridged(value)),
         }
     }
 }

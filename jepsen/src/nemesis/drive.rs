@@ -74,16 +74,17 @@ impl Fault {
     /// Makes it, lets it stay, and heals it.
     pub(super) async fn run(mut self) -> anyhow::Result<()> {
         let is_for_program =
-            matches!(self.injection.kind, FaultKind::Worker(_) | FaultKind::Outage(_));
+            self.injection.aim.is_some() || matches!(self.injection.kind, FaultKind::Outage(_));
         if is_for_program
             && self.span.halt.run_until_cancelled(self.world.await_recovery()).await != Some(true)
         {
             return Ok(());
         }
-        match self.injection.aim.take() {
-            Some(aim) => self.run_aimed(&aim).await,
-            None if is_for_program => self.run_outage().await,
-            None => self.inject().await,
+        match (self.injection.aim.take(), self.injection.kind) {
+            (Some(aim), FaultKind::Scenario(scenario)) => self.play(scenario, &aim).await,
+            (Some(aim), _) => self.run_aimed(&aim).await,
+            (None, FaultKind::Outage(_)) => self.run_outage().await,
+            (None, _) => self.inject().await,
         }
     }
 

@@ -9,8 +9,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use super::kinds::{
-    Barrier, Change, Lag, Motion, Order, Outage, Rate, Reach, Shape, Stall, Starvation, Storm,
-    Stress, Target,
+    Barrier, Change, Lag, Motion, Order, Outage, Rate, Reach, Scenario, Shape, Stall, Starvation,
+    Storm, Stress, Target,
 };
 
 /// A class of faults, as the command line names them.
@@ -84,6 +84,8 @@ pub(crate) enum FaultKind {
     Worker(FaultClass),
     /// A fault of this class hits all coordinators for longer than the session TTL.
     Outage(FaultClass),
+    /// Several steps hit one copy of the user's program.
+    Scenario(Scenario),
     /// Packets get lost.
     Loss(Rate),
     /// Packets are late.
@@ -336,6 +338,7 @@ impl FaultKind {
     pub(crate) const fn class(self) -> FaultClass {
         match self {
             Self::Worker(class) | Self::Outage(class) => class,
+            Self::Scenario(scenario) => scenario.class(),
             Self::Partition(_) => FaultClass::Partition,
             Self::Kill(_) => FaultClass::Kill,
             Self::Pause(_) => FaultClass::Pause,
@@ -365,6 +368,7 @@ impl FaultKind {
         match self {
             Self::Worker(_) => "worker",
             Self::Outage(_) => "outage",
+            Self::Scenario(scenario) => scenario.name(),
             Self::Partition(shape) => shape.name(),
             Self::Kill(target)
             | Self::Pause(target)

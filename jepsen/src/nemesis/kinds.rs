@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::fault::FaultClass;
+
 /// An enumeration of names: a list of all, and each as it is written.
 macro_rules! names {
     ($(#[$about:meta])* $type:ident { $($(#[$doc:meta])+ $variant:ident = $name:literal,)+ }) => {
@@ -19,6 +21,32 @@ macro_rules! names {
             }
         }
     };
+}
+
+names! {
+    /// A fault that aims at one mistake in the user's program.
+    Scenario {
+        /// A copy's writes are applied, and their responses are lost.
+        LostResponse = "lost_response",
+        /// A copy's responses to the other copies are lost.
+        LostPeerResponse = "lost_peer_response",
+        /// A copy and the coordinator that it uses are cut off together.
+        WithCoordinator = "with_coordinator",
+        /// A copy's writes arrive after its shards have got a new owner.
+        HeldWrite = "held_write",
+    }
+}
+
+impl Scenario {
+    /// The class to which it belongs. Only `kill` may crash a copy.
+    pub(crate) const fn class(self) -> FaultClass {
+        match self {
+            Self::LostResponse | Self::LostPeerResponse | Self::WithCoordinator => {
+                FaultClass::Partition
+            }
+            Self::HeldWrite => FaultClass::Kill,
+        }
+    }
 }
 
 names! {

@@ -15,6 +15,7 @@ mod links;
 mod members;
 pub(crate) mod moves;
 mod replication;
+mod scenarios;
 pub(crate) mod schedule;
 pub(crate) mod topology;
 pub(crate) mod world;

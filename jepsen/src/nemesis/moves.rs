@@ -92,14 +92,20 @@ impl World {
 
     /// Moves shards, and gives their new owners time to work. Returns when they arrived.
     pub(crate) async fn visit(&self, placement: &Placement) -> Nanos {
-        let moved = self.request_moves(placement).await;
-        self.until(ARRIVE_WITHIN, |it| !moved.iter().any(|shard| it.service.is_moving(shard)))
-            .await;
+        let moved = self.arrive(placement).await;
         let arrived = self.recorder.now();
         if !moved.is_empty() {
             self.let_work(&moved).await;
         }
         arrived
+    }
+
+    /// Moves shards, and waits until they are served. Returns those that the cluster has agreed to move.
+    pub(super) async fn arrive(&self, placement: &Placement) -> Vec<String> {
+        let moved = self.request_moves(placement).await;
+        self.until(ARRIVE_WITHIN, |it| !moved.iter().any(|shard| it.service.is_moving(shard)))
+            .await;
+        moved
     }
 
     /// Waits a moment, and then until an owner of these shards has worked.

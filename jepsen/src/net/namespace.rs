@@ -39,8 +39,13 @@ pub(crate) async fn build(nodes: &[MemberId]) -> anyhow::Result<()> {
 /// the program's. It shares the harness's mounts, so that an unmounted volume is gone everywhere.
 pub(crate) fn command_on(node: MemberId) -> Command {
     let mut command = tool::command("nsenter");
-    command.arg(format!("--net=/run/netns/{}", name(node)));
+    command.arg(enter_option(node));
     command
+}
+
+/// The option with which `nsenter` enters a host.
+pub(super) fn enter_option(node: MemberId) -> String {
+    format!("--net=/run/netns/{}", name(node))
 }
 
 /// All processes on a host, including those that have left their process group.

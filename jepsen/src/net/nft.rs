@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use tokio::sync::Mutex;
 
 use super::{CutSet, NODES_MAX, Port, tool};
@@ -20,6 +21,9 @@ pub(crate) const PERCENTS: [u8; 4] = [5, 20, 30, 60];
 
 /// The largest packet that passes a link with a wrong MTU.
 const MTU_BYTES: u32 = 1_400;
+
+/// Linux gives outgoing connections a port from here on, so a lower one is a server's.
+const EPHEMERAL_PORT_MIN: u16 = 32_768;
 
 /// The three places where packets pass a bridge: between two of its ports, from a port to the
 /// harness, from the harness to a port.
@@ -42,6 +46,8 @@ pub(crate) enum Disturbance {
     Lose(CutSet, u8),
     /// On these ways, packets above [`MTU_BYTES`] are lost, without an ICMP error.
     LoseLarge(CutSet),
+    /// On these ways, the data that servers send is lost. Their handshakes and acknowledgements pass, so requests arrive.
+    LoseResponses(CutSet),
     /// Some ways are cut, and some peer connections blocked.
     Filter(Filter),
 }
@@ -77,6 +83,14 @@ impl Firewall {
         faults.remove(&fault);
         apply(&faults).await
     }
+
+    /// How many packets [`Disturbance::LoseResponses`] has dropped in this run.
+    pub(crate) async fn lost_responses(&self) -> anyhow::Result<u64> {
+        let list = ["--json", "list", "counter", "bridge", "quorate", "lost_responses"];
+        let listed: serde_json::Value = serde_json::from_slice(&tool::read("nft", &list).await?)?;
+        let mut objects = listed["nftables"].as_array().into_iter().flatten();
+        objects.find_map(|it| it["counter"]["packets"].as_u64()).context("nft lists no counter")
+    }
 }
 
 async fn apply(faults: &BTreeMap<FaultId, Disturbance>) -> anyhow::Result<()> {
@@ -97,6 +111,12 @@ fn table() -> String {
     }
     sets.push_str(&set("mtu".to_owned()));
     rules.push_str(&rule("mtu".to_owned(), format!(" meta length > {MTU_BYTES}")));
+    sets.push_str(&set("responses".to_owned()));
+    sets.push_str("  counter lost_responses { }\n");
+    let response = format!(
+        " tcp sport < {EPHEMERAL_PORT_MIN} tcp flags & psh == psh counter name lost_responses"
+    );
+    rules.push_str(&rule("responses".to_owned(), response));
     for percent in PERCENTS {
         sets.push_str(&set(format!("lose{percent}")));
         let lot = format!(" numgen random mod 100 < {percent}");
@@ -116,7 +136,7 @@ fn table() -> String {
 fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
     let cuts = faults.values().filter_map(|fault| match fault {
         Disturbance::Cut(ways) | Disturbance::Filter(Filter { packets: ways, .. }) => Some(ways),
-        Disturbance::Lose(..) | Disturbance::LoseLarge(_) => None,
+        Disturbance::Lose(..) | Disturbance::LoseLarge(_) | Disturbance::LoseResponses(_) => None,
     });
     let mut text = replace("cut", cuts);
     let filters = faults.values().filter_map(|fault| match fault {
@@ -130,6 +150,11 @@ fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
         _ => None,
     });
     text.push_str(&replace("mtu", narrow));
+    let mute = faults.values().filter_map(|fault| match fault {
+        Disturbance::LoseResponses(ways) => Some(ways),
+        _ => None,
+    });
+    text.push_str(&replace("responses", mute));
     for percent in PERCENTS {
         let ways = faults.values().filter_map(|fault| match fault {
             Disturbance::Lose(ways, of) if *of == percent => Some(ways),
@@ -162,7 +187,7 @@ mod tests {
 
     const EMPTY: &str = "flush set bridge quorate cut\n\
         flush set bridge quorate blocked\nflush set bridge quorate blocked_new\n\
-        flush set bridge quorate mtu\n\
+        flush set bridge quorate mtu\nflush set bridge quorate responses\n\
         flush set bridge quorate lose5\nflush set bridge quorate lose20\n\
         flush set bridge quorate lose30\nflush set bridge quorate lose60\n";
 

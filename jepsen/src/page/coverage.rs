@@ -2,7 +2,12 @@
 
 use std::fmt;
 
-use crate::check::coverage::{ClassCoverage, Coverage};
+use crate::{
+    check::coverage::{ClassCoverage, Coverage},
+    nemesis::fault::Scenario,
+};
+
+const ONE_LINE_COLUMNS_MAX: usize = 5;
 
 /// A table whose first column has names, and whose others have counts.
 pub(crate) struct Table {
@@ -33,6 +38,11 @@ pub(crate) fn tables(coverage: &Coverage, is_of_program: bool) -> Vec<Table> {
             "in a handoff",
             "with failover",
             "full outages",
+            // In the order of `Scenario::ALL`.
+            "lost response",
+            "lost peer response",
+            "with coordinator",
+            "held write",
         ]
     } else {
         vec!["class", "faults", "during work"]
@@ -48,6 +58,9 @@ pub(crate) fn tables(coverage: &Coverage, is_of_program: bool) -> Vec<Table> {
         ];
         let mut row =
             [&[it.class.name().to_owned()][..], &counts.map(|it| it.to_string())].concat();
+        for scenario in Scenario::ALL {
+            row.push(it.scenarios.get(scenario).map_or_else(|| "-".to_owned(), usize::to_string));
+        }
         if is_of_program && !it.hits_owners {
             row[2] += " (coordinators)";
             row[3..].fill("-".to_owned());
@@ -67,11 +80,26 @@ pub(super) fn section(coverage: &Coverage, is_of_program: bool) -> String {
     format!("<div class=\"tables\">\n{tables}</div>\n")
 }
 
+impl Table {
+    /// The headings of a table with many columns take two lines, so that it fits into a terminal.
+    fn head_lines(&self) -> Vec<Vec<String>> {
+        if self.head.len() <= ONE_LINE_COLUMNS_MAX {
+            return vec![self.head.iter().map(ToString::to_string).collect()];
+        }
+        let halves = self.head.iter().map(|heading| {
+            let (upper, lower) = heading.rsplit_once(' ').unwrap_or(("", heading));
+            (upper.to_owned(), lower.to_owned())
+        });
+        let (upper, lower) = halves.unzip();
+        vec![upper, lower]
+    }
+}
+
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}:", self.caption.to_lowercase())?;
-        let head: Vec<String> = self.head.iter().map(ToString::to_string).collect();
-        let rows = [&head].into_iter().chain(&self.rows);
+        let head = self.head_lines();
+        let rows = head.iter().chain(&self.rows);
         for row in rows.clone() {
             for (column, cell) in row.iter().enumerate() {
                 let width = rows.clone().map(|row| row[column].len()).max().unwrap_or(0);

@@ -298,8 +298,10 @@ mod tests {
             until: None,
             text: "read <5>".to_owned(),
         };
-        let page =
-            page(vec![finding], Some(&Witness { title: "stale".to_owned(), events: vec![read] }));
+        let page = page(
+            vec![finding],
+            Some(&Witness { title: "stale".to_owned(), events: vec![read], faults: Vec::new() }),
+        );
         assert!(
             page.find("read &lt;5&gt;</text>").unwrap() < page.find("no &lt;order&gt;").unwrap(),
             "{page}"

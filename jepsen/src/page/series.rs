@@ -57,7 +57,7 @@ pub(crate) struct Series {
 /// A fault at work.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct FaultBar {
-    id: FaultId,
+    pub(super) id: FaultId,
     /// From, in seconds.
     pub(crate) from: f64,
     /// Until, in seconds.

@@ -12,7 +12,6 @@ const ROW: f64 = 38.0;
 const BAR: f64 = 12.0;
 /// The approximate width of a character.
 const LETTER: f64 = 7.4;
-const FAULTS_MAX: usize = 8;
 
 /// The first section of an invalid run's page.
 pub(super) fn section(witness: &Witness, series: &Series) -> String {
@@ -21,13 +20,8 @@ pub(super) fn section(witness: &Witness, series: &Series) -> String {
         [times.clone().min(), times.max()].map(|it| it.unwrap_or_default().seconds());
     let margin = ((last - first) * 0.15).max(0.002);
     let (from, until) = ((first - margin).max(0.0), last + margin);
-    let begun: Vec<&FaultBar> = series.faults.iter().filter(|it| it.from <= until).collect();
-    let mut faults: Vec<&FaultBar> =
-        begun.iter().copied().filter(|it| it.until >= from).take(FAULTS_MAX).collect();
-    if faults.is_empty() {
-        // The damage may show only after its cause has ended.
-        faults.extend(begun.last());
-    }
+    let is_around = |bar: &&FaultBar| witness.faults.iter().any(|(id, _)| *id == bar.id);
+    let faults: Vec<&FaultBar> = series.faults.iter().filter(is_around).collect();
     let (frame, mut drawing) = (Frame::between(from, until), Drawing::new(WIDTH));
     let height = ROW * (faults.len() + witness.events.len()) as f64 + 8.0;
     frame.verticals(&mut drawing, 0.0, height);

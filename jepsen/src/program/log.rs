@@ -182,6 +182,7 @@ fn function(name: &str, value: Value, expected: Value) -> Result<Function, Strin
         "write" => Function::Write { value: value? },
         "cas" => Function::Cas { expected: canonical(expected), value: value? },
         "add" => Function::Add { value: value? },
-        _ => return Err("`f` must be read, write, cas, increment or add".to_owned()),
+        "append" => Function::Append { value: value? },
+        _ => return Err("`f` must be read, write, cas, increment, add or append".to_owned()),
     })
 }

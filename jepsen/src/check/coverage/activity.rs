@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::MemberId;
 use serde::Serialize;
 
+use super::chance::Baseline;
+use crate::check::program::service::Service;
 use crate::history::{
     Answer, Call, FaultId, Line, Nanos, Stage, Step, What,
     kv::KvCall,
@@ -20,7 +22,7 @@ pub(crate) const READ: &str = "read";
 /// It also fails in a healthy service, by a mismatch.
 pub(crate) const CAS: &str = "cas";
 
-/// This many failures without a success are no accident.
+/// This many failures without any success are worth a note.
 pub(super) const PERSISTENT_FAILURES: usize = 10;
 
 /// In other workloads, only the harness uses registers.
@@ -53,6 +55,9 @@ pub(crate) struct Tally {
     pub(crate) unsuccessful: u64,
     #[serde(skip)]
     unsuccessful_before: usize,
+    /// Whether it failed before the faults, while all shards were served and none was moved.
+    #[serde(skip)]
+    pub(super) fails_by_itself: bool,
     #[serde(skip)]
     pub(super) streak: Streak,
 }
@@ -73,7 +78,7 @@ pub(super) struct Response {
 
 impl Activity {
     /// Counts a line, and returns it if it is a successful operation.
-    pub(super) fn apply(&mut self, line: &Line) -> Option<Response> {
+    pub(super) fn apply(&mut self, line: &Line, service: &Service) -> Option<Response> {
         match &line.what {
             What::Start(start) => {
                 self.has_registers = REGISTER_WORKLOADS.contains(&&*start.workload)
@@ -89,7 +94,7 @@ impl Activity {
             What::Heal => self.active_faults.clear(),
             // The harness's own writes follow.
             What::Healed => self.has_registers = false,
-            _ => return self.count(line),
+            _ => return self.count(line, service),
         }
         None
     }
@@ -134,7 +139,7 @@ impl Activity {
         found.map(|(kind, _)| *kind)
     }
 
-    fn count(&mut self, line: &Line) -> Option<Response> {
+    fn count(&mut self, line: &Line, service: &Service) -> Option<Response> {
         let kind = self.kind_of(&line.what)?;
         let tally = self.kinds.entry(kind).or_default();
         let operation = line.what.operation();
@@ -152,6 +157,7 @@ impl Activity {
             Stage::Fail(_) | Stage::Info(_) => {
                 tally.unsuccessful += 1;
                 tally.unsuccessful_before += usize::from(!self.has_faults);
+                tally.fails_by_itself |= !self.has_faults && service.is_at_rest();
             }
         }
         tally.streak.add(stage, line.time);
@@ -179,6 +185,7 @@ impl Activity {
                 Function::Cas { .. } => CAS,
                 Function::Increment => "increment",
                 Function::Add { .. } => "add",
+                Function::Append { .. } => "append",
             },
             What::Op(it) if self.has_registers && !it.probe => match it.call {
                 Call::Read => READ,
@@ -200,6 +207,10 @@ impl Activity {
 }
 
 impl Tally {
+    pub(super) const fn baseline(&self) -> Baseline {
+        Baseline { successes: self.before, failures: self.unsuccessful_before as u64 }
+    }
+
     pub(super) const fn has_succeeded(&self) -> bool {
         self.streak.last_success.is_some()
     }

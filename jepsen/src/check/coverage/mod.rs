@@ -5,6 +5,7 @@
 //! missing evidence, and the verdict uses another, so both apply the same rules.
 
 pub(crate) mod activity;
+mod chance;
 mod stalls;
 mod strikes;
 #[cfg(test)]
@@ -16,7 +17,10 @@ use quorate_core::MemberId;
 use serde::Serialize;
 
 use super::{Check, Finding, program::service::Service};
-use crate::history::{Line, Nanos, Start, What, program::ProgramEvent};
+use crate::{
+    history::{Line, Nanos, Start, What, program::ProgramEvent},
+    nemesis::fault::Scenario,
+};
 use activity::{ACT, Activity, READ, Response, Tally};
 pub(crate) use strikes::ClassCoverage;
 use strikes::Strike;
@@ -30,7 +34,7 @@ pub(crate) struct Coverage {
     pub(crate) work: BTreeMap<&'static str, Tally>,
     pub(crate) faults: Vec<ClassCoverage>,
     /// What the verdict does not cover, as sentences.
-    pub(crate) limits: Vec<&'static str>,
+    pub(crate) limits: Vec<String>,
 }
 
 /// The state after some lines of a history.
@@ -44,6 +48,7 @@ pub(crate) struct Tracker {
     responses: Vec<Response>,
     responses_with_host: usize,
     strikes: Vec<Strike>,
+    reached: Vec<Scenario>,
     /// Whether the run has waited for work after its faults.
     is_observed: bool,
     is_interrupted: bool,
@@ -160,7 +165,7 @@ impl Tracker {
         recent.iter().filter(move |it| is_anybody || it.host == host)
     }
 
-    fn limits(&self) -> Vec<&'static str> {
+    fn limits(&self) -> Vec<String> {
         if !self.is_of_program() || self.is_interrupted {
             return Vec::new();
         }
@@ -183,7 +188,20 @@ impl Tracker {
         if self.has_anonymous_responses() {
             limits.push("most results do not name an owner as their `host`, so they count as the work of every owner");
         }
-        limits
+        limits.into_iter().map(str::to_owned).chain(self.unreached_scenarios()).collect()
+    }
+
+    fn unreached_scenarios(&self) -> Option<String> {
+        let unreached = Scenario::ALL.iter().filter(|it| !self.reached.contains(it));
+        let descriptions: Vec<&str> = unreached
+            .map(|scenario| match scenario {
+                Scenario::LostResponse => "the lost response of a write",
+                Scenario::LostPeerResponse => "a lost response between copies",
+                Scenario::WithCoordinator => "a copy that is cut off with its coordinator",
+                Scenario::HeldWrite => "a write that is held until its shard has moved",
+            })
+            .collect();
+        (!descriptions.is_empty()).then(|| format!("not reached: {}", descriptions.join("; ")))
     }
 
     fn apply(&mut self, line: &Line) {
@@ -197,11 +215,12 @@ impl Tracker {
             }
             What::Interrupted => self.is_interrupted = true,
             What::Program(ProgramEvent::ClientEnded) => self.has_client_ended = true,
+            What::Program(ProgramEvent::Reached { scenario }) => self.reached.push(*scenario),
             What::Program(ProgramEvent::Checked { .. }) => self.has_check = true,
             _ => {}
         }
         self.service.apply(line);
-        if let Some(mut response) = self.activity.apply(line) {
+        if let Some(mut response) = self.activity.apply(line, &self.service) {
             response.host = response.host.filter(|host| self.service.may_own(*host));
             self.responses_with_host += usize::from(response.host.is_some());
             self.responses.push(response);

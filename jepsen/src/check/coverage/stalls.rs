@@ -2,7 +2,8 @@
 //!
 //! Between the faults and after them, the run waits for work, and records each wait as an [`Observation`]. What is
 //! still stalled at the end of a wait of [`Tracker::patience`] has stopped. Silence alone proves
-//! little, because work can be rare, so a program is compared with its own earlier pace.
+//! little, because work can be rare, so a program is compared with its own earlier pace, and failures with its own
+//! earlier rate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +15,7 @@ use quorate_core::MemberId;
 use super::{
     Tracker,
     activity::{ACT, CAS, PERSISTENT_FAILURES},
+    chance::SUSPICIOUS_BELOW,
 };
 use crate::{
     check::{Check, Finding, Verdict, order::FINDINGS_MAX, starvation::Deadline},
@@ -65,7 +67,11 @@ impl Tracker {
     /// Whether a longer wait could add evidence.
     pub(crate) fn awaits_work(&self, observation: Observation) -> bool {
         let Observation { since, is_last } = observation;
-        let is_failing = self.activity.keys.values().any(|it| it.failures_since(since) > 1);
+        // A program that often fails always has some failing key. Only the last wait gives each the time to show more.
+        let is_failing = self.activity.keys.iter().any(|((_, kind), streak)| {
+            let failures = streak.failures_since(since);
+            failures > 1 && (is_last || self.rows_by_chance(kind, failures) < 1.0)
+        });
         !self.find_stalls(observation).is_empty()
             || is_failing
             || self.read_only_owner(since, 2).is_some()
@@ -131,21 +137,33 @@ impl Tracker {
         let stopped =
             |what: String| Finding::invalid(Check::Progress, format!("work stopped: {what}"));
         let mut stalls = Vec::new();
+        // For a kind that also fails in a healthy service, even a long row is only a suspicion.
+        let failing = |kind: &str, what: String| {
+            if self.activity.kinds[kind].fails_by_itself {
+                let message =
+                    format!("work may have stopped: {what}; some failed before the faults too");
+                Finding::unknown(Check::Progress, message)
+            } else {
+                stopped(what)
+            }
+        };
         for (kind, tally) in self.activity.kinds.iter().filter(|(kind, _)| **kind != CAS) {
-            if let failures @ 2.. = tally.streak.failures_since(since) {
-                stalls
-                    .push(stopped(format!("no {kind} succeeds any more, in {failures} attempts")));
+            let failures = tally.streak.failures_since(since);
+            if failures > 1 && tally.baseline().chance_of(failures) < SUSPICIOUS_BELOW {
+                let what = format!("no {kind} succeeds any more, in {failures} attempts");
+                stalls.push(failing(kind, what));
             }
         }
         if stalls.is_empty() {
-            let keys = self
-                .activity
-                .keys
-                .iter()
-                .filter(|(_, it)| it.failures_since(since) >= PERSISTENT_FAILURES);
-            stalls.extend(keys.map(|((key, kind), _)| {
-                stopped(format!("every {kind} on key {} fails", abridged(key)))
-            }));
+            for ((key, kind), streak) in &self.activity.keys {
+                let failures = streak.failures_since(since);
+                if failures > 1 && self.rows_by_chance(kind, failures) < SUSPICIOUS_BELOW {
+                    stalls.push(failing(
+                        kind,
+                        format!("every {kind} on key {} fails", abridged(key)),
+                    ));
+                }
+            }
         }
         for (shard, last) in self.silent_shards(since) {
             let owner =
@@ -167,6 +185,11 @@ impl Tracker {
         }
         stalls.truncate(FINDINGS_MAX);
         stalls
+    }
+
+    /// How many keys would show this many failures in a row by chance.
+    fn rows_by_chance(&self, kind: &str, failures: usize) -> f64 {
+        self.activity.keys.len() as f64 * self.activity.kinds[kind].baseline().chance_of(failures)
     }
 
     /// An owner that has served writes, and since a time only reads, while this many writes failed. It

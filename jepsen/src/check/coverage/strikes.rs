@@ -1,6 +1,6 @@
 //! Whom each fault really struck, whatever it was aimed at.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_core::MemberId;
 use serde::Serialize;
@@ -9,7 +9,7 @@ use super::{Tracker, WORKING_FOR};
 use crate::{
     check::program::service::{Grant, GrantId},
     history::{FaultEvent, FaultId, Nanos},
-    nemesis::fault::{FaultClass, FaultKind},
+    nemesis::fault::{FaultClass, FaultKind, Scenario},
 };
 
 /// A fault within this time of an event strikes just after it.
@@ -34,6 +34,8 @@ pub(crate) struct ClassCoverage {
     pub(crate) failovers: usize,
     /// Outages of all coordinators that outlasted the default TTL.
     pub(crate) outages: usize,
+    /// How often each scenario of this class met what it aims at.
+    pub(crate) scenarios: BTreeMap<Scenario, usize>,
 }
 
 /// A fault, and what its victims were doing.
@@ -90,7 +92,8 @@ impl Tracker {
 
     pub(super) fn begin_strike(&mut self, fault: &FaultEvent, at: Nanos) {
         let victims: Vec<MemberId> = match fault.fault {
-            FaultKind::Outage(_) => Vec::new(),
+            // A scenario has its own column, and must not stand in for its class's ordinary fault.
+            FaultKind::Outage(_) | FaultKind::Scenario(_) => Vec::new(),
             _ => fault.nodes.iter().copied().filter(|it| self.has_copy(*it)).collect(),
         };
         let grants: Vec<_> = victims.iter().flat_map(|it| self.service.grants_on(*it)).collect();
@@ -158,7 +161,11 @@ impl Tracker {
                 .filter(|it| class == FaultClass::Mixed || it.kind.class() == class);
             strikes.filter(|it| test(it)).count()
         };
+        let scenarios =
+            Scenario::ALL.iter().filter(|it| self.is_of_program() && it.class() == class);
+        let reached = |scenario| self.reached.iter().filter(|it| *it == scenario).count();
         ClassCoverage {
+            scenarios: scenarios.map(|scenario| (*scenario, reached(scenario))).collect(),
             class,
             hits_owners,
             faults: count(&|_| true),

@@ -23,6 +23,9 @@ use crate::{
 const HOSTS: [MemberId; 3] = [MemberId(4), MemberId(5), MemberId(6)];
 const PARTITION: FaultKind = FaultKind::Worker(FaultClass::Partition);
 
+/// No finding, and no limit but the scenarios.
+const NO_REMARK: &str = "[] [\"not reached";
+
 /// What happens in each second.
 type Work = fn(&mut Run);
 const IDLE: Work = |_| {};
@@ -151,7 +154,7 @@ impl Run {
 #[test]
 fn valid_needs_a_working_owner_that_was_struck() {
     let missed = "no fault of the class partition struck a working owner";
-    Run::struck(ACTS, 4).end(ACTS).is(Verdict::Valid, "[] []");
+    Run::struck(ACTS, 4).end(ACTS).is(Verdict::Valid, NO_REMARK);
     Run::struck(ACTS, 6).end(ACTS).is(Verdict::Unknown, missed);
     Run::struck(|run| run.act(1), 4).end(ACTS).is(Verdict::Unknown, missed);
     assert_eq!(
@@ -208,6 +211,47 @@ fn work_that_stops_for_good_is_invalid() {
 }
 
 #[test]
+fn failures_are_compared_with_those_before_the_faults() {
+    fn write(run: &mut Run, key: usize, end: &str) {
+        run.operate("write", &key.to_string(), end);
+    }
+    /// Each key refuses two writes of three.
+    const REFUSES: Work = |run| {
+        for key in 0..8 {
+            for end in ["fail", "fail", "ok"] {
+                write(run, key, end);
+            }
+        }
+    };
+    fn one_key_fails(run: &mut Run, per_second: usize) {
+        write(run, 1, "ok");
+        for _ in 0..per_second {
+            write(run, 0, "fail");
+        }
+    }
+
+    Run::struck(REFUSES, 4).end(|run| one_key_fails(run, 1)).is(Verdict::Valid, "");
+    Run::struck(REFUSES, 4)
+        .end(|run| one_key_fails(run, 3))
+        .is(Verdict::Unknown, "work may have stopped: every write on key 0 fails");
+}
+
+#[test]
+fn a_verdict_lists_the_scenarios_that_it_did_not_reach() {
+    let mut run = Run::struck(ACTS, 4);
+    for scenario in [Scenario::LostResponse, Scenario::WithCoordinator] {
+        run.fault(FaultKind::Scenario(scenario), &[5]);
+        run.heal();
+        run.add(What::Program(ProgramEvent::Reached { scenario }));
+    }
+    let run = run.end(ACTS);
+    run.is(Verdict::Valid, "not reached: a lost response between copies; a write that is held");
+    let partition = &judge(&run.lines).coverage.faults[0];
+    assert_eq!(Vec::from_iter(partition.scenarios.values().copied()), [1, 0, 1]);
+    assert_eq!(partition.during_work, 1);
+}
+
+#[test]
 fn the_wait_for_work_counts_from_the_expiry_of_an_orphaned_session() {
     let fails: Work = |run| run.operate("add", "k", "fail");
     let depart = |run: &mut Run| {
@@ -235,7 +279,7 @@ fn the_wait_for_work_counts_from_the_expiry_of_an_orphaned_session() {
 fn rare_work_and_an_ended_client_accuse_nobody() {
     let mut rare = Run::struck(|run| run.act(0), 4);
     rare.act(1);
-    rare.end(|run| run.act(0)).is(Verdict::Valid, "[] []");
+    rare.end(|run| run.act(0)).is(Verdict::Valid, NO_REMARK);
 
     let mut unloaded = Run::struck(ACTS, 4);
     unloaded.add(What::Program(ProgramEvent::ClientEnded));

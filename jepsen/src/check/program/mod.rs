@@ -1,5 +1,6 @@
 //! The rules for the user's program: of its shards in `ownership`, and of the operations that it logged in `objects`.
 
+mod list;
 mod objects;
 pub(crate) mod ownership;
 pub(crate) mod service;
@@ -9,7 +10,7 @@ mod tests;
 use std::ops::Range;
 
 use super::{
-    Check, Finding, Found, Work,
+    Check, Finding, Found, Work, counter,
     coverage::Tracker,
     healed_at,
     order::{self, Place},
@@ -39,6 +40,7 @@ pub(crate) fn check(
     let mut is_observed = service.has_shards() || !operations.is_empty();
     let Found { mut findings, mut work } = ownership::check(tracker, start);
     findings.extend(objects::check(&operations));
+    work.extend(objects::unconfirmed_counts(&operations).map(counter::hidden_duplicates));
     findings.extend(order::check(registers));
     findings.extend(degraded(lines, &operations));
     for line in lines {

@@ -1,9 +1,10 @@
-//! Checks the logged operations of each key as a register, a counter or a set.
+//! Checks the logged operations of each key as a register, a counter, a set or a list.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use quorate_core::{MemberId, Revision};
 
+use super::list;
 use crate::{
     check::{
         Check, Finding,
@@ -19,7 +20,7 @@ use crate::{
     },
 };
 
-type Logged = Paired<LoggedCall, LoggedAnswer>;
+pub(super) type Logged = Paired<LoggedCall, LoggedAnswer>;
 
 /// Bounds the memory of one search, which keeps one bit per operation for each step.
 const SEARCH_BITS_MAX: usize = 8 * (256 << 20);
@@ -29,6 +30,7 @@ enum Model {
     Register,
     Counter,
     Set,
+    List,
 }
 
 impl Counted for Logged {
@@ -42,20 +44,32 @@ impl Counted for Logged {
     }
 }
 
-/// At most one finding per key.
+/// At most one finding per key, the earliest violations first.
 pub(super) fn check(operations: &[Logged]) -> Vec<Finding> {
-    let mut keys: BTreeMap<&str, Vec<&Logged>> = BTreeMap::new();
-    for operation in operations {
-        keys.entry(&operation.call.key).or_default().push(operation);
-    }
+    let keys = by_key(operations);
     let mut findings: Vec<_> =
         keys.iter().filter_map(|(key, operations)| check_key(key, operations)).collect();
-    findings.sort_by_key(|it| (std::cmp::Reverse(it.verdict), it.lines.len()));
+    findings.sort_by_key(Finding::rank);
     findings.truncate(FINDINGS_MAX);
     findings
 }
 
-fn undecided(key: &str, reason: &str) -> Option<Finding> {
+/// How many duplicates the counters could hide. `None`: there is no counter.
+pub(super) fn unconfirmed_counts(operations: &[Logged]) -> Option<u64> {
+    let keys = by_key(operations).into_values();
+    let counters = keys.filter(|key| key.iter().any(|it| it.call.function == Function::Increment));
+    counters.map(|counter| counter::unconfirmed(&counter)).reduce(u64::saturating_add)
+}
+
+fn by_key(operations: &[Logged]) -> BTreeMap<&str, Vec<&Logged>> {
+    let mut keys: BTreeMap<&str, Vec<&Logged>> = BTreeMap::new();
+    for operation in operations {
+        keys.entry(&operation.call.key).or_default().push(operation);
+    }
+    keys
+}
+
+pub(super) fn undecided(key: &str, reason: &str) -> Option<Finding> {
     Some(Finding::unknown(Check::Program, format!("key {}: {reason}", abridged(key))))
 }
 
@@ -65,6 +79,7 @@ fn check_key(key: &str, operations: &[&Logged]) -> Option<Finding> {
         Function::Write { .. } | Function::Cas { .. } => Some(Model::Register),
         Function::Increment => Some(Model::Counter),
         Function::Add { .. } => Some(Model::Set),
+        Function::Append { .. } => Some(Model::List),
     });
     let Some(model) = models.next() else {
         let has_value = |it: &&&Logged| {
@@ -78,11 +93,12 @@ fn check_key(key: &str, operations: &[&Logged]) -> Option<Finding> {
         ));
     };
     if models.any(|other| other != model) {
-        return undecided(key, "its operations mix register, counter and set");
+        return undecided(key, "its operations mix register, counter, set and list");
     }
     match model {
         Model::Register => check_register(key, operations),
         Model::Set => check_set(key, operations),
+        Model::List => list::check(key, operations),
         Model::Counter
             if operations.iter().any(|it| it.answered().is_some() && it.count().is_none()) =>
         {
@@ -198,6 +214,5 @@ fn check_set(key: &str, operations: &[&Logged]) -> Option<Finding> {
 }
 
 fn elements(answer: &LoggedAnswer) -> Option<HashSet<String>> {
-    let elements: Option<Vec<serde_json::Value>> = serde_json::from_str(&answer.value).ok()?;
-    Some(elements.iter().flatten().map(ToString::to_string).collect())
+    Some(answer.elements()?.into_iter().collect())
 }

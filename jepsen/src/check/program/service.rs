@@ -107,6 +107,11 @@ impl Service {
         self.moving.contains_key(shard)
     }
 
+    /// Whether all shards are served, and the harness moves none.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.moving.is_empty() && self.shards.values().all(|it| self.why_unserved(it).is_none())
+    }
+
     pub(crate) fn owner(&self, shard: &str) -> Option<&Holder> {
         self.shards.get(shard)?.holder.as_ref()
     }
@@ -278,6 +283,8 @@ impl Service {
             self.blackout = Some(fault.id);
         }
         match (fault.fault.class(), fault.fault) {
+            // Its kills are faults of their own, and it ends no session otherwise.
+            (_, FaultKind::Scenario(_)) => {}
             (FaultClass::Kill, _) => self.bury(&fault.nodes),
             (FaultClass::Pause, _) | (FaultClass::Partition, FaultKind::Worker(_)) => {
                 self.stalled.insert(fault.id, fault.nodes.clone());

@@ -115,6 +115,13 @@ fn an_unknown_outcome_may_take_effect_late_or_never() {
             ["increment", null, "info"]
         ]),
         json!([["add", "a", "info"], ["add", "b", "info"], ["read", []], ["read", ["a"]]]),
+        json!([
+            ["append", 1, "info"],
+            ["append", 2, "info"],
+            ["append", 3],
+            ["read", [3]],
+            ["read", [3, 1]]
+        ]),
     ] {
         assert_eq!(sequence(&operations).findings(), [], "{operations}");
     }
@@ -129,6 +136,22 @@ fn each_model_finds_its_violations_with_a_short_witness() {
         (json!([["add", 1], ["add", 2], ["read", [2]]]), "1 was in the set", 2),
         (json!([["add", 1, "info"], ["read", [1]], ["read", []]]), "1 was in the set", 2),
         (json!([["add", 1, "fail"], ["read", [1]]]), "not added", 1),
+        (json!([["append", 1, "info"], ["append", 2, "info"], ["read", [1, 1]]]), "twice", 2),
+        (json!([["append", 1, "fail"], ["read", [1]]]), "although its append failed", 2),
+        (json!([["read", [1]], ["append", 1]]), "not appended", 1),
+        (json!([["append", 1], ["append", 2], ["read", [1]]]), "2 was appended, and a later", 2),
+        (json!([["append", 1, "info"], ["read", [1]], ["read", []]]), "1 was in the list", 2),
+        (json!([["append", 1], ["append", 2], ["read", [2, 1]]]), "does not precede", 3),
+        (
+            json!([
+                ["append", 1, "info"],
+                ["append", 2, "info"],
+                ["read", [1, 2]],
+                ["read", [2, 1]]
+            ]),
+            "disagree",
+            2,
+        ),
         (json!([["read", 5]]), "nobody wrote", 1),
     ] {
         sequence(&operations).finds(Verdict::Invalid, text, lines);
@@ -139,6 +162,97 @@ fn each_model_finds_its_violations_with_a_short_witness() {
     sequence(&long.collect()).finds(Verdict::Invalid, "no order", 3);
 }
 
+/// Some order of the appends explains the reads of a list exactly if the checker finds nothing.
+#[test]
+fn the_list_checker_agrees_with_a_search_over_all_orders() {
+    /// An operation between two lines. A write of unknown outcome has no end.
+    struct Operation {
+        span: (usize, usize),
+        read: Option<Vec<usize>>,
+    }
+
+    fn is_explained(operations: &[Operation], done: u32, list: &[usize]) -> bool {
+        let open = || (0..operations.len()).filter(move |at| done >> at & 1 == 0);
+        let first_end = open().map(|at| operations[at].span.1).min().unwrap_or(usize::MAX);
+        first_end == usize::MAX
+            || open().filter(|at| operations[*at].span.0 < first_end).any(|at| {
+                let done = done | 1 << at;
+                match &operations[at].read {
+                    Some(read) => read == list && is_explained(operations, done, list),
+                    None => is_explained(operations, done, &[list, &[at]].concat()),
+                }
+            })
+    }
+
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut verdicts = [0; 2];
+    for _ in 0..1_500 {
+        let mut run = Run::new();
+        let mut operations: Vec<Operation> = Vec::new();
+        let mut open = Vec::new();
+        while operations.len() < 6 || !open.is_empty() {
+            let line = run.0.len();
+            if operations.len() < 6 && (open.is_empty() || rng.random()) {
+                let id = operations.len();
+                let is_read = id == 5 || rng.random_bool(0.3);
+                let f = if is_read { "read" } else { "append" };
+                run =
+                    run.log(&json!({"type": "invoke", "id": id, "f": f, "key": "k", "value": id}));
+                operations
+                    .push(Operation { span: (line, usize::MAX), read: is_read.then(Vec::new) });
+                open.push(id);
+                continue;
+            }
+            let id = open.swap_remove(rng.random_range(0..open.len()));
+            if operations[id].read.is_some() {
+                let appends = (0..operations.len()).filter(|at| operations[*at].read.is_none());
+                let mut values: Vec<usize> = appends.filter(|_| rng.random_bool(0.8)).collect();
+                if values.len() > 1 && rng.random_bool(0.3) {
+                    let at = rng.random_range(1..values.len());
+                    values.swap(at - 1, at);
+                }
+                operations[id].read = Some(values);
+            } else if rng.random_bool(0.3) {
+                continue;
+            }
+            operations[id].span.1 = line;
+            run = run.log(&json!({"type": "ok", "id": id, "value": operations[id].read}));
+        }
+        let findings = run.findings();
+        assert_eq!(findings.is_empty(), is_explained(&operations, 0, &[]), "{findings:#?}");
+        verdicts[usize::from(findings.is_empty())] += 1;
+    }
+    assert!(verdicts.iter().all(|count| *count > 300), "{verdicts:?}");
+}
+
+#[test]
+fn a_counter_says_how_many_duplicates_it_could_hide() {
+    let unknown = json!(["increment", null, "info"]);
+    let lines = sequence(&json!([unknown, unknown, unknown, ["increment", 3], ["read", 3]])).0;
+    let found = check(&lines, &Tracker::of(&lines), &[]).unwrap();
+    assert!(found.work.contains(&counter::hidden_duplicates(2)), "{:?}", found.work);
+}
+
+#[test]
+fn the_witness_is_the_earliest_violation_with_the_fault_around_it() {
+    let increments = |run, counts: std::ops::Range<u64>| {
+        counts.fold(run, |run: Run, count| run.operate("increment", &json!(count), "ok"))
+    };
+    let over = What::Over(crate::history::OverEvent { id: FaultId(1) });
+    let run = increments(increments(Run::new(), 1..4).kill(4).add(over.clone()), 5..9);
+    let run = increments(run.kill(5).add(over), 9..12).operate("read", &json!(1), "ok");
+    let mut lines = run.0;
+    if let What::Start(start) = &mut lines[0].what {
+        start.workload = "program".to_owned();
+    }
+
+    let witness = crate::check::witness::Witness::of(&lines, &crate::check::judge(&lines)).unwrap();
+    let events: Vec<&str> = witness.events.iter().map(|event| &*event.text).collect();
+    assert_eq!(events, ["increment k => 3", "increment k => 5"]);
+    let faults: Vec<f64> = witness.faults.iter().map(|(_, fault)| fault.from.seconds()).collect();
+    assert_eq!(faults, [8.0]);
+}
+
 #[test]
 fn what_cannot_be_judged_does_not_pass() {
     for (operations, text) in [
@@ -146,6 +260,8 @@ fn what_cannot_be_judged_does_not_pass() {
         (json!([["add", 1], ["write", 1]]), "mix"),
         (json!([["add", 1]]), "never read"),
         (json!([["add", 1], ["read", 1]]), "array"),
+        (json!([["append", 1]]), "never read"),
+        (json!([["append", 1], ["append", 1], ["read", [1, 1]]]), "unique"),
         (json!([["increment", "1"]]), "whole number"),
     ] {
         sequence(&operations).finds(Verdict::Unknown, text, 0);

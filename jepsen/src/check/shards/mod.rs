@@ -49,9 +49,10 @@ pub(crate) fn check<'a>(lines: &'a [Line], registers: Vec<Place<'a>>) -> Result<
         carts.entry(request.call.cart()).or_default().push(request);
     }
     let mut findings = Vec::from_iter(one_cluster(lines));
-    findings.extend(
-        carts.values().filter_map(|cart| counter::check(Check::Shards, cart)).take(FINDINGS_MAX),
-    );
+    let mut wrong: Vec<Finding> =
+        carts.values().filter_map(|cart| counter::check(Check::Shards, cart)).collect();
+    wrong.sort_by_key(Finding::rank);
+    findings.extend(wrong.into_iter().take(FINDINGS_MAX));
     findings.extend(enough_voters(lines));
     findings.extend(order::check(&registers));
     let Some(What::Start(start)) = lines.first().map(|line| &line.what) else {
@@ -172,5 +173,6 @@ fn work(lines: &[Line], start: &Start, carts: &BTreeMap<u32, Vec<&Request>>) -> 
             done: lines.iter().filter(refused).count() as u64,
             needed: if wipes { SEEDS as u64 - 1 } else { 0 },
         },
+        counter::hidden_duplicates(carts.values().map(|cart| counter::unconfirmed(cart)).sum()),
     ]
 }

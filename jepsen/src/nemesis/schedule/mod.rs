@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use super::{
     fault::{
-        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Outage, Shape, Stall,
+        Barrier, Change, FaultClass, FaultKind, Lag, Motion, Order, Outage, Scenario, Shape, Stall,
         Starvation, Storm, Stress, Target,
     },
     links, topology,
@@ -164,6 +164,9 @@ pub(crate) struct Schedule {
     nodes: Vec<MemberId>,
     spare: Option<MemberId>,
     workers: Vec<MemberId>,
+    /// The scenarios of this run, and those that are still to come in this round.
+    scenarios: Vec<Scenario>,
+    scenarios_due: VecDeque<Scenario>,
     decks: Vec<Deck>,
     turn: usize,
     pace: Pace,
@@ -250,6 +253,8 @@ impl Schedule {
             spare,
             decks,
             workers: Vec::new(),
+            scenarios: Vec::new(),
+            scenarios_due: VecDeque::new(),
             turn: 0,
             pace,
             length,
@@ -274,6 +279,10 @@ impl Schedule {
 
     /// Whether the next fault is one that the run must not end without.
     pub(crate) fn has_required(&self) -> bool {
+        self.has_required_turn() || !self.scenarios_due.is_empty()
+    }
+
+    fn has_required_turn(&self) -> bool {
         self.decks.iter().any(|it| it.turns < it.required)
     }
 
@@ -294,6 +303,9 @@ impl Schedule {
         leader: Option<MemberId>,
         at_work: &[FaultClass],
     ) -> Option<Injection> {
+        if let Some(injection) = self.next_scenario() {
+            return Some(injection);
+        }
         let turn = self.next_deck(at_work)?;
         if let Some(injection) = self.scripted(turn) {
             return Some(injection);
@@ -340,7 +352,9 @@ impl Schedule {
                 let nodes = ways.nodes();
                 (Effect::Lose { ways, percent }, nodes, Some(detail))
             }
-            FaultKind::Worker(_) | FaultKind::Outage(_) => unreachable!("no deck has this kind"),
+            FaultKind::Worker(_) | FaultKind::Outage(_) | FaultKind::Scenario(_) => {
+                unreachable!("no deck has this kind")
+            }
             FaultKind::Kill(target) => (Effect::Kill, self.pick(target, leader), None),
             FaultKind::Pause(target) => (Effect::Pause, self.pick(target, leader), None),
             FaultKind::Disk(target) => (Effect::Fill, self.pick(target, leader), None),
@@ -552,7 +566,7 @@ impl Schedule {
         let turns = self.decks.len();
         let fits = |at: &usize| {
             let deck = &self.decks[*at];
-            (deck.turns < deck.required || !self.has_required())
+            (deck.turns < deck.required || !self.has_required_turn())
                 && !at_work.iter().any(|other| deck.class.excludes(*other))
         };
         let turn = (0..turns).map(|step| (self.turn + step) % turns).find(fits)?;

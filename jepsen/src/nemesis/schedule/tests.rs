@@ -225,7 +225,7 @@ fn of_program(seed: u64) -> Schedule {
 }
 
 #[test]
-fn a_program_meets_each_class_an_outage_and_a_struck_handoff_first() {
+fn a_program_meets_each_class_an_outage_a_struck_handoff_and_the_scenarios_first() {
     let mut schedule = of_program(1);
     let mut opening = Vec::new();
     while schedule.has_required() {
@@ -234,7 +234,17 @@ fn a_program_meets_each_class_an_outage_and_a_struck_handoff_first() {
     let kinds: Vec<String> = opening.iter().map(|it| it.kind.to_string()).collect();
     assert_eq!(
         kinds,
-        ["partition:worker", "kill:worker", "pause:worker", "kill:outage", "kill:worker"]
+        [
+            "partition:worker",
+            "kill:worker",
+            "pause:worker",
+            "kill:outage",
+            "kill:worker",
+            "partition:lost_response",
+            "partition:lost_peer_response",
+            "partition:with_coordinator",
+            "kill:held_write"
+        ]
     );
     assert_eq!(opening[3].nodes, [1, 2, 3].map(MemberId));
     assert!(opening[3].stays > Duration::from_secs(10));
@@ -243,6 +253,16 @@ fn a_program_meets_each_class_an_outage_and_a_struck_handoff_first() {
     schedule.require(FaultClass::Pause);
     assert!(play(&mut schedule, 1)[0].aim.as_ref().unwrap().outlasts_session);
     assert!(!schedule.has_required());
+}
+
+#[test]
+fn no_scenario_kills_a_copy_unless_the_run_has_that_class() {
+    let mut schedule =
+        schedule(1, 3, &[FaultClass::Partition]).with_workers(&[4, 5, 6].map(MemberId));
+    schedule.require_opening();
+    let kinds: Vec<String> = play(&mut schedule, 15).iter().map(|it| it.kind.to_string()).collect();
+    assert!(kinds.iter().all(|kind| kind.starts_with("partition:")), "{kinds:?}");
+    assert_eq!(kinds.iter().filter(|kind| kind.ends_with(":lost_response")).count(), 2);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use rand::{RngExt as _, seq::SliceRandom as _};
 use super::{Effect, Injection, LONG_FAULT_MS, SHORT_RUN, Schedule};
 use crate::{
     nemesis::{
-        fault::{FaultClass, FaultKind},
+        fault::{FaultClass, FaultKind, Scenario},
         topology::names,
     },
     net::{CutSet, Host},
@@ -20,7 +20,7 @@ use crate::{
 /// Longer than the default session TTL of 10 s.
 const OUTAGE_MS: Range<u64> = 11_000..12_000;
 const SHORT_FAULT_MS: Range<u64> = 1_500..3_000;
-/// With this much `--time` per class, a run does not end without its outage and a struck handoff.
+/// With this much `--time` per class, a run does not end without its outage, a struck handoff and its scenarios.
 const THOROUGH_FROM: Duration = Duration::from_secs(15);
 
 /// The script of most classes.
@@ -128,6 +128,40 @@ impl Schedule {
             let has_outage = is_thorough && Some(deck.class) == outage_class;
             deck.required = if has_outage { THOROUGH_TURNS } else { 1 };
         }
+
+        let is_embedded = self.workers.iter().any(|host| self.nodes.contains(host));
+        let is_possible = |scenario: &Scenario| {
+            // An embedded node's writes are on a stream that ends with the node.
+            !(is_embedded && *scenario == Scenario::HeldWrite)
+                && self.decks.iter().any(|deck| deck.class == scenario.class())
+        };
+        if is_thorough {
+            self.scenarios = Scenario::ALL.iter().copied().filter(is_possible).collect();
+            self.scenarios_due = self.scenarios.iter().copied().collect();
+        }
+    }
+
+    /// The scenarios follow the required turns, and come again whenever the scripts do.
+    pub(super) fn next_scenario(&mut self) -> Option<Injection> {
+        if self.has_required_turn() {
+            return None;
+        }
+        let scenario = self.scenarios_due.pop_front()?;
+        let aim = Aim {
+            moment: Moment::Work,
+            hosts: self.workers.clone(),
+            outlasts_session: false,
+            after_round_trip: false,
+        };
+        self.workers.rotate_left(1);
+        Some(Injection {
+            kind: FaultKind::Scenario(scenario),
+            detail: String::new(),
+            nodes: Vec::new(),
+            effect: scenario.class().on_worker()?,
+            stays: Duration::ZERO,
+            aim: Some(aim),
+        })
     }
 
     /// The fault of this deck's turn, unless it is an ordinary one for coordinators.
@@ -136,6 +170,9 @@ impl Schedule {
         let class = self.decks[deck].class;
         let turn = self.decks[deck].turns;
         self.decks[deck].turns += 1;
+        if deck == 0 && turn > 0 && turn.is_multiple_of(SCRIPT.len()) {
+            self.scenarios_due.extend(&self.scenarios);
+        }
         let effect = class.on_worker().filter(|_| !self.workers.is_empty())?;
         let mut injection = Injection {
             kind: FaultKind::Worker(class),
