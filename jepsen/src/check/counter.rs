@@ -55,12 +55,16 @@ pub(super) fn check<C, A>(check: Check, requests: &[&Paired<C, A>]) -> Option<Fi
 where
     Paired<C, A>: Counted + fmt::Display,
 {
-    // Each is kept with the time of the response that proves it.
-    let mut violations: Vec<(Nanos, String, Vec<&Paired<C, A>>)> = Vec::new();
+    // Each has the time of the response that proves it, a message, and the requests that show it.
+    let mut violations = Vec::new();
     let sorted = by_count(requests);
     let written: Vec<_> = sorted.iter().filter(|it| !it.2.is_read()).collect();
     if let Some((0, at, request)) = written.first() {
-        violations.push((*at, "an increment returned no positive count".to_owned(), vec![request]));
+        violations.push((
+            *at,
+            "an increment returned no positive count".to_owned(),
+            vec![*request],
+        ));
     }
     for pair in written.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         let at = pair[0].1.max(pair[1].1);

@@ -3,7 +3,7 @@
 //! A scenario needs the program's help: a write to disturb, or a request from another copy. It waits a bounded time for that,
 //! and records whether it came. Like any fault, it does only what a real network and real crashes can do.
 
-use std::{convert::Infallible, time::Duration};
+use std::{cmp::Reverse, convert::Infallible, time::Duration};
 
 use futures::future::join_all;
 use quorate_core::MemberId;
@@ -46,6 +46,10 @@ impl Fault {
     /// Finds a victim, plays the scenario, and undoes it.
     pub(super) async fn play(&self, scenario: Scenario, aim: &Aim) -> anyhow::Result<()> {
         let mut aim = aim.clone();
+        // A copy that mostly forwards is busy too, but the owner of most shards writes and responds to others.
+        self.world.tracked(|it| {
+            aim.hosts.sort_by_key(|host| Reverse(it.service.grants_on(*host).count()))
+        });
         if scenario == Scenario::LostResponse {
             // An embedded leader sends its writes to nobody.
             let leader = self.world.monitor.leader();
