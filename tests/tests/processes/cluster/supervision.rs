@@ -74,6 +74,31 @@ fn systemd_accepts_the_unit_file() -> Result<()> {
     Ok(())
 }
 
+/// A unit between the end of the boot and the coordinator makes a cycle exactly if the boot waits for the coordinator.
+#[test]
+#[ignore = "slow"]
+fn the_boot_does_not_wait_for_a_quorum() -> Result<()> {
+    if quorate_skip::missing_programs(&["systemd-analyze"]) {
+        return Ok(());
+    }
+    let has_cycle = |unit: &str| -> Result<bool> {
+        let folder = tempfile::tempdir()?;
+        let path = |name: &str| folder.path().join(name);
+        fs::write(path("quorate.service"), unit.replace("/usr/local/bin/quorate", "/bin/true"))?;
+        fs::write(path("booted.target"), "[Unit]\nWants=quorate.service\n")?;
+        let between =
+            "[Unit]\nRequires=booted.target\nAfter=booted.target\nBefore=quorate.service\n";
+        fs::write(path("between.service"), format!("{between}[Service]\nExecStart=/bin/true\n"))?;
+        let ran =
+            finish(Command::new("systemd-analyze").arg("verify").arg(path("between.service")))?;
+        Ok(ran.stderr.contains("ordering cycle"))
+    };
+    let unit = read("systemd/quorate.service")?;
+    ensure!(!has_cycle(&unit)?);
+    ensure!(has_cycle(&unit.replace("DefaultDependencies=no", ""))?, "the check finds nothing");
+    Ok(())
+}
+
 #[test]
 #[ignore = "slow"]
 fn the_container_listens_on_all_interfaces_and_runs_the_command_of_the_unit() -> Result<()> {
