@@ -27,7 +27,7 @@ pub use crate::{
         endpoint_pool::delay,
         log_limit::LogLimit,
     },
-    cluster::{GetStall, GetStatusWithLog, replication_stall, status_with_log},
+    cluster::{GetStall, GetStatusWithLog, fault_tolerance, replication_stall, status_with_log},
     connections::links::LinkKeeper,
     dataflow::{
         deployment::{
@@ -52,6 +52,7 @@ pub use crate::{
             run_lock::RunLock,
             witness::witness,
         },
+        policies::drain_serving,
         standbys::{preview_loss, resize},
     },
     sessions::locks::own_session::{lock_in_new_session, lock_in_own_session},

@@ -7,14 +7,14 @@ use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
     MemberStatus, Response,
-    internal::{replication_stall, status_with_log, token_uses},
+    internal::{fault_tolerance, replication_stall, status_with_log, token_uses},
     quotas::Quota,
     roster,
     security::Security,
     vitals::vitals,
 };
 use quorate_core::MemberId;
-use quorate_proto::v1::{ListTokenUsesResponse, MemberRole, MemberVitals};
+use quorate_proto::v1::{FaultTolerance, ListTokenUsesResponse, MemberRole, MemberVitals};
 
 use crate::output::cluster::StatusRow;
 
@@ -80,6 +80,15 @@ impl Probe {
     pub(crate) async fn stopped(&self, endpoint: &str, timeout: Duration) -> Option<Vec<MemberId>> {
         let call = roster::stopped(&self.0).via(self.find(endpoint)?).local();
         Some(call.timeout(timeout).await.ok()?.value)
+    }
+
+    /// Returns the leader's count of the members that run, as the coordinator at `endpoint` passes it on.
+    pub(crate) async fn tolerance(
+        &self,
+        endpoint: &str,
+        timeout: Duration,
+    ) -> Option<FaultTolerance> {
+        fault_tolerance(&self.0, self.find(endpoint)?).timeout(timeout).await.ok()?.value
     }
 
     /// Fills in the rows of unreachable members that the coordinator at an endpoint can reach.

@@ -193,8 +193,8 @@ pub mod policy {
                 Purpose, SUSPECT_CRASHES, Share, Standing, StateLoss, Suspect, WARM_UP_LABEL,
                 active, breaker, continuity, cordons, digest, due, expects_worker,
                 has_announced_stop, has_gate, is_cordoned, is_enabled, is_owed, is_served,
-                is_stopping, is_warming_up, lifetime, needs_gate, of_partition, of_partitions,
-                of_partitions_where, plans_shares, serves_any, share_of, suspects,
+                is_stopping, is_warming_up, lifetime, needs_gate, needs_room, of_partition,
+                of_partitions, of_partitions_where, plans_shares, serves_any, share_of, suspects,
             },
         },
     };

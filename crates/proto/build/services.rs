@@ -3,11 +3,13 @@
 use prost_types::FileDescriptorSet;
 
 /// The RPCs that were added to a released service. Programs may implement its trait, so these get a default body.
-const ADDED: [(&str, &str); 15] = [
+const ADDED: [(&str, &str); 17] = [
     ("ClusterService", "Replication"),
     ("ConnectionService", "ListPaths"),
     ("ForwardService", "ReadIndexInTerm"),
+    ("ForwardService", "Replication"),
     ("HolderService", "GetShare"),
+    ("OwnershipService", "DrainServing"),
     ("PartitionService", "CreateShardSet"),
     ("PartitionService", "DeleteShardSet"),
     ("PartitionService", "GetShardSet"),

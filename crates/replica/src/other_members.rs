@@ -10,11 +10,19 @@ use tokio::time::timeout;
 use crate::{
     members::{MemberInfo, Standing},
     store::Store,
-    transport::Peer,
+    transport::{Peer, PeerError},
 };
 
 /// Handles to members, by id and address.
 type Peers = BTreeMap<(MemberId, String), Arc<dyn Peer>>;
+
+/// Who is asked about replication.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReplicationOf {
+    All,
+    /// Only the leader, which adds the fault tolerance.
+    Leader(MemberId),
+}
 
 /// A client for querying the other members. Clones share the connections.
 #[derive(Clone)]
@@ -47,6 +55,31 @@ impl OtherMembers {
             (answer.cluster_id == cluster_id).then_some((id, answer))
         });
         futures::future::join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Asks the other voters and learners among `members` about their replication, or only one of them. Those that do not
+    /// respond within `call_timeout` are omitted.
+    pub(crate) async fn ask_replication(
+        &self,
+        members: &[MemberInfo],
+        asked: ReplicationOf,
+        call_timeout: Duration,
+    ) -> BTreeMap<MemberId, Result<v1::ReplicationResponse, PeerError>> {
+        let mut peers = self.peers(members);
+        if let ReplicationOf::Leader(leader) = asked {
+            peers.retain(|(id, _)| *id == leader);
+        }
+        let calls = peers.into_iter().map(|(id, peer)| async move {
+            let mut request = v1::PeerReplicationRequest::default();
+            request.header = Some(v1::PeerHeader {
+                cluster_id: self.store.cluster_id().get(),
+                from: self.store.member_id().get(),
+                to: id.get(),
+            });
+            request.with_tolerance = asked != ReplicationOf::All;
+            Some((id, timeout(call_timeout, peer.replication(request)).await.ok()?))
+        });
+        futures::future::join_all(calls).await.into_iter().flatten().collect()
     }
 
     fn peers(&self, members: &[MemberInfo]) -> Vec<(MemberId, Arc<dyn Peer>)> {

@@ -1,5 +1,7 @@
 //! How many failures a cluster tolerates, and whether its running members could raise that. No IO.
 
+use quorate_proto::v1;
+
 /// Counts of a cluster's voters and running members, from which its fault tolerance follows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Redundancy {
@@ -68,6 +70,15 @@ impl Redundancy {
         let remove = (self.running_voters < self.voters)
             .then(|| "remove voters that will not return (`quorate member remove ID`)".to_owned());
         promote.into_iter().chain(remove).collect::<Vec<_>>().join(", and ")
+    }
+}
+
+impl From<&v1::FaultTolerance> for Redundancy {
+    fn from(tolerance: &v1::FaultTolerance) -> Self {
+        let v1::FaultTolerance { voters, running, .. } = tolerance;
+        let learners = running.iter().filter(|id| !voters.contains(id));
+        let all = voters.iter().chain(learners);
+        Self::of(all.map(|id| (*id, voters.contains(id), running.contains(id))))
     }
 }
 

@@ -12,10 +12,12 @@ use quorate_proto::v1;
 
 use crate::{
     consensus::peer::Introspection,
-    members,
-    other_members::{OtherMembers, takes_part},
+    members::{self, Standing},
+    other_members::{OtherMembers, ReplicationOf, takes_part},
     outcome::Role,
+    redundancy::Redundancy,
     store::Store,
+    transport::PeerErrorKind,
 };
 
 /// Timeout for each member's response.
@@ -58,6 +60,51 @@ impl Vitals {
         });
         vitals.collect()
     }
+
+    /// Returns the fault tolerance as the leader sees it, so that it is the same through every member. `None`: there is no
+    /// leader that can commit, or it runs an earlier release.
+    pub async fn tolerance(&self) -> Option<v1::FaultTolerance> {
+        let store = &self.others.store;
+        let leader = store.status().leader?;
+        if leader == store.member_id() {
+            return self.count_running().await;
+        }
+        let members = members::list(&store.view());
+        // The leader itself waits for the others.
+        let asking =
+            self.others.ask_replication(&members, ReplicationOf::Leader(leader), 2 * TIMEOUT);
+        asking.await.remove(&leader)?.ok()?.tolerance
+    }
+
+    /// Asks the members now. Heartbeats alone would show a death only after an election timeout.
+    async fn count_running(&self) -> Option<v1::FaultTolerance> {
+        let store = &self.others.store;
+        if store.status().role != Role::Leader || store.stall().is_some() {
+            return None;
+        }
+        let members = members::list(&store.view());
+        let responses = self.others.ask_replication(&members, ReplicationOf::All, TIMEOUT).await;
+        let unheard = store.unheard();
+
+        let mut tolerance = v1::FaultTolerance::default();
+        for member in members.iter().filter(|member| takes_part(member)) {
+            let replicates = match responses.get(&member.id) {
+                Some(Ok(response)) => response.stall.is_none(),
+                // An earlier release does not know the call.
+                Some(Err(error)) => error.kind == PeerErrorKind::Invalid,
+                None => member.id == store.member_id(),
+            };
+            if replicates && !unheard.contains(&member.id) {
+                tolerance.running.push(member.id.get());
+            }
+            if member.standing == Standing::Voter {
+                tolerance.voters.push(member.id.get());
+            }
+        }
+        let tolerated = Redundancy::from(&tolerance).failures_tolerated();
+        tolerance.failures_tolerated = u32::try_from(tolerated).unwrap_or(u32::MAX);
+        Some(tolerance)
+    }
 }
 
 #[async_trait]
@@ -81,6 +128,15 @@ impl Introspection for Vitals {
             disk_bytes: space.total_bytes,
             page: self.page.clone(),
         }
+    }
+
+    async fn replication(&self, with_tolerance: bool) -> v1::ReplicationResponse {
+        let mut response = v1::ReplicationResponse::default();
+        response.stall = self.others.store.stall();
+        if with_tolerance {
+            response.tolerance = self.count_running().await;
+        }
+        response
     }
 }
 

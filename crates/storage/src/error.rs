@@ -20,7 +20,7 @@ pub enum OpenError {
     #[error(
         "the data directory is corrupt: {0}. A vote or entries that this coordinator acknowledged \
          may be lost, so it must not participate again under its id: run `quorate member rejoin \
-         --config FILE`"
+         --config FILE`. A program that embeds a node with seeds needs an empty data directory instead"
     )]
     Damaged(String),
     /// The data belongs to a different cluster than the caller specified.

@@ -99,3 +99,28 @@ fn a_closed_output_pipe_is_no_error() {
     assert_eq!(stderr, "");
     assert!(child.wait().unwrap().success());
 }
+
+#[test]
+#[ignore = "slow"]
+fn files_are_checked_against_each_other_and_the_minimal_one_is_valid() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| {
+        let file = dir.path().join(name);
+        fs::write(&file, text).unwrap();
+        file.display().to_string()
+    };
+    let check = |files: &[&str]| run(NOWHERE, &[&["config", "check"], files].concat(), b"");
+
+    let minimal = run(NOWHERE, &["config", "default", "--minimal"], b"").text(0).to_owned();
+    assert_eq!(minimal.lines().count(), 8);
+    let valid = check(&[&write("minimal.toml", &minimal)]);
+    assert_eq!((valid.code, &*valid.stderr), (Some(0), ""));
+    let slip = check(&[&write("slip.toml", &minimal.replace(".2:7201", ".2:7101"))]);
+    assert!(slip.stderr.contains("10.0.0.2:7101 has the port of listen.client"), "{slip:?}");
+
+    let first = run(NOWHERE, &["config", "default"], b"").text(0).to_owned();
+    let files = ["1.toml", "2.toml", "3.toml"].map(|name| write(name, &first));
+    check(&[&files[0], &files[1], &files[2]]).fails(2, &["both have node.id = 1"]);
+    let versions = check(&[&files[0], &files[1]]);
+    assert!(versions.code == Some(0) && versions.stderr.starts_with("warning"), "{versions:?}");
+}

@@ -190,6 +190,35 @@ pub fn replication_stall(client: &Client, endpoint: &Endpoint) -> Call<GetStall>
     Call::new(client, GetStall).via(endpoint)
 }
 
+/// Asks the leader, through the coordinator at `endpoint`, for the fault tolerance. `None`: it has not told.
+pub fn fault_tolerance(client: &Client, endpoint: &Endpoint) -> Call<GetTolerance> {
+    Call::new(client, GetTolerance).via(endpoint)
+}
+
+/// See [`fault_tolerance`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct GetTolerance;
+
+impl Operation for GetTolerance {
+    type Output = Option<v1::FaultTolerance>;
+    rpc!(
+        Probe,
+        cluster_service_client::ClusterServiceClient.replication(ReplicationRequest)
+            -> ReplicationResponse
+    );
+
+    fn request(&self, _: Carried) -> v1::ReplicationRequest {
+        let mut request = v1::ReplicationRequest::default();
+        request.with_tolerance = true;
+        request
+    }
+
+    fn read(&self, answer: v1::ReplicationResponse) -> Result<Self::Output, ConvertError> {
+        Ok(answer.tolerance)
+    }
+}
+
 /// See [`replication_stall`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]

@@ -115,6 +115,36 @@ impl Operation for CordonWorker {
     }
 }
 
+/// Drains a worker, which keeps serving each partition until another worker has room for it. Returns the number of its
+/// partitions.
+#[doc(hidden)]
+pub fn drain_serving(client: &Client, name: &Name) -> Call<DrainServing> {
+    Call::new(client, DrainServing(name.clone()))
+}
+
+/// See [`drain_serving`].
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct DrainServing(Name);
+
+impl Write for DrainServing {}
+
+impl Operation for DrainServing {
+    type Output = u32;
+    rpc!(Write, ownership_service_client::OwnershipServiceClient.drain_serving(DrainServingRequest) -> OwnershipResponse);
+
+    fn request(&self, carried: Carried) -> Self::Request {
+        let mut request = v1::DrainServingRequest::default();
+        request.name = self.0.to_string();
+        request.context = carried.context;
+        request
+    }
+
+    fn read(&self, answer: Self::Answer) -> Result<u32, ConvertError> {
+        Ok(answer.changed)
+    }
+}
+
 /// Sets or ends pins.
 #[derive(Debug, Clone)]
 pub struct PinPartitions {

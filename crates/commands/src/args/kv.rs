@@ -5,7 +5,8 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 use quorate_client::Consistency;
 
-use super::{Follow, values};
+use super::{Follow, Selection, values};
+use crate::failure::Failure;
 
 /// What to do with keys and values.
 #[derive(Debug, Subcommand)]
@@ -19,6 +20,7 @@ pub(crate) enum KvCommand {
     /// List the keys that begin with a prefix
     List(KvList),
     /// Delete a key, or all keys that begin with a prefix
+    #[command(visible_alias = "del")]
     Delete(KvDelete),
     /// Run an atomic transaction with preconditions
     Txn(KvTxn),
@@ -127,6 +129,9 @@ pub(crate) struct KvGet {
     /// Print the value byte for byte, without a newline at the end
     #[arg(long)]
     pub(crate) raw: bool,
+    /// List all keys that begin with KEY, as `kv list` does
+    #[arg(long, conflicts_with = "raw")]
+    pub(crate) prefix: bool,
 }
 
 const GET_EXAMPLES: &str = "\
@@ -142,6 +147,7 @@ Examples:
   quorate kv get greeting --output json
   quorate kv get greeting --consistency local
   quorate kv get greeting --consistency at-least=42
+  quorate kv get --prefix config/
   quorate kv get logo --raw > logo.png";
 
 /// Reads when a key expires.
@@ -167,6 +173,9 @@ pub(crate) struct KvList {
     /// List only keys that begin with this prefix [default: all keys]
     #[arg(value_name = "PREFIX", default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
+    /// Changes nothing, since the argument is always a prefix
+    #[arg(long = "prefix")]
+    pub(crate) has_prefix_flag: bool,
     /// Maximum number of keys
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..),
         conflicts_with = "watch")]
@@ -194,17 +203,24 @@ Examples:
 
 /// Deletes keys.
 #[derive(Debug, Args)]
-#[command(after_help = DELETE_EXAMPLES, group = clap::ArgGroup::new("target").required(true))]
+#[command(after_help = DELETE_EXAMPLES, group = clap::ArgGroup::new("target").required(true).multiple(true))]
 pub(crate) struct KvDelete {
     /// The key
     #[arg(value_name = "KEY", group = "target")]
     pub(crate) key: Option<String>,
-    /// Delete every key that begins with this prefix; it must not be empty
+    /// Delete every key that begins with this prefix, or with KEY; it must not be empty
     #[arg(long, value_name = "PREFIX", group = "target")]
-    pub(crate) prefix: Option<String>,
+    #[expect(clippy::option_option, reason = "clap's type for an option whose value is optional")]
+    pub(crate) prefix: Option<Option<String>>,
     /// Delete every key
-    #[arg(long, group = "target")]
+    #[arg(long, group = "target", conflicts_with_all = ["key", "prefix"])]
     pub(crate) all: bool,
+}
+
+impl KvDelete {
+    pub(crate) fn selection(&self) -> Result<Selection<'_>, Failure> {
+        Selection::of(self.key.as_deref(), self.prefix.as_ref().map(Option::as_deref))
+    }
 }
 
 const DELETE_EXAMPLES: &str = "\
@@ -216,6 +232,7 @@ default). A larger one is deleted in several, in key order; if that is interrupt
 Examples:
   quorate kv delete greeting
   quorate kv delete --prefix config/
+  quorate kv del config/ --prefix
   quorate kv delete --all";
 
 /// Runs a transaction.

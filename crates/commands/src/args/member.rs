@@ -110,7 +110,7 @@ pub(crate) struct Rejoin {
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Remove the lost member even if too few of the remaining voters are reachable to form a
-    /// quorum
+    /// quorum. With seeds: set the data aside even if no quorum responds
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -134,6 +134,8 @@ const ADD_EXAMPLES: &str = "\
 Start the new coordinator with a configuration file that has node.id = ID and, instead of
 cluster.initial_members, cluster.join = [\"HOST:PORT\", ...] with the peer addresses of some
 members. `quorate member promote ID` gives it a vote.
+
+A coordinator with cluster.seeds needs neither command: it joins when it starts.
 
 Examples:
   quorate member add --peer 10.0.0.4:7204 --client 10.0.0.4:7104
@@ -185,6 +187,9 @@ Start the coordinator when the command tells you to. The command waits until it 
 again: it continues where it stopped.
 
 Without --endpoints, it asks the other members in the configuration file.
+
+With cluster.seeds, it only checks that the others have a quorum, moves the old data, and returns.
+The coordinator then joins when it starts.
 
 Examples:
   quorate member rejoin --config /etc/quorate/node3.toml

@@ -15,7 +15,9 @@ mod member;
 mod messages;
 mod network;
 mod node;
+mod overview;
 mod pool;
+mod prefix;
 mod quota;
 mod recover;
 mod security;
@@ -54,6 +56,7 @@ pub(crate) use self::{
     network::{NetworkCommand, NetworkFile, NetworkGraph, NetworkPlan, PartitionCommand},
     node::{ConfigCommand, Dev, LogFormat, Serve},
     pool::{AllocationCommand, AllocationRequest, PoolCommand, PoolRun},
+    prefix::Selection,
     quota::QuotaCommand,
     recover::{Choose, Overrides, Recover},
     security::{CertificateCommand, Secured, ServingCertificate},
@@ -65,7 +68,7 @@ pub(crate) use self::{
     state::{NetworkRename, NetworkReset, NetworkRewind},
     values::endpoint,
     watch::{Follow, Watch},
-    worker::{DeclaredWorker, WorkerCommand, WorkerRegister, WorkerRun},
+    worker::{DeclaredWorker, WorkerCommand, WorkerDrain, WorkerRegister, WorkerRun},
 };
 use crate::output::Format;
 
@@ -75,44 +78,9 @@ pub(crate) const DEFAULT_LABEL: &str = "quorate";
 /// The client addresses of the local cluster that `quorate dev` starts by default.
 const DEFAULT_ENDPOINTS: &str = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
 
-const ABOUT: &str = "Runs and operates a Quorate cluster.
-
-Quorate is an embedded, consensus-backed cluster store. It keeps a linearizable partition registry, \
-allocations, connection maps and your own keys, and workers subscribe to its committed changes. \
-Shards, dataflow and etcd's API are built on it.
-
-Terms:
-  coordinator a replica of the store; every coordinator accepts every request
-  network     a graph of communicating processes, such as a stream pipeline
-  partition   the unit of ownership: a shard, or a group of a network's processes
-  allocation  a tenant's share of a resource pool
-  connection  the traffic from one partition to another
-  worker      a program that owns partitions and runs their processes
-  session     a lease: what a client or worker holds is released when it stops renewing it
-  epoch       it grows whenever a partition or lock changes its owner. As one integer, it is the fencing token
-  revision    the number of a change; all coordinators make the same changes in the same order";
-
-const EXAMPLES: &str = "\
-Examples:
-  quorate dev                               start a cluster of three coordinators on this machine
-  quorate status                            show the leader and each coordinator's progress
-  quorate kv put greeting hello             write a key
-  quorate kv get greeting                   read it (linearizable)
-  quorate shards create carts 64            create 64 partitions for your workers to own
-  quorate shards show carts --watch         follow their owners
-  quorate watch                             follow every change
-  quorate lock backup -- ./backup.sh        run a command; one at a time in the whole cluster
-  quorate status --output json | jq .role   print JSON, one object per line
-
-A profile holds the endpoints and your credentials: a file that QUORATE_PROFILE names, or
-~/.config/quorate/profile.toml. `quorate certificate client NAME` creates one.
-
-Exit codes: 0 success, 1 rejected, 2 wrong usage, 3 not found, 4 unavailable (nothing was
-changed), 5 outcome unknown (the change may have been made), 6 lock lost.";
-
 /// Parses this process's command line. Exits on a usage error, or after printing help.
 pub(crate) fn parse() -> Cli {
-    let matches = Cli::command().get_matches();
+    let matches = overview::with_overview(Cli::command()).get_matches();
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let is_option = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
     // A certificate on the command line overrides a token from the environment.
@@ -128,8 +96,6 @@ pub(crate) fn parse() -> Cli {
     name = "quorate",
     version,
     about = "Runs and operates a Quorate cluster",
-    long_about = ABOUT,
-    after_help = EXAMPLES,
     propagate_version = true,
     disable_help_subcommand = true,
     args_override_self = true
@@ -168,7 +134,7 @@ pub(crate) struct Global {
     pub(crate) endpoints: Vec<String>,
 
     /// Output format: aligned columns, one JSON object per line, or for `network get` a network file
-    #[arg(long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
+    #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT")]
     pub(crate) output: Format,
 
     /// Show every column and long text on one line; otherwise tables fit 80 characters
@@ -224,15 +190,15 @@ pub(crate) enum Command {
     Dev(Dev),
     /// Run one coordinator
     Serve(Serve),
-    /// Check configuration files, or print a commented example
+    /// Check configuration files, or print an example
     #[command(subcommand)]
     Config(ConfigCommand),
     /// Create and renew certificates for TLS and mutual TLS
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Show each coordinator's role, revision and state hash; --wide adds the term
+    /// Show each coordinator, the leader and the fault tolerance
     Status(Status),
-    /// List, add, remove and replace coordinators, and transfer leadership
+    /// List, add, remove and replace coordinators; transfer leadership
     #[command(subcommand)]
     Member(MemberCommand),
     /// Write, read and delete keys, and run transactions
@@ -242,7 +208,7 @@ pub(crate) enum Command {
     Watch(Watch),
     /// List past changes, with who made them and why
     History(History),
-    /// List past events: workers lost, partitions moved, alerts raised, ...
+    /// List past events, such as lost workers and moved partitions
     Events(Events),
     /// List active alerts
     #[command(after_help = health::HEALTH_EXAMPLES)]
@@ -252,9 +218,9 @@ pub(crate) enum Command {
     /// Create, inspect, resize and delete shard sets
     #[command(subcommand)]
     Shards(ShardsCommand),
-    /// Run a program in any language that owns shards or partitions, through JSON lines
+    /// Let a program in any language own shards, through JSON lines
     Sidecar(Sidecar),
-    /// Create, update, inspect, scale and delete networks of processes
+    /// Create, update, inspect, scale and delete dataflow networks
     #[command(subcommand)]
     Network(NetworkCommand),
     /// List, move, split and merge partitions
@@ -272,15 +238,15 @@ pub(crate) enum Command {
     /// Request, list and release allocations of a resource pool
     #[command(subcommand)]
     Allocation(AllocationCommand),
-    /// Move partitions to even out load and reduce cross-worker traffic, or preview the moves
+    /// Even out load and traffic among workers, or preview the moves
     Balance(Balance),
     /// List and change the cluster's settings
     #[command(subcommand)]
     Settings(SettingsCommand),
-    /// List and change the quotas of the store, key prefixes and networks
+    /// List and change the quotas of the store, prefixes and networks
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Turn maintenance mode on or off: the leader moves only partitions that must leave their worker
+    /// Stop or resume all moves of partitions that are not necessary
     #[command(after_help = settings::MAINTENANCE_EXAMPLES)]
     Maintenance {
         /// Whether maintenance mode is on
@@ -291,7 +257,7 @@ pub(crate) enum Command {
     Snapshot(SnapshotCommand),
     /// Make a stopped survivor a new cluster after quorum loss
     Recover(Recover),
-    /// Choose which of two clusters continues after a restore or recovery
+    /// Choose which of two rival clusters continues
     Choose(Choose),
     /// Copy the data of another store into a backup
     #[command(subcommand)]
@@ -308,7 +274,7 @@ pub(crate) enum Command {
     /// Show your account and its permissions
     #[command(after_help = access::WHOAMI_EXAMPLES)]
     Whoami,
-    /// Measure throughput, latency and failover time, and check every reply
+    /// Measure throughput, latency and failover; check every reply
     #[command(subcommand)]
     Bench(BenchCommand),
     /// Print a shell completion script
@@ -420,7 +386,7 @@ mod tests {
             "quorate kv put a",
             "quorate kv put a b --file c",
             "quorate kv delete",
-            "quorate kv delete a --prefix b",
+            "quorate kv delete a --all",
             "quorate watch --from 3 --snapshot",
             "quorate watch --kind nonsense",
             "quorate watch --partition net",

@@ -117,19 +117,26 @@ pub(crate) enum ConfigCommand {
     },
     /// Print a configuration file with every field, its default and a comment
     #[command(after_help = DEFAULT_EXAMPLES)]
-    Default,
+    Default {
+        /// Print only what three machines need
+        #[arg(long)]
+        minimal: bool,
+    },
 }
 
 const CHECK_EXAMPLES: &str = "\
 Applies environment variables such as QUORATE_DATA_DIR, as `serve` does. Lists all
-errors of a file; exit code 2 if there are any.
+errors of a file; exit code 2 if there are any. Files that are given together are also
+checked against each other, for example for a duplicate node.id.
 
 Examples:
   quorate config check config/node1.toml
   quorate config check config/node1.toml config/node2.toml config/node3.toml --output json";
 
 const DEFAULT_EXAMPLES: &str = "\
-The file is for the first of three coordinators on one machine.
+The full file is for the first of three coordinators on one machine. The minimal one is for three
+machines, and is the same on each: replace the seeds with their addresses.
 
 Examples:
+  quorate config default --minimal > node.toml
   quorate config default > node1.toml";

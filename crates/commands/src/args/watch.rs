@@ -3,21 +3,26 @@
 use clap::Args;
 use quorate_core::{Kind, Name, PartitionId, Revision};
 
-use super::values;
+use super::{Selection, values};
+use crate::failure::Failure;
 
 /// Follows changes.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Watch {
+    /// Show only this key
+    #[arg(value_name = "KEY")]
+    pub(crate) key: Option<String>,
     /// Start with the changes of this revision [default: only new changes]
     #[arg(long, value_name = "REV", value_parser = values::revision, conflicts_with = "snapshot")]
     pub(crate) from: Option<Revision>,
     /// Print all current records first, then new changes
     #[arg(long)]
     pub(crate) snapshot: bool,
-    /// Show only keys that begin with this prefix
-    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    pub(crate) prefix: String,
+    /// Show only keys that begin with this prefix, or with KEY
+    #[arg(long, value_name = "PREFIX")]
+    #[expect(clippy::option_option, reason = "clap's type for an option whose value is optional")]
+    pub(crate) prefix: Option<Option<String>>,
     /// Show only these kinds of records, such as entry, worker, network, partition, connection,
     /// link, allocation or alert
     #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = values::kind)]
@@ -47,6 +52,12 @@ pub(crate) struct Watch {
     pub(crate) count: Option<u64>,
 }
 
+impl Watch {
+    pub(crate) fn selection(&self) -> Result<Selection<'_>, Failure> {
+        Selection::of(self.key.as_deref(), self.prefix.as_ref().map(Option::as_deref))
+    }
+}
+
 /// Whether a list is followed.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Follow {
@@ -64,6 +75,7 @@ revision were printed.
 
 Examples:
   quorate watch
+  quorate watch config/mode
   quorate watch --snapshot --kind network,partition
   quorate watch --from 1 --prefix config/ --output json
   quorate watch --network pipeline --previous

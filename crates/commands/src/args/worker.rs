@@ -19,12 +19,7 @@ pub(crate) enum WorkerCommand {
     #[command(after_help = LIST_EXAMPLES)]
     List(Follow),
     /// Take a worker out of service: its partitions move gracefully to other workers
-    #[command(after_help = DRAIN_EXAMPLES)]
-    Drain {
-        /// Name of the worker
-        #[arg(value_name = "NAME", value_parser = values::name)]
-        name: Name,
-    },
+    Drain(WorkerDrain),
     /// Put a drained worker back into service
     #[command(after_help = UNDRAIN_EXAMPLES)]
     Undrain {
@@ -73,6 +68,21 @@ pub(crate) enum WorkerCommand {
         #[arg(value_name = "NAME", value_parser = values::name)]
         name: Name,
     },
+}
+
+/// Takes a worker out of service.
+#[derive(Debug, Args)]
+#[command(after_help = DRAIN_EXAMPLES)]
+pub(crate) struct WorkerDrain {
+    /// Name of the worker
+    #[arg(value_name = "NAME", value_parser = values::name)]
+    pub(crate) name: Name,
+    /// Leave each partition with the worker until another worker has room for it
+    #[arg(long)]
+    pub(crate) keep_serving: bool,
+    /// Wait until other workers serve all its partitions, for 10 minutes unless --timeout is given
+    #[arg(long)]
+    pub(crate) wait: bool,
 }
 
 /// What every worker says of itself.
@@ -207,11 +217,15 @@ Examples:
   quorate worker list --watch";
 
 const DRAIN_EXAMPLES: &str = "\
-The command returns before the partitions have moved: `quorate partition list --watch` shows the
-progress.
+The command first names the partitions that fit on no other worker. Without --keep-serving, the
+worker releases them too, and they stay unowned until there is room.
+
+With --wait, exit code 0 means that the worker can be stopped. Exit code 1 means that the time ran
+out, and the drain continues, or that the worker was put back into service.
 
 Examples:
-  quorate worker drain w1 --reason 'new disks'";
+  quorate worker drain w1 --reason 'new disks'
+  quorate worker drain w1 --keep-serving --wait";
 
 const UNDRAIN_EXAMPLES: &str = "\
 Examples:

@@ -16,14 +16,31 @@ use crate::{args::ConfigCommand, failure::Failure, output::note};
 /// The complete, commented sample configuration.
 const DEFAULT: &str = include_str!("../../samples/full.toml");
 
+/// What three machines need. Everything else has a default.
+const MINIMAL: &str = r#"# The same file on all three machines. Without [security], anybody who reaches these ports can change everything.
+node.data_dir = "/var/lib/quorate"
+listen.client = "[::]:7101"
+listen.peer = "[::]:7201"
+# The web UI, metrics and health checks.
+listen.metrics = "[::]:7301"
+# The three machines, each with the port of listen.peer.
+cluster.seeds = ["10.0.0.1:7201", "10.0.0.2:7201", "10.0.0.3:7201"]
+"#;
+
 /// Runs a `config` subcommand.
 pub(super) fn run(context: &Context, command: ConfigCommand) -> Result<()> {
     match command {
         ConfigCommand::Check { files } => {
             let mut checked = Vec::new();
-            files.iter().try_for_each(|file| check(context, file, &mut checked))
+            let mut servers = Vec::new();
+            for file in &files {
+                servers.push((file.as_path(), check(context, file, &mut checked)?));
+            }
+            warn_of_client_seeds(&servers);
+            Ok(check_ids(&servers)?)
         }
-        ConfigCommand::Default => context.output.text(DEFAULT),
+        ConfigCommand::Default { minimal: true } => context.output.text(MINIMAL),
+        ConfigCommand::Default { minimal: false } => context.output.text(DEFAULT),
     }
 }
 
@@ -43,20 +60,6 @@ pub(super) fn load(file: &Path) -> Result<ServerConfig, Failure> {
                 file.display()
             )));
         }
-    }
-    Ok(server)
-}
-
-/// Loads a configuration for a command that needs `node.id`. `instead` is the hint to show if the
-/// file uses seeds.
-///
-/// # Errors
-/// Fails with a usage [`Failure`] that names the file.
-pub(super) fn load_with_id(file: &Path, instead: &str) -> Result<ServerConfig, Failure> {
-    let server = load(file)?;
-    if server.seeds.is_some() {
-        let message = format!("{}: this command needs node.id, not cluster.seeds", file.display());
-        return Err(Failure::usage(message).hint(instead));
     }
     Ok(server)
 }
@@ -104,7 +107,7 @@ fn are_peers(one: &ServerConfig, other: &ServerConfig) -> bool {
         && (has_seeds || one.config.node.id != other.config.node.id)
 }
 
-fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<()> {
+fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<ServerConfig> {
     let (name, server) = (file.display(), load(file)?);
     let config = &server.config;
     check_certificates(&name.to_string(), &server, checked)?;
@@ -120,5 +123,53 @@ fn check(context: &Context, file: &Path, checked: &mut Vec<Checked>) -> Result<(
         None => format!("member {member} of cluster {cluster}"),
     };
     let line = format!("{name}: valid, for {whom}");
-    context.output.one(&line, &row)
+    context.output.one(&line, &row)?;
+    Ok(server)
+}
+
+/// Warns of seeds with the port for clients.
+fn warn_of_client_seeds(servers: &[(&Path, ServerConfig)]) {
+    let listens = || servers.iter().map(|(_, server)| &server.config.listen);
+    let is_for_clients = |seed: &&String| {
+        let port = seed.rsplit(':').next().and_then(|port| port.parse().ok());
+        listens().any(|listen| Some(listen.client.port()) == port)
+            && listens().all(|listen| Some(listen.peer.port()) != port)
+    };
+    for (file, server) in servers {
+        let mut seeds = server.seeds.iter().flat_map(|seeds| &seeds.addresses);
+        if let Some(seed) = seeds.find(is_for_clients) {
+            note(&format!(
+                "warning: {}: the seed {seed} has the port of listen.client; seeds need the port of listen.peer",
+                file.display()
+            ));
+        }
+    }
+}
+
+/// Finds two files of one cluster with the same id. They may also be two versions of one member's file, so that is an error
+/// only if they listen at different addresses, or if there is one file for each initial member.
+fn check_ids(servers: &[(&Path, ServerConfig)]) -> Result<(), Failure> {
+    for (index, (file, server)) in servers.iter().enumerate() {
+        let config = &server.config;
+        let is_of_cluster = |other: &ServerConfig| other.config.cluster == config.cluster;
+        let same = servers[..index].iter().find(|(other_file, other)| {
+            other_file != file && is_of_cluster(other) && other.config.node.id == config.node.id
+        });
+        let Some((other_file, other)) = same.filter(|_| server.seeds.is_none()) else { continue };
+
+        let message = format!(
+            "{} and {} both have node.id = {}",
+            other_file.display(),
+            file.display(),
+            config.node.id
+        );
+        let files = servers.iter().filter(|(_, other)| is_of_cluster(other)).count();
+        if other.config.listen.peer != config.listen.peer
+            || files == config.cluster.initial_members.len()
+        {
+            return Err(Failure::usage(message).hint("give each coordinator its own id"));
+        }
+        note(&format!("warning: {message}"));
+    }
+    Ok(())
 }

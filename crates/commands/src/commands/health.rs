@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context) -> Result<ExitCode> {
     let stopped = stopped(context, &survey, silent).await;
     found.extend(stopped.iter().map(|member| unreachable_alert(member, &survey)));
     let is_known = found.iter().any(|(id, _)| id.check.as_str() == Redundancy::CHECK);
-    let weakness = survey.redundancy().and_then(|it| it.warning()).filter(|_| !is_known);
+    let weakness = survey.redundancy.as_ref().and_then(Redundancy::warning).filter(|_| !is_known);
     found.extend(weakness.map(|text| alert(Redundancy::CHECK, "cluster", Severity::Warning, text)));
     // The leader cannot raise this one, since that takes a commit.
     let stall = survey.leader().and_then(|leader| leader.stall.clone());

@@ -19,7 +19,7 @@ use super::{Context, kv::TTLS, wildcard};
 use crate::{
     args::KvTxn,
     failure::Failure,
-    output::{records::EntryRow, text},
+    output::{note, records::EntryRow, text},
     txn,
 };
 
@@ -46,7 +46,13 @@ enum ResultRow {
 /// Runs `kv txn`. Fails if a condition is false and there is no `else` branch.
 pub(super) async fn run(context: &Context, args: KvTxn) -> Result<()> {
     let source = read(&args)?;
-    let transaction = txn::parse(source.iter().flat_map(|text| text.lines())).map_err(|error| {
+    let source_lines = source.iter().flat_map(|text| text.lines());
+    if let Some((line, word)) = txn::misquoted(source_lines.clone()) {
+        note(&format!(
+            "warning: line {line}: the quotes are part of {word}; only straight double quotes enclose text"
+        ));
+    }
+    let transaction = txn::parse(source_lines).map_err(|error| {
         Failure::usage(format!("line {}: {}", error.line, error.message))
             .hint("`quorate kv txn --help` describes the format of the lines")
     })?;

@@ -4,22 +4,30 @@ use std::num::NonZeroU64;
 
 use anyhow::Result;
 use quorate_client::{Error, Reason, Start, WatchEvent, WatchOptions, internal::filter_problem};
-use quorate_core::Filter;
+use quorate_core::{Filter, Kind};
 use quorate_json::changes::Step;
 
 use super::{Context, internal_keys::InternalKeys};
 use crate::{
-    args::Watch,
+    args::{Selection, Watch},
     explain::explain,
     output::{events::lines, note},
 };
 
 /// Prints the changes, until `--count` is reached or the stream fails.
-pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
+pub(super) async fn run(context: &Context, mut args: Watch) -> Result<()> {
     let count = args.count.and_then(NonZeroU64::new);
-    let is_of_all_kinds = args.kind.is_empty() && !args.prefix.is_empty();
-    let mut internal_keys = InternalKeys::new(context, args.internal, &args.prefix);
-    let options = options(context, args);
+    let (prefix, is_exact) = match args.selection()? {
+        Selection::All => (String::new(), false),
+        Selection::Key(key) => (key.to_owned(), true),
+        Selection::Prefix(prefix) => (prefix.to_owned(), false),
+    };
+    if args.key.is_some() && args.kind.is_empty() {
+        args.kind = vec![Kind::Entry];
+    }
+    let is_of_all_kinds = args.kind.is_empty() && !prefix.is_empty();
+    let mut internal_keys = InternalKeys::new(context, args.internal, &prefix);
+    let options = options(context, args, prefix.clone());
     if let Some(problem) = filter_problem(&options.filter) {
         note(&format!("warning: {problem}"));
     }
@@ -31,7 +39,7 @@ pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
             Ok(event) => event,
             Err(error) => return end(context, &error, is_of_all_kinds),
         };
-        if !internal_keys.hide(&mut event) {
+        if is_exact && !keep_only(&mut event, &prefix) || !internal_keys.hide(&mut event) {
             continue;
         }
         show(context, &Step::from(&event))?;
@@ -42,7 +50,22 @@ pub(super) async fn run(context: &Context, args: Watch) -> Result<()> {
     }
 }
 
-fn options(context: &Context, args: Watch) -> WatchOptions {
+/// A stream's filter is a prefix. This removes the longer keys, and returns false if that leaves nothing to show.
+fn keep_only(event: &mut WatchEvent, key: &str) -> bool {
+    match event {
+        WatchEvent::Changes { changes, .. } => {
+            changes.retain(|change| change.key.bytes == key);
+            !changes.is_empty()
+        }
+        WatchEvent::Snapshot { records, .. } => {
+            records.retain(|(found, _)| found.bytes == key);
+            !records.is_empty()
+        }
+        _ => true,
+    }
+}
+
+fn options(context: &Context, args: Watch, prefix: String) -> WatchOptions {
     let start = match (args.from, args.snapshot) {
         (Some(revision), _) => Start::From(revision),
         (None, true) => Start::Snapshot,
@@ -52,7 +75,7 @@ fn options(context: &Context, args: Watch) -> WatchOptions {
         start,
         filter: Filter {
             kinds: args.kind,
-            key_prefix: args.prefix.into(),
+            key_prefix: prefix.into(),
             network: args.network,
             partition: args.partition,
             worker: args.worker,

@@ -3,19 +3,20 @@
 use quorate_core::Permission;
 
 use crate::{
-    args::{Command, KvCommand, QuotaCommand},
+    args::{Command, KvCommand, QuotaCommand, Selection},
     output::{note, text::cell},
 };
 
 /// Warns if the prefix among a command's arguments has a `*`.
 pub(super) fn check_command(command: &Command) {
     let prefix = match command {
-        Command::Kv(KvCommand::Export { prefix } | KvCommand::Usage { prefix }) => Some(prefix),
-        Command::Kv(KvCommand::List(args)) => Some(&args.prefix),
-        Command::Kv(KvCommand::Delete(args)) => args.prefix.as_ref(),
-        Command::Watch(args) => Some(&args.prefix),
-        Command::History(args) => args.prefix.as_ref(),
-        Command::Quota(QuotaCommand::Set { scope, .. }) => scope.prefix.as_ref(),
+        Command::Kv(KvCommand::Export { prefix } | KvCommand::Usage { prefix }) => Some(&**prefix),
+        Command::Kv(KvCommand::Get(args)) => args.prefix.then_some(&*args.key),
+        Command::Kv(KvCommand::List(args)) => Some(&*args.prefix),
+        Command::Kv(KvCommand::Delete(args)) => args.selection().ok().and_then(Selection::prefix),
+        Command::Watch(args) => args.selection().ok().and_then(Selection::prefix),
+        Command::History(args) => args.prefix.as_deref(),
+        Command::Quota(QuotaCommand::Set { scope, .. }) => scope.prefix.as_deref(),
         _ => None,
     };
     if let Some(prefix) = prefix {

@@ -372,8 +372,11 @@ impl<C: Controller> Runner<C> {
         };
         if changed > 0 {
             match request.command {
-                // A semaphore grants thousands of times per second.
-                Command::GrantAllocations { .. } => {
+                // A semaphore grants thousands of times per second. The others are logged as events.
+                Command::GrantAllocations { .. }
+                | Command::AssignPartitions { .. }
+                | Command::MovePartitions { .. }
+                | Command::Policy(_) => {
                     log::debug!(controller, reason, changed, "a controller acted")
                 }
                 _ => log::info!(controller, reason, changed, "a controller acted"),

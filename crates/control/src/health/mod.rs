@@ -22,7 +22,9 @@ mod action;
 mod builtin;
 mod check;
 mod evaluator;
+mod event_lines;
 mod event_log;
+mod failovers;
 mod member_marks;
 mod monitor;
 mod new_events;
@@ -37,7 +39,7 @@ pub use self::action::why_unusable;
 pub use self::check::{
     Checks, ChecksExt, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery, Scope,
 };
-use crate::coordinator::Coordinator;
+use crate::coordinator::{Coordinator, HasStore as _};
 pub(crate) use webhook::Hook;
 
 /// Starts the health checks, the event log and the webhook. They run until `stop`.
@@ -50,6 +52,7 @@ pub(crate) fn start(
 ) {
     checks.iter().for_each(|check| coordinator.health_activity().known(check.name()));
     tasks.spawn_critical("event log", event_log::run(coordinator.clone(), stop.clone()));
+    tasks.spawn_critical("failovers", failovers::run(coordinator.store().clone(), stop.clone()));
     if let Some(hook) = hook {
         tasks.spawn_critical("webhook", webhook::run(coordinator.clone(), hook, stop.clone()));
     }

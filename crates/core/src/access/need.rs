@@ -220,7 +220,7 @@ impl Holder {
 impl PolicyCommand {
     fn needs(&self) -> Needs {
         match self {
-            Self::Cordon(name) | Self::Uncordon(name) => {
+            Self::Cordon(name) | Self::Uncordon(name) | Self::DrainServing(name) => {
                 (vec![Need::of(Right::Write, Key::worker(name))], vec![])
             }
             Self::Pin(ids, _) | Self::Unpin(ids) | Self::Resume(ids) => {

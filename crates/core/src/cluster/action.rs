@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     base::{
         extensible::extensible,
-        id::MemberId,
+        id::{MemberId, Term},
         key::{Key, Kind},
         level::WITH_ACTIONS,
         name::Name,
@@ -45,6 +45,15 @@ pub enum MemberAction {
     Transferred(MemberId),
     /// This learner became a voter.
     Promoted(MemberId),
+    /// A member was elected, since another no longer led.
+    Elected {
+        /// The new leader.
+        member: MemberId,
+        /// Its term.
+        term: Term,
+        /// The last leader that it knew.
+        former: MemberId,
+    },
 }
 
 /// Returns the key of the last action of a type, within a network or pool or else in the cluster.

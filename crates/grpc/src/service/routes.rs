@@ -174,7 +174,8 @@ fn session_service(context: &Context, reader: Reader, writer: Writer) -> Session
 }
 
 fn call_layer(context: &Context, audit: Audit, slow_request_ms: Option<u64>) -> CallLayer {
-    let slow = SlowLog::new(slow_request_ms, context.metrics.callers.clone());
+    let in_contact = context.coordinator.store().in_contact();
+    let slow = SlowLog::new(slow_request_ms, context.metrics.callers.clone(), in_contact);
     let memory = RequestMemory::new(&context.config.limits, &context.metrics.shedding);
     let (coordinator, limits) = (context.coordinator.clone(), context.config.limits.clone());
     let (metrics, panics) = (context.metrics.rpc.clone(), coordinator.panics().clone());

@@ -307,7 +307,7 @@ impl Contact {
                 there_to.send_if_modified(|before| {
                     std::mem::replace(before, has_contact) != has_contact
                 });
-                leader_to.send_if_modified(|before| std::mem::replace(before, leader) != leader)
+                leader_to.send_if_modified(|before| std::mem::replace(before, leader) != leader);
             })
             .await;
         });
@@ -350,6 +350,11 @@ impl Contact {
         self.heard.is_suspended()
     }
 
+    /// Whether a term began with a transfer of leadership, and not with an election after a failure.
+    pub(crate) fn began_with_transfer(&self, term: u64) -> bool {
+        self.heard.has_successor(term.saturating_sub(1))
+    }
+
     /// Returns the leader that is currently in contact.
     pub(crate) fn leader(&self) -> Option<MemberId> {
         *self.leader.borrow()
@@ -383,12 +388,13 @@ async fn monitor(
     acknowledgements: &Acknowledgements,
     timing: Timing,
     stop: &CancellationToken,
-    notify: impl Fn(Option<MemberId>, bool) -> bool,
+    notify: impl Fn(Option<MemberId>, bool),
 ) {
     let mut roles = raft.roles();
     let mut answers = acknowledgements.subscribe();
     let (mut last_good, mut lapses_at) = (None, None::<Instant>);
     let mut had_contact = false;
+    let mut logged = None;
     loop {
         let (now, before) = (Instant::now(), lapses_at);
         let leader;
@@ -400,11 +406,22 @@ async fn monitor(
         }
         // An election counts as loss of contact only if it takes too long.
         let there = last_good.is_some_and(|at| at.elapsed() <= timing.limit / 2);
-        if notify(leader, there) {
-            match leader {
-                Some(leader) => log::info!(%leader, "in contact with a leader"),
-                None => log::info!("lost contact with the leader"),
+        notify(leader, there);
+        let term = raft.server_metrics().borrow_watched().vote.leader_id.term;
+        let leadership = leader.map(|leader| (leader, term));
+        match (std::mem::replace(&mut logged, leadership), leadership) {
+            (before, Some((leader, term))) if before != leadership => {
+                log::info!(%leader, term, "member {leader} is the leader in term {term}");
             }
+            // A leader that hands over is not lost.
+            (Some((leader, term)), None) if !heard.has_successor(term) => {
+                if leader.get() == *raft.node_id() {
+                    log::info!(term, "this member no longer leads a quorum");
+                } else {
+                    log::warn!(%leader, term, "lost contact with the leader, member {leader}");
+                }
+            }
+            _ => {}
         }
         if had_contact && !there && !heard.is_suspended() {
             log::warn!(

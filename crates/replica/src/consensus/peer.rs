@@ -68,6 +68,9 @@ pub(crate) trait SessionKeeper: Send + Sync {
 pub trait Introspection: Send + Sync {
     /// Returns this coordinator's current health data.
     async fn vitals(&self) -> v1::MemberVitals;
+
+    /// Returns whether its replication has stalled and, if it is asked and leads, the cluster's fault tolerance.
+    async fn replication(&self, with_tolerance: bool) -> v1::ReplicationResponse;
 }
 
 /// The components that serve peers once this coordinator is part of a cluster.
@@ -423,6 +426,16 @@ impl Peer for PeerService {
             Err(error) => KeepAnswer::Error(peer_errors::to_wire(&error)),
         };
         Ok(v1::ForwardedKeepAlivesResponse { result: Some(result) })
+    }
+
+    async fn replication(
+        &self,
+        request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError> {
+        self.checked(request.header)?;
+        let starting = || PeerError::new(PeerErrorKind::NotReady, "it is starting");
+        let introspection = self.introspection.get().ok_or_else(starting)?;
+        Ok(introspection.replication(request.with_tolerance).await)
     }
 
     async fn remaining(

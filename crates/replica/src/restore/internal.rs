@@ -16,6 +16,7 @@ pub use super::{
     source::{Prober, Refusal, Source},
     survivor::{Survivor, SurvivorError},
 };
+pub use crate::seeds::FOUNDING_FILE;
 use crate::{bootstrap::members_hash, config::Config};
 
 /// The revision at which the new cluster continues.

@@ -15,7 +15,7 @@ use super::{internal::Options, stated_address};
 use crate::{
     bootstrap::{lineage, rivalry},
     config::{self, ServerConfig},
-    consensus::membership::rivals::{Report, Side, by_cluster, inherited_write},
+    consensus::membership::rivals::{Report, Side, by_cluster, inherited_write, is_quorum},
     security::Security,
     transport::{
         Lane, Transport,
@@ -80,6 +80,12 @@ impl Prober {
     pub fn with_addresses(mut self, addresses: Vec<String>) -> Self {
         self.addresses.extend(addresses);
         self
+    }
+
+    /// Returns whether a majority of some cluster's voters responds.
+    pub async fn finds_quorum(&self) -> bool {
+        let reports = self.probe(ClusterId(0), &[], &mut Vec::new()).await;
+        by_cluster(reports).values().any(|reports| is_quorum(reports))
     }
 
     pub(super) async fn ask(

@@ -213,11 +213,19 @@ impl Round<'_> {
         self.responses.get(address)?.as_ref().ok()
     }
 
-    /// Lists the given addresses whose probe failed, with the errors.
+    /// Lists the given addresses whose probe failed, with each error once.
     fn unreachable<'a>(&self, addresses: impl Iterator<Item = &'a String>) -> String {
-        join(addresses.filter_map(|address| {
-            Some(format!("{address} ({})", self.responses.get(address)?.as_ref().err()?))
-        }))
+        let mut by_error: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
+        for address in addresses {
+            if let Some(Err(error)) = self.responses.get(address) {
+                by_error.entry(error).or_default().push(address);
+            }
+        }
+        join(
+            by_error
+                .iter()
+                .map(|(error, addresses)| format!("{} ({error})", join(addresses.iter()))),
+        )
     }
 }
 

@@ -26,7 +26,7 @@ use crate::{
 use quorate_platform::log;
 
 /// The [`FoundingRecord`] in the data directory.
-pub(crate) const FOUNDING_FILE: &str = "founding";
+pub const FOUNDING_FILE: &str = "founding";
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a coordinator waits before it first logs why.

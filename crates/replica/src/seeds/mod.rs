@@ -38,11 +38,8 @@ use quorate_proto::v1::{FoundingRecord, ProbeResponse};
 use quorate_storage::{Disk, NodeIdentity};
 use tokio::sync::watch;
 
-pub(crate) use self::{
-    announcer::announce,
-    discovery::{Discovery, FOUNDING_FILE},
-    separation::admit,
-};
+pub use self::discovery::FOUNDING_FILE;
+pub(crate) use self::{announcer::announce, discovery::Discovery, separation::admit};
 use self::{decision::Responses, service::SeedState};
 use crate::{
     clock::Clock,

@@ -16,6 +16,11 @@ use crate::{
 const TRANSFER_RETRIES: usize = 2;
 
 impl Store {
+    /// Returns whether a term began with a transfer of leadership, as far as this member has taken part in it.
+    pub fn began_with_transfer(&self, term: quorate_core::Term) -> bool {
+        self.parts.contact.began_with_transfer(term.get())
+    }
+
     /// Transfers leadership to `target` (`None`: the most up-to-date voter), and waits until it
     /// leads.
     ///

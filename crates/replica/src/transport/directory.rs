@@ -157,6 +157,13 @@ impl Peer for LocatedPeer {
         self.now().propose(requests).await
     }
 
+    async fn replication(
+        &self,
+        request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError> {
+        self.now().replication(request).await
+    }
+
     async fn read_index_in_term(
         &self,
         request: v1::ReadIndexInTermRequest,

@@ -293,6 +293,18 @@ impl Peer for GrpcPeer {
         Ok(incoming(self.forward().await?.propose(Outgoing(requests)).await?.into_inner()))
     }
 
+    async fn replication(
+        &self,
+        request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError> {
+        match self.forward().await?.replication(self.unary(request)).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err(PeerError::new(PeerErrorKind::Invalid, "it runs an older release"))
+            }
+            response => Ok(response?.into_inner()),
+        }
+    }
+
     async fn read_index_in_term(
         &self,
         request: v1::ReadIndexInTermRequest,

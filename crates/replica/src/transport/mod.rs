@@ -138,6 +138,15 @@ pub trait Peer: Send + Sync + 'static {
         request: v1::ForwardedKeepAlives,
     ) -> Result<v1::ForwardedKeepAlivesResponse, PeerError>;
 
+    /// Asks whether the peer's replication has stalled, and a leader for the fault tolerance.
+    #[doc(hidden)]
+    async fn replication(
+        &self,
+        _request: v1::PeerReplicationRequest,
+    ) -> Result<v1::ReplicationResponse, PeerError> {
+        Err(PeerError::new(PeerErrorKind::Invalid, "the transport cannot ask about replication"))
+    }
+
     /// Asks the leader how long a session has left.
     #[doc(hidden)]
     async fn remaining(

@@ -101,7 +101,7 @@ impl Seed for GrpcSeed {
 /// Replaces a message such as "transport error" with the root cause.
 fn explain(status: Status) -> PeerError {
     if status.code() == Code::Unimplemented {
-        let message = "it is not the peer address of a coordinator with cluster.seeds";
+        let message = "not the peer address of a coordinator with seeds: a seed must be its listen.peer, not listen.client";
         return PeerError::new(PeerErrorKind::Invalid, message);
     }
     let causes = std::iter::successors(status.source(), |cause| (*cause).source());

@@ -265,6 +265,13 @@ impl ForwardService for PeerServer {
         Ok(self.outgoing(self.peer.propose(self.requests(request)).await?))
     }
 
+    async fn replication(
+        &self,
+        request: Request<v1::PeerReplicationRequest>,
+    ) -> Result<Response<v1::ReplicationResponse>, Status> {
+        Ok(Response::new(self.peer.replication(request.into_inner()).await?))
+    }
+
     async fn read_index_in_term(
         &self,
         request: Request<v1::ReadIndexInTermRequest>,

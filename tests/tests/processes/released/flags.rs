@@ -72,6 +72,8 @@ pub(crate) fn defaults(release: Release, member: &Member) -> Result<BTreeMap<Str
         let help = member.run(&format!("{command} -h"))?.stdout;
         let end = help.find("\nGlobal options:").filter(|_| command != "status");
         let help = &help[..end.unwrap_or(help.len())];
+        // A short name makes no other option of it.
+        let help = help.replace("\n  -o, --", "\n      --");
         // An option begins with its name; its text may go on in further lines.
         for option in help.split("\n      --").skip(1) {
             let option = option.split("\n\n").next().unwrap_or_default();

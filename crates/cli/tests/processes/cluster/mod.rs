@@ -2,9 +2,11 @@
 
 mod deploys;
 mod health;
+mod logs;
 mod member;
 mod operator;
 mod portable;
+mod remedies;
 mod seeds;
 mod serve;
 mod serving;

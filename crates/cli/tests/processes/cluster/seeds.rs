@@ -54,15 +54,20 @@ impl Site {
     }
 
     pub(crate) fn serve_with(&self, machine: usize, variables: &[(&str, &str)]) -> Running {
-        Running::start(
-            command()
-                .envs(variables.iter().copied())
-                .args(["serve", "--config", &self.path("all.toml"), "--log", "warn"])
-                .env("QUORATE_DATA_DIR", self.data(machine))
-                .env("QUORATE_LISTEN_METRICS", self.http[machine].address().to_string())
-                .env("QUORATE_LISTEN_PEER", self.peers[machine].address().to_string())
-                .env("QUORATE_LISTEN_CLIENT", self.clients[machine].address().to_string()),
-        )
+        let mut serve = self.command(machine);
+        Running::start(serve.envs(variables.iter().copied()).args(["--log", "warn"]))
+    }
+
+    /// The command that runs a machine's coordinator.
+    pub(crate) fn command(&self, machine: usize) -> std::process::Command {
+        let mut serve = command();
+        serve
+            .args(["serve", "--config", &self.path("all.toml")])
+            .env("QUORATE_DATA_DIR", self.data(machine))
+            .env("QUORATE_LISTEN_METRICS", self.http[machine].address().to_string())
+            .env("QUORATE_LISTEN_PEER", self.peers[machine].address().to_string())
+            .env("QUORATE_LISTEN_CLIENT", self.clients[machine].address().to_string());
+        serve
     }
 
     /// Runs a command against one machine.
@@ -146,7 +151,6 @@ fn one_file_founds_joins_and_rejoins() {
     let site = Site::new();
     let file = site.path("all.toml");
     assert!(site.run(0, &["config", "check", &file]).text(0).contains("any member of cluster"));
-    site.run(0, &["member", "rejoin", "--config", &file]).fails(2, &["empty data directory"]);
 
     let _first = [site.serve(0), site.serve(1)];
     until_blocking("status names the missing seed", || {
@@ -307,4 +311,40 @@ fn with_tls_only_a_member_certificate_can_join() {
     assert_eq!(member.coordinator().member_id().get(), 2);
     runtime.block_on(member.shutdown());
     runtime.block_on(seed.shutdown());
+}
+
+#[test]
+#[ignore = "slow"]
+fn seeds_with_client_ports_are_named_briefly() {
+    let site = Site::new();
+    let seeds = [0, 1, 2].map(|machine| site.clients[machine].address().to_string()).join(",");
+    let _running = [0, 1, 2].map(|at| site.serve_with(at, &[("QUORATE_CLUSTER_SEEDS", &seeds)]));
+    let says = until_blocking("the mistake is named for all seeds", || {
+        let says = site.run(0, &["status"]).stderr;
+        (says.matches(" (").count() == 1 && says.contains("not listen.client")).then_some(says)
+    });
+    assert!(says.len() < 500, "{says}");
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_fault_tolerance_is_the_same_through_a_follower_that_alone_is_reachable() {
+    let site = Site::new();
+    // Nothing listens at the advertised addresses, as if only one port were forwarded.
+    let mut running = [0, 1, 2].map(|machine| {
+        let nowhere = format!("127.0.0.1:{}", machine + 1);
+        Some(site.serve_with(machine, &[("QUORATE_ADVERTISE_CLIENT", &nowhere)]))
+    });
+    site.await_members(3, 0, 3);
+    let tolerated = |machine: usize| {
+        let rows = site.json(machine, &["status"])?;
+        rows[0]["failures_tolerated"].as_u64()
+    };
+    until_blocking("one failure is tolerated", || (0..3).all(|at| tolerated(at) == Some(1)));
+    for machine in 0..3 {
+        assert!(!site.run(machine, &["health"]).stderr.contains("no failure"));
+    }
+
+    running[2] = None;
+    until_blocking("none is tolerated", || (0..2).all(|at| tolerated(at) == Some(0)));
 }

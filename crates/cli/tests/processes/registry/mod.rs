@@ -1,5 +1,6 @@
 //! The partition registry: workers, ownership and placement.
 
+mod drain;
 mod network;
 mod plan;
 mod policies;

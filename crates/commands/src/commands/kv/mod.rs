@@ -25,7 +25,7 @@ use super::{
     follow, txn,
 };
 use crate::{
-    args::{KvCommand, KvDelete, KvGet, KvList, KvPut},
+    args::{Follow, KvCommand, KvDelete, KvGet, KvList, KvPut, Selection},
     failure::Failure,
     output::{records::EntryRow, text},
     progress,
@@ -96,6 +96,17 @@ async fn put(context: &Context, args: KvPut) -> Result<()> {
 }
 
 async fn get(context: &Context, args: KvGet) -> Result<()> {
+    if args.prefix {
+        let listed = KvList {
+            prefix: args.key,
+            has_prefix_flag: true,
+            limit: None,
+            keys_only: false,
+            consistency: args.consistency,
+            follow: Follow { watch: false },
+        };
+        return list(context, listed).await;
+    }
     let call = context.client()?.get(args.key.as_str()).consistency(args.consistency);
     let found = call.await.map_err(|error| context.explain(&error))?;
     let Some(record) = found.value else {
@@ -169,26 +180,31 @@ struct DeleteRow {
 
 async fn delete(context: &Context, args: KvDelete) -> Result<()> {
     let client = context.client()?;
-    let range = match (&args.key, &args.prefix) {
-        (Some(key), _) => key.into_range(),
-        (None, Some(prefix)) if prefix.is_empty() => {
+    let selection = args.selection()?;
+    let range = match selection {
+        Selection::Key(key) => key.into_range(),
+        Selection::Prefix("") => {
             return Err(Failure::usage("an empty prefix matches every key")
                 .hint("is a variable empty? `--all` deletes every key")
                 .into());
         }
-        (None, prefix) => entries(prefix.clone().unwrap_or_default()),
+        Selection::Prefix(prefix) => entries(prefix.to_owned()),
+        Selection::All => entries(String::new()),
     };
     let row = match client.delete(range.clone()).await {
         Ok(done) => {
             let (deleted, revision) = (done.value.deleted, done.revision().get());
             DeleteRow { deleted, revision, in_steps: false }
         }
-        Err(error) if args.key.is_none() && error.reason() == Some(Reason::LimitExceeded) => {
+        Err(error)
+            if !matches!(selection, Selection::Key(_))
+                && error.reason() == Some(Reason::LimitExceeded) =>
+        {
             delete_in_steps(context, &range).await?
         }
         Err(error) => return Err(context.explain(&error)),
     };
-    if let (Some(key), 0) = (&args.key, row.deleted) {
+    if let (Selection::Key(key), 0) = (selection, row.deleted) {
         return Err(Failure::not_found(format!("there is no key {key:?}")).into());
     }
     let when = if row.in_steps { "in several transactions, the last at" } else { "at" };

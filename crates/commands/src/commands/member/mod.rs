@@ -2,6 +2,7 @@
 
 mod list;
 mod rejoin;
+mod rejoin_seeded;
 mod replace;
 mod wait;
 
@@ -57,7 +58,8 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<()>
             let line = match member.state {
                 MemberState::Joining => format!(
                     "member {} added: start it with node.id = {0} and cluster.join, then make it a voter \
-                     with `quorate member promote {0}`",
+                     with `quorate member promote {0}`. If it starts with cluster.seeds instead, it gets a new id, \
+                     and this one is removed",
                     member.id
                 ),
                 state => format!("member {} already exists: {}", member.id, state.as_str()),

@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use quorate_client::{Client, ClientConfig, ErrorKind, Member, MemberState, Reason};
 use quorate_core::{MemberId, RestoreEpoch};
 use quorate_node::{
+    config::Config,
     rejoin::{self, Rejoin as Note},
     restore::internal::DataDir,
     storage,
@@ -19,7 +20,7 @@ use serde::Serialize;
 use super::{removal, wait::until_promoted};
 use crate::{
     args::Rejoin,
-    commands::{Context, config::load_with_id, recover, serve},
+    commands::{Context, config::load, recover, serve},
     failure::Failure,
     output,
 };
@@ -53,7 +54,14 @@ struct Machine {
 /// Removes the lost member, archives its data, adds a new member and promotes it once it has caught
 /// up. Contacts the members in the configuration file, unless the command line gives endpoints.
 pub(super) async fn run(context: &Context, args: Rejoin) -> Result<()> {
-    let machine = Machine::read(&args)?;
+    let mut server = load(&args.config)?;
+    if let Some(dir) = &args.data_dir {
+        server.config.set_data_dir(dir)?;
+    }
+    if server.seeds.is_some() {
+        return super::rejoin_seeded::run(context, &args, server).await;
+    }
+    let machine = Machine::read(&args, server.config)?;
     let mut global = context.global.clone();
     if global.has_default_endpoints() && !machine.others.is_empty() {
         global.endpoints.clone_from(&machine.others);
@@ -98,15 +106,10 @@ async fn bring_back(context: &Context, args: &Rejoin, machine: &Machine) -> Resu
 }
 
 impl Machine {
-    fn read(args: &Rejoin) -> Result<Self> {
+    fn read(args: &Rejoin, mut config: Config) -> Result<Self> {
         let usage = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("{}: {error}", args.config.display()))
         };
-        let instead = "with seeds, start the coordinator with an empty data directory: it rejoins";
-        let mut config = load_with_id(&args.config, instead)?.config;
-        if let Some(dir) = &args.data_dir {
-            config.set_data_dir(dir)?;
-        }
         let dir = recover::absolute(&config.node.data_dir);
         let members = config.cluster.initial_members.iter();
         let others = members.filter(|member| member.id != config.node.id);

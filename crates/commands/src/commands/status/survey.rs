@@ -26,6 +26,8 @@ pub(crate) struct Survey {
     pub(crate) members: Vec<Member>,
     /// The members that were stopped gracefully.
     pub(crate) stopped: Vec<MemberId>,
+    /// The fault tolerance. `None` if no leader can commit.
+    pub(crate) redundancy: Option<Redundancy>,
 }
 
 impl Survey {
@@ -66,12 +68,16 @@ impl Survey {
             }
         }
         rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
-        let ((), stopped) = tokio::join!(
+        let ((), stopped, tolerance) = tokio::join!(
             probe.probe_via(&source, &mut rows, timeout),
-            probe.stopped(&source, timeout)
+            probe.stopped(&source, timeout),
+            probe.tolerance(&source, timeout)
         );
-        let mut survey = Self { rows, members, stopped: stopped.unwrap_or_default() };
-        let tolerated = survey.redundancy().map(|it| it.failures_tolerated());
+        let stopped = stopped.unwrap_or_default();
+        let mut survey = Self { rows, members, stopped, redundancy: None };
+        survey.redundancy =
+            tolerance.as_ref().map(Redundancy::from).or_else(|| survey.estimate_redundancy());
+        let tolerated = survey.redundancy.as_ref().map(Redundancy::failures_tolerated);
         survey.rows.iter_mut().for_each(|row| row.failures_tolerated = tolerated);
         Ok(survey)
     }
@@ -96,12 +102,13 @@ impl Survey {
         self.rows.iter().filter(move |row| row.member_id == Some(id.get()))
     }
 
-    /// Computes the cluster's fault tolerance. Returns `None` if no leader can commit, or the members
-    /// are unknown.
-    pub(crate) fn redundancy(&self) -> Option<Redundancy> {
+    /// Computes the fault tolerance from the rows, for a leader of an earlier release, which does not report it.
+    fn estimate_redundancy(&self) -> Option<Redundancy> {
         let leader = self.leader().filter(|it| it.stall.is_none() && !self.members.is_empty())?;
         let supports_leader = |row: &StatusRow| {
-            row.stall.is_none() && (row.cluster_id.is_none() || row.cluster_id == leader.cluster_id)
+            // A member that another one has reported names no cluster.
+            let clusters = row.cluster_id.as_ref().zip(leader.cluster_id.as_ref());
+            row.stall.is_none() && clusters.is_none_or(|(own, leaders)| own == leaders)
         };
         let members = self.members.iter().filter(|it| it.state != MemberState::Joining);
         let replicates = |id| self.serves(id) && self.rows_of(id).all(supports_leader);
@@ -110,7 +117,7 @@ impl Survey {
 
     /// Prints how many failures the cluster tolerates, unless the output is JSON.
     pub(crate) fn note_tolerance(&self, context: &Context) {
-        if let Some(redundancy) = self.redundancy().filter(|_| !context.output.is_json()) {
+        if let Some(redundancy) = self.redundancy.as_ref().filter(|_| !context.output.is_json()) {
             let warning = redundancy.warning().map(|text| format!("warning: {text}"));
             note(&warning.unwrap_or_else(|| redundancy.summary()));
         }

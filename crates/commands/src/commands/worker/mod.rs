@@ -1,5 +1,6 @@
 //! `worker`: runs a worker, or manages the cluster's workers.
 
+mod drain;
 mod register;
 mod run;
 
@@ -11,7 +12,7 @@ use serde::Serialize;
 use super::{Context, follow, plan, policies, session};
 use crate::{
     args::{Follow, WorkerCommand},
-    output::{observed, text, workers::worker_row},
+    output::{observed, workers::worker_row},
 };
 
 /// Runs a `worker` subcommand.
@@ -23,8 +24,8 @@ pub(super) async fn run(context: &Context, command: WorkerCommand) -> Result<()>
             follow::follow(context, follow::Workers::default()).await
         }
         WorkerCommand::List(_) => list(context).await,
-        WorkerCommand::Drain { name } => drain(context, &name, true).await,
-        WorkerCommand::Undrain { name } => drain(context, &name, false).await,
+        WorkerCommand::Drain(args) => drain::drain(context, &args).await,
+        WorkerCommand::Undrain { name } => drain::undrain(context, &name).await,
         WorkerCommand::Cordon { name } => policies::cordon(context, &name).await,
         WorkerCommand::Uncordon { name } => policies::uncordon(context, &name).await,
         WorkerCommand::Cordons => policies::cordons(context).await,
@@ -48,27 +49,6 @@ async fn list(context: &Context) -> Result<()> {
         |row| &row.name,
         &loads,
     )
-}
-
-#[derive(Serialize)]
-struct DrainRow<'a> {
-    name: &'a str,
-    releasing: u32,
-    revision: u64,
-}
-
-async fn drain(context: &Context, name: &Name, drain: bool) -> Result<()> {
-    let client = context.client()?;
-    let call = if drain { client.drain_worker(name) } else { client.undrain_worker(name) };
-    let done = call.await.map_err(|error| context.explain(&error))?;
-    let (releasing, revision) = (done.value, done.revision().get());
-    let line = if drain {
-        let moving = text::count(releasing.into(), "partition");
-        format!("draining worker {name}: moving {moving}, started at revision {revision}")
-    } else {
-        format!("worker {name} back in service at revision {revision}")
-    };
-    context.output.one(&line, &DrainRow { name: name.as_str(), releasing, revision })
 }
 
 #[derive(Serialize)]

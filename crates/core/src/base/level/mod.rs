@@ -106,7 +106,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          a worker is owed its share until it has it; failures that a network's partitions share open its circuit breaker; \
          errors are forgotten after 30 s; the leader moves partitions whose tasks fail; a worker that was cut off can keep its \
          state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
-         counts toward the quorum",
+         counts toward the quorum; a failover leaves an event; a drained worker can keep the partitions that fit nowhere else",
     ),
 ];
 
@@ -213,6 +213,10 @@ pub const WITH_PROVISIONAL_IDS: Level = Level(12);
 /// From this level, every leader accepts a request for a read index that carries the follower's term.
 #[doc(hidden)]
 pub const WITH_READ_TERMS: Level = Level(12);
+/// From this level, the election of a leader after a failure is recorded.
+pub(crate) const WITH_ELECTIONS: Level = Level(12);
+/// From this level, a drain can wait until other workers have room.
+pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 impl Level {
     /// The level of the first release. Assumed for a member or client that does not report its

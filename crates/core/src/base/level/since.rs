@@ -90,6 +90,9 @@ impl Command {
             Self::Expiry(ExpiryCommand::Expire) => WITH_EXPIRY,
             Self::Pool(command) => command.since(),
             Self::Link(_) => WITH_LINKS,
+            Self::RecordAction(crate::cluster::action::MemberAction::Elected { .. }) => {
+                super::WITH_ELECTIONS
+            }
             Self::RecordAction(_) => WITH_ACTIONS,
             Self::Switch { .. } => WITH_SWITCHES,
             Self::OpenSessionOnce { .. } => WITH_PROVISIONAL_IDS,
@@ -137,6 +140,7 @@ impl PolicyCommand {
             }
             Self::Configure(..) => WITH_HEARTBEATS,
             Self::Settle(_) => WITH_BREAKERS,
+            Self::DrainServing(_) => super::WITH_SERVING_DRAINS,
         }
     }
 }

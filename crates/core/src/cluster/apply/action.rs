@@ -70,6 +70,10 @@ fn of_command(state: &State, command: &Command, effects: &Effects) -> Option<(No
         Command::RecordAction(MemberAction::Promoted(id)) => {
             (NoticeKind::MemberPromoted, Action::on([id]))
         }
+        Command::RecordAction(MemberAction::Elected { member, term, former }) => {
+            let detail = format!("term {term}, after member {former}");
+            (NoticeKind::LeaderElected, Action::on([member]).with_detail(&detail))
+        }
         Command::SetQuota(command) => match command.changed_limit(state)? {
             (prefix, None) => (NoticeKind::QuotaReset, Action::on([prefix])),
             (prefix, Some(bytes)) => {

@@ -23,8 +23,8 @@ use crate::{
         plan::{Basis, counts_on},
         policy::{
             Cordon, Motion, PolicyCommand, PolicyStep, Purpose, StateLoss, cordons, due,
-            is_cordoned, is_served, is_stopping, is_warming_up, needs_gate, of_partition,
-            of_partitions, warms_up,
+            is_cordoned, is_served, is_stopping, is_warming_up, needs_gate, needs_room,
+            of_partition, of_partitions, warms_up,
         },
         standbys::{of_partition as replicas_of, promotable, successor},
         status::{self as reported, OwnerState},
@@ -63,6 +63,7 @@ pub(crate) fn run(draft: &mut Draft<'_>, command: &PolicyCommand) -> Result<Repl
     match command {
         PolicyCommand::Cordon(name) => cordon(draft, name),
         PolicyCommand::Uncordon(name) => uncordon(draft, name),
+        PolicyCommand::DrainServing(name) => super::worker::drain_serving(draft, name),
         PolicyCommand::Pin(ids, target) => pin(draft, ids, target.as_ref()),
         PolicyCommand::Unpin(ids) => unpin(draft, ids),
         PolicyCommand::Resume(ids) => resume(draft, ids),
@@ -494,6 +495,13 @@ fn pass_gate(draft: &mut Draft<'_>, id: &PartitionId, standby: Option<&Name>) ->
 
     // The standby that the leader chose may not be ready any more.
     let standby = match standby {
+        _ if needs_room(state, id, partition) => {
+            let is_active = |name: &&Name| {
+                state.worker(name).is_some_and(|worker| worker.state == WorkerState::Active)
+            };
+            let Some(target) = standby.filter(is_active) else { return false };
+            Some(target)
+        }
         Some(chosen) if promotable(state, id).contains(&chosen) => Some(chosen),
         _ => successor(state, id, partition),
     };

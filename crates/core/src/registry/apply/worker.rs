@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{
     blame, ownership,
-    policy::{self, Ending, Patience, Successors},
+    policy::{self, Ending, Patience, Successors, begin_warm_up},
 };
 use crate::{
     base::{
@@ -20,7 +20,7 @@ use crate::{
     dataflow::throughput::Throughput,
     keys::apply::validate::ADDRESS_BYTES_MAX,
     registry::{
-        policy::{Cordon, WorkerName, is_cordoned},
+        policy::{Cordon, WorkerName, has_announced_stop, is_cordoned},
         unsettled::owned_by,
     },
     sessions::apply::{exactly_once::expired, session},
@@ -94,10 +94,8 @@ fn validate(command: &RegisterWorker, level: Level) -> Result<(), Rejection> {
 
 /// Asks a worker to release its partitions, or lets it accept partitions again. The latter also ends a cordon.
 pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<Reply, Rejection> {
-    let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
-    if worker.state == WorkerState::Down {
-        return Err(Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")));
-    }
+    let session = live_session(draft, name)?;
+    draft.remember(&session, |record| record.serves_while_drained = false);
     if drain {
         return Ok(Reply::Changed { changed: begin_drain(draft, name, Patience::Gate) });
     }
@@ -109,6 +107,37 @@ pub(crate) fn drain(draft: &mut Draft<'_>, name: &Name, drain: bool) -> Result<R
         blame::owe_share(draft, name);
     }
     Ok(Reply::Changed { changed: 0 })
+}
+
+/// Drains a worker, and leaves each of its partitions with it until the leader has found room for it.
+pub(crate) fn drain_serving(draft: &mut Draft<'_>, name: &Name) -> Result<Reply, Rejection> {
+    let state = draft.state();
+    let session = live_session(draft, name)?;
+    if state.worker(name).is_some_and(|worker| has_announced_stop(state, worker)) {
+        return Ok(Reply::Changed { changed: 0 });
+    }
+
+    draft.remember(&session, |record| record.serves_while_drained = true);
+    set_state(draft, name, WorkerState::Draining);
+    let mut changed = 0;
+    for (key, _, partition) in owned_by(state, name) {
+        if let Some(id) = key.as_partition()
+            && partition.state == PartitionState::Assigned
+        {
+            // Only the leader releases a partition at the gate.
+            draft.remember(&id, |facts| facts.is_gated = true);
+            begin_warm_up(draft, &id, partition, partition.target.as_ref());
+            changed += 1;
+        }
+    }
+    Ok(Reply::Changed { changed })
+}
+
+fn live_session(draft: &Draft<'_>, name: &Name) -> Result<SessionId, Rejection> {
+    let worker = worker(draft, name).ok_or_else(|| unknown(name))?;
+    let session = worker.session.filter(|_| worker.state != WorkerState::Down);
+    session
+        .ok_or_else(|| Rejection::new(Reason::PreconditionFailed, format!("worker {name} is down")))
 }
 
 /// Drains a worker that is about to stop. One that was drained before is not expected back.

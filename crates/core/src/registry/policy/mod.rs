@@ -97,7 +97,7 @@ pub enum PolicyCommand {
     /// Grows a shard set to this count.
     Resize(Name, u32),
     /// Requests the releases that are [`due`] for these partitions. The scheduler has given them places in the gate, and
-    /// names the ready standby that takes over, if there is a choice.
+    /// names the ready standby that takes over, if there is a choice, or the worker that has room if the partition [`needs_room`].
     Admit(Vec<(PartitionId, Option<Name>)>),
     /// Cancels the optional moves of these partitions, if they still wait for the gate.
     Cancel(Vec<PartitionId>),
@@ -105,6 +105,8 @@ pub enum PolicyCommand {
     Configure(Name, ShardSetOptions),
     /// Records that these workers have their share, if they still hold these sessions. Their failures are forgotten.
     Settle(Vec<(Name, SessionId)>),
+    /// Drains a worker, which keeps each partition until another worker has room for it.
+    DrainServing(Name),
 }
 
 /// A step that a partition's policies have made due.
@@ -230,6 +232,17 @@ pub fn has_announced_stop(state: &State, worker: &Worker) -> bool {
 pub fn is_stopping(state: &State, worker: &Worker) -> bool {
     let record = worker.session.and_then(|id| state.policy(&id));
     worker.state == WorkerState::Draining && record.is_some_and(|it| it.is_stopping)
+}
+
+/// Returns whether a partition of a drained worker may leave only for a worker that has room for it, and has no target yet.
+#[must_use]
+pub fn needs_room(state: &State, id: &PartitionId, partition: &Partition) -> bool {
+    let session = partition.owner.as_ref().and_then(|owner| state.policy(&owner.session));
+    session.is_some_and(|it| it.serves_while_drained)
+        && partition.target.is_none()
+        // A worker that stops takes its partitions out of the gate.
+        && of_partition(state, id).is_some_and(|it| it.is_gated)
+        && crate::registry::standbys::promotable(state, id).is_empty()
 }
 
 /// Returns the cordoned names, in order.

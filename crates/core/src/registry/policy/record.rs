@@ -19,7 +19,7 @@ use crate::{
         key::{ConnectionId, Key, Kind, PartitionId},
         level::{
             WITH_BREAKERS, WITH_GATE, WITH_HEARTBEATS, WITH_KEPT_LINEAGE, WITH_LINKS,
-            WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_TEAMS,
+            WITH_POLICIES, WITH_REPLICAS, WITH_REPORTS, WITH_SERVING_DRAINS, WITH_TEAMS,
         },
         name::Name,
     },
@@ -90,6 +90,8 @@ pub struct SessionFacts {
     pub keeps_state: bool,
     /// How its tasks fail.
     pub tasks: Tasks,
+    /// Whether its worker is drained, and keeps the partitions for which no other has room.
+    pub serves_while_drained: bool,
 }
 
 extensible! {
@@ -122,6 +124,7 @@ extensible! {
         26 => breaker, since WITH_BREAKERS;
         27 => state_loss in partition, since WITH_BREAKERS;
         28 => previous_epoch in partition, since WITH_BREAKERS;
+        29 => serves_while_drained in session, since WITH_SERVING_DRAINS;
     }
 }
 

@@ -56,6 +56,7 @@ fn describe(kind: NoticeKind) -> &'static str {
         NoticeKind::QuotaSet => "quota set",
         NoticeKind::QuotaReset => "quota reset",
         NoticeKind::LeaderTransferred => "is the leader",
+        NoticeKind::LeaderElected => "was elected as the leader",
         NoticeKind::MemberPromoted => "is a voter",
         other => other.as_str(),
     }

@@ -161,6 +161,8 @@ kinds! {
     LeaderTransferred = "leader_transferred",
     /// An operator promoted a learner.
     MemberPromoted = "member_promoted",
+    /// A coordinator was elected after the former leader had failed or was cut off.
+    LeaderElected = "leader_elected",
 }
 
 impl NoticeKind {

@@ -211,7 +211,11 @@ mod tests {
         let panics = Panics::default();
         let limits = Arc::new(Limits::default());
         let metrics = crate::metrics::Metrics::new();
-        let slow = Arc::new(SlowLog::new(None, metrics.callers.clone()));
+        let slow = Arc::new(SlowLog::new(
+            None,
+            metrics.callers.clone(),
+            tokio::sync::watch::channel(true).1,
+        ));
         let (memory, metrics) = (RequestMemory::new(&limits, &metrics.shedding), metrics.rpc);
         let layer =
             CallLayer { metrics, panics: panics.clone(), memory, admission: None, limits, slow };

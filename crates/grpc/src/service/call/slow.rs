@@ -1,14 +1,15 @@
 //! The log of slow requests, including those whose callers gave up. It shows keys, but never values.
 //!
 //! Invariant: at most one line per second is logged for each of four classes, so that neither the victims of a scan nor
-//! many barely slow calls crowd out the line that explains them.
+//! many barely slow calls crowd out the line that explains them. Without a quorum, every call that needs one is slow, and
+//! none is logged: the coordinator has logged the cause.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::{KeyRange, Kind};
 use quorate_platform::log;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tonic::Code;
 
 use super::audit::{Budget, TEXT_MAX};
@@ -26,6 +27,7 @@ const THRESHOLD_MS: u64 = 100;
 pub(crate) struct SlowLog {
     threshold: Duration,
     callers: CallerMetrics,
+    in_contact: watch::Receiver<bool>,
     /// By whether the call is a scan, and whether it took ten times the threshold.
     budgets: [[Mutex<Budget>; 2]; 2],
 }
@@ -42,9 +44,13 @@ pub(crate) struct Timed<'a> {
 }
 
 impl SlowLog {
-    pub(crate) fn new(threshold_ms: Option<u64>, callers: CallerMetrics) -> Self {
+    pub(crate) fn new(
+        threshold_ms: Option<u64>,
+        callers: CallerMetrics,
+        in_contact: watch::Receiver<bool>,
+    ) -> Self {
         let threshold = Duration::from_millis(threshold_ms.unwrap_or(THRESHOLD_MS));
-        Self { threshold, callers, budgets: Default::default() }
+        Self { threshold, callers, in_contact, budgets: Default::default() }
     }
 
     pub(crate) fn begin<'a>(
@@ -74,6 +80,13 @@ impl Timed<'_> {
     }
 
     fn write(&self, record: &Record, took: Duration) {
+        let has_waited_for_leader = [Stage::Quorum, Stage::Commit]
+            .into_iter()
+            .any(|stage| !record.spent[stage as usize].is_zero());
+        if has_waited_for_leader && !*self.log.in_contact.borrow() {
+            return;
+        }
+
         let is_very_slow = took / 10 >= self.log.threshold;
         let budget = &self.log.budgets[usize::from(record.is_scan)][usize::from(is_very_slow)];
         let Some(left_out) = budget.lock().take_of(1, Instant::now().into_std()) else { return };

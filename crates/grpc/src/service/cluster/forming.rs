@@ -37,7 +37,12 @@ pub(crate) fn suspended_routes(config: Arc<Config>, store: Store) -> Routes {
 fn routes(forming: Forming) -> Routes {
     let other = forming.clone();
     let refuse = move |request: axum::extract::Request| {
-        let refused = other.refusal(request.extensions());
+        // A seed that names this address by mistake learns that, as it would from a member that serves.
+        let refused = if request.uri().path().starts_with("/quorate.v1.SeedService/") {
+            Status::unimplemented("this is a client address")
+        } else {
+            other.refusal(request.extensions())
+        };
         let (parts, ()) = refused.into_http::<()>().into_parts();
         std::future::ready(http::Response::from_parts(parts, Body::empty()).into_response())
     };

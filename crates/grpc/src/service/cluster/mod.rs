@@ -98,13 +98,19 @@ impl ClusterService for Cluster {
         &self,
         request: Request<v1::ReplicationRequest>,
     ) -> Result<Response<v1::ReplicationResponse>, Status> {
-        let (_, caller) = self.reader.open(request);
+        let (request, caller) = self.reader.open(request);
         let view = self.local_view(&caller).await?;
 
         let coordinator = self.reader.coordinator();
         let mut response = v1::ReplicationResponse::default();
         response.header = Some(header::of_view(coordinator.member_id(), &view).into());
         response.stall = coordinator.store().stall();
+        if request.with_tolerance {
+            caller.identity.check(&view.state, &[sees_members()])?;
+            // The leader waits for members that may be down, which is no slowness of this one.
+            caller.trace.enter(crate::rpc::trace::Stage::Wait);
+            response.tolerance = self.vitals.tolerance().await;
+        }
         Ok(Response::new(response))
     }
 

@@ -41,6 +41,12 @@ impl OwnershipService for Policies {
         self.commit(command, request.context, caller).await
     }
 
+    async fn drain_serving(&self, request: Request<v1::DrainServingRequest>) -> Changed {
+        let (request, caller) = self.writer.open(request);
+        let command = PolicyCommand::DrainServing(convert::name(&request.name, "name")?);
+        self.commit(command, request.context, caller).await
+    }
+
     async fn pin(&self, request: Request<v1::PinRequest>) -> Changed {
         let (request, caller) = self.writer.open(request);
         let ids = partitions(&request.partitions)?;

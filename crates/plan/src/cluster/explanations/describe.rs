@@ -234,6 +234,10 @@ fn operation<'a>(
     };
     match &operation.step {
         Step::Prepare => preparation(state, operation, partition, options),
+        Step::Room => {
+            let text = "its worker is drained, and keeps serving it until another has room for it";
+            Some(("room", None, None, text.to_owned()))
+        }
         Step::Group(other) => {
             let text = format!("it moves once {other} of its group is served again");
             Some(("group", None, Some(operation.since_ms.saturating_add(WAIT_MS_MAX)), text))

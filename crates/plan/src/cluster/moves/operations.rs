@@ -8,14 +8,15 @@ use quorate_core::{
     Kind, Partition, PartitionId, PartitionState, State, WorkerState,
     internal::{
         policy::{
-            PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, ownership_options,
+            PartitionFacts, PolicyStep, Purpose, active, due, is_warming_up, needs_room,
+            ownership_options,
         },
         unsettled,
     },
 };
 
 use super::gate::{Blocked, Gate};
-use crate::cluster::view::ClusterView;
+use crate::cluster::{placement::usage::Usage, view::ClusterView};
 
 /// A partition's way to its next owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub struct Operation {
 pub enum Step {
     /// It waits for its target's warm-up, for a standby, or after a failed save.
     Prepare,
+    /// It waits until another worker has room for it.
+    Room,
     /// It waits until this member of its anti-affinity group is served.
     Group(PartitionId),
     /// It waits while one partition at a time shows whether a failure has ended.
@@ -70,6 +73,7 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
     let splits = std::mem::take(&mut gate.splits);
     let splitting: BTreeSet<&PartitionId> = splits.iter().collect();
     let mut options = BTreeMap::new();
+    let mut usage = None;
     // With whether each must pass the gate.
     let mut all = Vec::new();
 
@@ -89,6 +93,14 @@ pub fn operations(view: &ClusterView, state: &State, now_ms: u64) -> Vec<Operati
                 && operation.purpose == Purpose::Move
                 && partition.target.as_ref().is_some_and(|it| gate.is_futile(id, it));
             operation.step = if is_futile { Step::Cancel } else { Step::Release };
+            if needs_room(state, id, partition)
+                && let Some(number) = view.partition(id)
+            {
+                let usage = usage.get_or_insert_with(|| Usage::without_traffic(view));
+                if view.worker_numbers().all(|worker| usage.rule(number, worker).is_some()) {
+                    operation.step = Step::Room;
+                }
+            }
         }
         all.push((operation, facts.is_gated));
     }

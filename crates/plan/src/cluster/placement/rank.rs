@@ -2,7 +2,10 @@
 //!
 //! Each use breaks ties in its own way, by spread and then by load.
 
-use quorate_core::{Name, PartitionId, State, WorkerState, internal::replicas::promotable};
+use quorate_core::{
+    Name, PartitionId, State, WorkerState,
+    internal::{policy::needs_room, replicas::promotable},
+};
 
 use super::{links::Cuts, usage::Usage};
 use crate::cluster::{holds::Holds, view::ClusterView};
@@ -48,6 +51,8 @@ impl Usage<'_> {
 /// Pairs each partition that is about to be released with its best ready standby. That is `None` if there is no choice:
 /// it has fewer than two, or its target is one of them. Only a drain may end elsewhere than at its target: any other move
 /// would be planned again.
+///
+/// A partition that [`needs_room`] gets the best worker that has it, and is left out if the others have taken it all.
 #[must_use]
 pub fn successors(
     view: &mut ClusterView,
@@ -65,7 +70,9 @@ pub fn successors(
             .is_none_or(|it| owner.state == WorkerState::Draining && !ready.contains(&it));
         (ready.len() > 1 && is_open).then_some(ready)
     };
-    if partitions.iter().all(|id| choices(id).is_none()) {
+    let needs_room =
+        |id: &PartitionId| state.partition(id).is_some_and(|it| needs_room(state, id, it));
+    if partitions.iter().all(|id| choices(id).is_none() && !needs_room(id)) {
         return partitions.into_iter().map(|id| (id, None)).collect();
     }
 
@@ -75,12 +82,20 @@ pub fn successors(
     let mut usage = Usage::without_traffic(view);
     let mut choose = |id: &PartitionId| {
         let partition = view.partition(id)?;
-        let ready = choices(id)?.into_iter().filter_map(|it| view.worker(it));
-        let best = ready.min_by_key(|it| {
+        let workers: Vec<u32> = if needs_room(id) {
+            view.worker_numbers()
+                .filter(|worker| usage.rule(partition, *worker).is_none())
+                .collect()
+        } else {
+            choices(id)?.into_iter().filter_map(|name| view.worker(name)).collect()
+        };
+        let best = workers.into_iter().min_by_key(|it| {
             (!usage.fits(partition, *it), usage.rank(partition, *it), usage.load(*it))
         })?;
         usage.shift(partition, best);
         Some(view.workers[best as usize].name.clone())
     };
-    partitions.into_iter().map(|id| (id.clone(), choose(&id))).collect()
+    let mut chosen: Vec<_> = partitions.into_iter().map(|id| (id.clone(), choose(&id))).collect();
+    chosen.retain(|(id, successor)| successor.is_some() || !needs_room(id));
+    chosen
 }

@@ -78,7 +78,11 @@ impl LevelKeeper {
             let least = known.values().copied().flatten().min().unwrap_or_default();
             self.members.raise(&known, least).await;
         } else if held_back != self.held_back {
-            log::info!(level = in_force.get(), held_back, "the feature level was not raised");
+            log::info!(
+                feature_level = in_force.get(),
+                held_back,
+                "the feature level was not raised"
+            );
         }
         self.held_back = held_back;
     }
@@ -127,7 +131,7 @@ impl Members {
         let submitted = self.proposer.submit_unchecked(request, proposer::Origin::Forwarded);
         let Ok(waiting) = submitted else { return };
         if let Ok(Ok(_)) = waiting.await {
-            log::info!(level = to.get(), "the cluster's feature level was raised");
+            log::info!(feature_level = to.get(), "the cluster's feature level was raised");
         }
     }
 }

@@ -127,6 +127,7 @@ fn of_networks(all: &mut Requests) {
         // The same on the wire as the requests of OwnershipService.
         "Ownership/Cordon": DrainWorkerRequest { name: n() };
         "Ownership/Cordons": StatusRequest {};
+        "Ownership/DrainServing": DrainWorkerRequest { name: n() };
         "Ownership/Holds": StatusRequest {};
         "Ownership/Loads": StatusRequest {};
         "Ownership/Pin": MovePartitionsRequest { partitions: vec![p()] };

@@ -1,7 +1,9 @@
 //! The record of an operator's action, and its command.
 
 use quorate_core::{
-    Action, Command, Kind, MemberId, Record, fixtures::name, internal::MemberAction,
+    Action, Command, Kind, MemberId, Record, Term,
+    fixtures::name,
+    internal::{MemberAction, policy::PolicyCommand},
 };
 
 use super::Golden;
@@ -16,4 +18,8 @@ pub(super) fn add(golden: &mut Golden) {
 
     let actions = [MemberAction::Transferred(MemberId(1)), MemberAction::Promoted(MemberId(2))];
     golden.add("actions.commands", &actions.map(Command::RecordAction));
+
+    let elected = MemberAction::Elected { member: MemberId(2), term: Term(5), former: MemberId(1) };
+    golden.add("actions.elected", &Command::RecordAction(elected));
+    golden.add("actions.drain_serving", &Command::Policy(PolicyCommand::DrainServing(name("w"))));
 }

@@ -30,6 +30,7 @@ use super::{
 use crate::{
     config::Seeds,
     consensus::{leading_term, transfer},
+    members::{self, Standing},
     outcome::Unanswered,
     transport::seed::SeedClient,
 };
@@ -93,6 +94,7 @@ impl Autopilot {
             let deadline = Instant::now() + self.members.contact_max;
             return transfer::hand_over(&self.members.raft, None, deadline).await.map(drop);
         }
+        self.retire_superseded(&membership).await?;
         let mut observed = self.observe(&membership);
         let occupants = observed.iter().map(|member| self.occupant(member, &membership));
         let occupants = futures::future::join_all(occupants).await;
@@ -146,13 +148,38 @@ impl Autopilot {
             return None;
         }
         let address = &membership.get_node(&member.id.get())?.peer;
+        self.member_at(address, membership).await.filter(|other| *other != member.id)
+    }
+
+    /// Returns the member with seeds that responds at an address.
+    async fn member_at(&self, address: &str, membership: &StoredMembership) -> Option<MemberId> {
         let mut request = v1::ProbeRequest::default();
         request.cluster_name.clone_from(&self.members.cluster_name);
         let response = self.client.probe(address, &request).await.ok()?;
-        let is_other = response.cluster_id == self.members.cluster.get()
-            && response.member_id != member.id.get()
+        let is_member = response.cluster_id == self.members.cluster.get()
             && membership.get_node(&response.member_id).is_some();
-        is_other.then_some(MemberId(response.member_id))
+        is_member.then_some(MemberId(response.member_id))
+    }
+
+    /// Removes what `member add` has announced for a machine that then started with seeds, and so got another id.
+    async fn retire_superseded(&self, membership: &StoredMembership) -> Result<(), Unanswered> {
+        let newest = membership.nodes().map(|(id, _)| MemberId(*id)).max();
+        let mut announced = members::list(&self.members.published.load());
+        // Ids grow, so nobody is probed until a coordinator has joined after the announcement.
+        announced.retain(|member| member.standing == Standing::Joining && Some(member.id) < newest);
+        for member in announced {
+            let occupant = self.member_at(&member.peer, membership).await;
+            let Some(occupant) = occupant.filter(|occupant| *occupant > member.id) else {
+                continue;
+            };
+            let Ok(_turn) = self.members.turn.acquire().await else { return Ok(()) };
+            let Some(now) = self.members.read_committed().await? else { return Ok(()) };
+            if now.find(member.id).is_some_and(|it| it.standing == Standing::Joining) {
+                let reason = format!("its machine has joined with seeds, as member {occupant}");
+                self.retire(member.id, &reason).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn execute(&self, action: Action, at: &StoredMembership) -> Result<(), Unanswered> {

@@ -335,6 +335,7 @@ fn of_workers(world: &World) -> Vec<Row> {
         Operators "holder/crashed" { "session": foreign }
         Accounts "ownership/cordons" {}
         Owner "ownership/cordon" { "name": "wb" }
+        Owner "ownership/drain-serving" { "name": "wb" }
         Owner "worker/drain" { "name": "wb" }
         Accounts "session/list" {}
         Accounts "session/open" { "ttl_ms": 600_000 }
