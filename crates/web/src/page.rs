@@ -47,6 +47,7 @@ files! {
     "network.js": SCRIPT,
     "networks.js": SCRIPT,
     "overview.js": SCRIPT,
+    "pager.js": SCRIPT,
     "panel.js": SCRIPT,
     "pools.js": SCRIPT,
     "records.js": SCRIPT,

@@ -1,7 +1,7 @@
 // What workers record in a network's keys about failures: problems, and the dead-letter queue.
 
 import { prefixScope } from "./access.js";
-import { bytes, count, el } from "./dom.js";
+import { bytes, clock, count, el } from "./dom.js";
 import { expandable } from "./panel.js";
 import { keyText, readAll, valueText } from "./store.js";
 import { Table } from "./table.js";
@@ -39,12 +39,12 @@ export class DeadLetters {
   constructor(network, signal) {
     this.#signal = signal;
     this.table = new Table([
-      { name: "Failed at", value: (row) => row.at_ms, cell: (row) => (row.at_ms ? new Date(row.at_ms).toLocaleString() : "") },
+      { name: "Failed at", value: (row) => row.at_ms, cell: (row) => (row.at_ms ? clock(row.at_ms) : "") },
       { name: "Process", value: (row) => row.process },
-      { name: "Reason", value: (row) => row.why, cell: (row) => expandable("Reason", row.why) },
+      { name: "Reason", value: (row) => row.why, cell: (row) => expandable("Reason", row.why), isProse: true },
       { name: "Key", value: (row) => row.key, cell: (row) => expandable("Key", row.key) },
-      { name: "Message", value: (row) => row.data, cell: (row) => el("code", {}, expandable("Message", row.data)) },
-    ], { key: (row) => row.id, hasTools: false });
+      { name: "Message", value: (row) => row.data, cell: (row) => el("code", {}, expandable("Message", row.data)), isProse: true },
+    ], { hasTools: false });
     this.total = el("span");
     this.process = el("select", { "aria-label": "Process", onchange: () => this.#refresh() });
     this.more = el("button", { onclick: () => this.#refresh(PAGE) }, "Show more");

@@ -12,7 +12,10 @@ function build(element, attributes, children) {
   return element;
 }
 
-/** An element with attributes, listeners (`onclick`) and children, which are elements or texts. */
+/**
+ * An element with attributes, listeners (`onclick`) and children, which are elements or texts.
+ * @type {(name: string, attributes?: object, ...children: any[]) => any}
+ */
 export const el = (name, attributes = {}, ...children) =>
   build(document.createElement(name), attributes, children);
 
@@ -66,11 +69,43 @@ export function bytes(value) {
 export const pairs = (values) =>
   Object.entries(values ?? {}).map(([name, value]) => `${name}=${value}`).join(" ");
 
-/** Replaces an element's children unless they are the same, so that a refresh keeps the focus and the selection. */
-export function update(element, children) {
-  const isSame = children.length === element.children.length && children.every((it, at) => it.isEqualNode(element.children[at]));
-  if (!isSame) element.replaceChildren(...children);
+/** Compares texts so that `w2` comes before `w10`. */
+export const naturalOrder = new Intl.Collator("en", { numeric: true }).compare;
+
+/**
+ * The time of day, with the date unless it is today.
+ * @param {number | string} time Milliseconds since the epoch, or RFC 3339.
+ */
+export function clock(time) {
+  const date = new Date(time);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? date.toLocaleTimeString("en-GB") : date.toLocaleString("sv-SE");
 }
 
-/** A status label. `level` is `good`, `warn`, `bad` or `soft`. */
+/**
+ * Replaces those children of an element that differ, so that a refresh keeps the focus and the selection in the others.
+ * @param {Element} element
+ * @param {Element[]} children
+ */
+export function update(element, children) {
+  const present = [...element.children];
+  for (const [at, child] of children.entries()) {
+    if (at >= present.length) element.append(child);
+    else if (!child.isEqualNode(present[at])) present[at].replaceWith(child);
+  }
+  for (const surplus of present.slice(children.length)) surplus.remove();
+}
+
+/**
+ * A table of names and values. Those without a value are left out.
+ * @param {Record<string, any>} values
+ */
+export function facts(values) {
+  const known = Object.entries(values).filter(([, value]) => value);
+  return el("dl", { class: "facts" }, known.flatMap(([name, value]) => [el("dt", {}, name), el("dd", {}, value)]));
+}
+
+/** @typedef {"good" | "warn" | "bad" | "soft"} Level Health, which is all that colour may show. Also a CSS class. */
+
+/** A status label. */
 export const badge = ({ level, label }) => el("span", { class: `badge ${level}` }, label);

@@ -2,11 +2,6 @@
 
 import { bytes, compact, count, el, number, share, svg } from "./dom.js";
 
-/** The same as in `quorate network graph --svg`. */
-const COLORS = [
-  "#8dd3c7", "#ffffb3", "#bebada", "#fb8072", "#80b1d3", "#fdb462", "#b3de69", "#fccde5",
-  "#d9d9d9", "#bc80bd", "#ccebc5", "#ffed6f",
-];
 /** A card's least width, and how much taller it is than a box of the layout. */
 const CARD_WIDTH = 176;
 const CARD_STRETCH = 3.5;
@@ -24,10 +19,6 @@ const MANY = 300;
 const REST_MS = 150;
 /** The largest initial scale. */
 const SCALE_MAX = 1.25;
-
-export const partitionIndex = ({ id }) => Number(id.slice(id.lastIndexOf("/") + 1));
-
-export const color = (partition) => COLORS[partitionIndex(partition) % COLORS.length];
 
 export class Drawing {
   #choose;
@@ -195,8 +186,8 @@ function description({ partition, isMeasured, rate, backlog, busy, failures, blo
   ].filter((it) => it).join("\n");
 }
 
-function plainBox({ width, height, label }, { partition }) {
-  return [svg("rect", { class: "frame", width, height, rx: 4, fill: color(partition) }), svg("text", { class: "plain", x: 8, y: height / 2 + 4 }, label)];
+function plainBox({ width, height, label }) {
+  return [svg("rect", { class: "frame", width, height, rx: 4 }), svg("text", { class: "plain", x: 8, y: height / 2 + 4 }, label)];
 }
 
 function card({ width, height, label }, { partition, isMeasured, rate, backlog, busy = 0, failures, blockedBy, finding }) {
@@ -205,15 +196,15 @@ function card({ width, height, label }, { partition, isMeasured, rate, backlog, 
   const known = (format, value) => (isMeasured ? format(value) : "–");
   const flag = finding?.label ?? (blockedBy.length ? "Backpressure" : null);
   return [
-    svg("rect", { class: "frame card", width, height, rx: 7 }),
-    svg("circle", { class: "dot", cx: left + 5, cy: 15, r: 5, fill: color(partition) }),
-    text("name", left + 15, 19, label),
+    svg("rect", { class: "frame", width, height, rx: 7 }),
+    text("name", left, 19, label),
     text("rate", left, 44, known(compact, rate), svg("tspan", { class: "unit" }, " msg/s")),
     text("unit", right, 44, `${known(share, busy)} busy`),
     svg("rect", { class: "track", x: left, y: 52, width: right - left, height: 5, rx: 2 }),
     svg("rect", { class: "bar", x: left, y: 52, width: (right - left) * busy, height: 5, rx: 2 }),
     text("unit", left, 74, `backlog ${known(compact, backlog)}`),
     text(failures ? "unit failed" : "unit", right, 74, `${compact(failures)} failed`),
+    text("unit", right, height + 13, `partition ${partition.id.split("/").at(-1)}`),
     finding && svg("rect", { class: "flag", y: -23, width: 16 + 7.2 * flag.length, height: 19, rx: 4 }),
     flag && text(finding ? "flag" : "unit", finding ? 8 : 2, finding ? -9 : -7, flag),
   ];

@@ -4,6 +4,7 @@ import { poll } from "./api.js";
 import { el, update } from "./dom.js";
 import { expandable, shorten } from "./panel.js";
 import { after, keyBytes, readAll, readPage, toBytes, toText, valueText } from "./store.js";
+import { prose } from "./table.js";
 
 /** How many entries of a folder are shown at first, and with each click. */
 const PAGE = 100;
@@ -108,5 +109,5 @@ const keyRow = (record, name, depth) => row(depth, el("span", { title: toText(ke
 function row(depth, name, value = "", revision = "", version = "") {
   const first = el("td", {}, name);
   first.style.paddingLeft = `${depth * 20}px`;
-  return el("tr", {}, first, el("td", {}, value), el("td", { class: "number" }, revision), el("td", { class: "number" }, version));
+  return el("tr", {}, first, el("td", {}, prose(value)), el("td", { class: "number" }, revision), el("td", { class: "number" }, version));
 }

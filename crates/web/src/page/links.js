@@ -25,7 +25,7 @@ export async function links(place, signal) {
     { name: "Age", value: (row) => row.ageMs, cell: (row) => age(row.ageMs), isNumber: true },
     side("Sender sees", "from"), side("Receiver sees", "to"),
     { name: "Connections", value: (row) => row.connections, isNumber: true },
-    { name: "Error", value: (row) => row.error },
+    { name: "Error", value: (row) => row.error, isProse: true },
   ], { key: (row) => row.id, version: (row) => row.look, empty: "No links: no connection runs between two workers." });
   const filter = (text) => {
     table.search.value = text;

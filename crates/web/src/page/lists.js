@@ -1,8 +1,8 @@
 // Tables of workers, sessions, locks and past changes.
 
 import { call, callList, follow, poll, retry } from "./api.js";
-import { el, pairs, percent, soon } from "./dom.js";
-import { describeHolds, expandable, explainWorker } from "./panel.js";
+import { clock, el, number, pairs, percent, soon } from "./dom.js";
+import { holdTable, expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
 import { keyText, readAll, valueText } from "./store.js";
 import { Table } from "./table.js";
@@ -21,15 +21,15 @@ export async function workers(place, signal, access) {
     { name: "Partitions", value: (row) => row.partitions, isNumber: true },
     { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
     { name: "Observed", value: (row) => row.observed?.load_ppm ?? 0, cell: (row) => (row.observed ? percent(row.observed.load_ppm) : ""), isNumber: true },
-    { name: "Usage", value: (row) => pairs(row.observed?.usage ?? {}) },
+    { name: "Usage", value: (row) => pairs(row.observed?.usage), isOptional: true },
     { name: "Address", value: (row) => row.address },
-    { name: "Capacity", value: (row) => pairs(row.capacity) },
+    { name: "Capacity", value: (row) => pairs(row.capacity), isOptional: true },
     { name: "Components", value: (row) => row.components?.join(" ") || "any" },
-    { name: "Labels", value: (row) => pairs(row.labels) },
+    { name: "Labels", value: (row) => pairs(row.labels), isOptional: true },
   ], { key: (row) => row.name, version: (row) => `${row.state} ${row.partitions}`, empty: "No workers. Start one with `quorate worker run --name NAME --components FILE`." });
   const cordoned = el("p", { class: "warn", id: "cordons" });
-  const holds = el("div", { id: "holds" });
-  place.append(el("h1", {}, "Workers"), table.element, cordoned, holds);
+  const holds = holdTable();
+  place.append(el("h1", {}, "Workers"), table.element, cordoned, holds.element);
   const ofNetworks = (path, body) => access.readsAny("networks") && callList(path, body, signal);
   await poll(async () => {
     const [list, cordons, loads, held] = await Promise.all([
@@ -39,7 +39,7 @@ export async function workers(place, signal, access) {
     const observed = new Map((loads.workers ?? []).map((it) => [it.of, it]));
     table.update(list.workers.map((row) => ({ ...row, observed: observed.get(row.name) })));
     cordoned.textContent = cordons.workers.length ? `Cordoned: ${cordons.workers.join(", ")}` : "";
-    holds.replaceChildren(...describeHolds(held.holds ?? []));
+    holds.update(held.holds ?? []);
   }, signal);
 }
 
@@ -79,15 +79,18 @@ export const lockScopes = (access) => LOCK_PREFIXES.flatMap((prefix) => access.k
 export async function history(place, signal) {
   const table = new Table([
     { name: "Revision", value: (row) => row.revision, isNumber: true },
-    { name: "Time", value: (row) => new Date(row.time_ms).toLocaleTimeString() },
+    { name: "Time", value: (row) => clock(row.time_ms) },
     { name: "Change", value: (row) => row.what }, { name: "Kind", value: (row) => row.kind },
     { name: "Key", value: (row) => row.key, cell: (row) => expandable("Key", row.key) },
-    { name: "Value", value: (row) => row.value, cell: (row) => expandable(row.key, row.value) },
-    { name: "By", value: (row) => row.by },
-  ], { key: (row) => row.id, empty: "No changes." });
+    { name: "Value", value: (row) => row.value, cell: (row) => expandable(row.key, row.value), isProse: true },
+    { name: "By", value: (row) => row.by, isProse: true },
+  ], { empty: "No changes." });
   const follows = el("input", { type: "checkbox", checked: true, onchange: () => show() });
   table.search.after(el("label", {}, follows, " Follow"));
-  place.append(el("h1", {}, "History"), table.element);
+  const extent = el("p", { class: "soft" },
+    `This page begins ${number(REVISIONS)} revisions back, and keeps the newest ${number(CHANGES)} changes. `,
+    el("code", {}, "quorate history"), " lists older ones. Both need a quorum.");
+  place.append(el("h1", {}, "History"), extent, table.element);
   const rows = [];
   const show = soon(() => follows.checked && table.update(rows));
   const { revision, oldest_revision: oldest } = await retry(() => call("cluster/status", {}, signal), signal);
@@ -95,10 +98,10 @@ export async function history(place, signal) {
   await follow("watch", { from_revision: Math.min(from, revision + 1), resync: true }, (step) => {
     const by = [step.account, step.label, step.reason].filter((it) => it).join(": ");
     const changes = step.type === "changes" ? step.changes : [];
-    rows.unshift(...changes.map((change, at) => {
+    rows.unshift(...changes.map((change) => {
       const held = valueText(change);
       return {
-        id: `${step.revision} ${at}`, revision: step.revision, time_ms: step.time_ms, kind: change.kind, by,
+        revision: step.revision, time_ms: step.time_ms, kind: change.kind, by,
         key: keyText(change),
         what: change.op === "delete" ? "deleted" : change.created ? "created" : "changed",
         value: typeof held === "string" ? held : JSON.stringify(held),

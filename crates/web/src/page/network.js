@@ -4,7 +4,7 @@ import { call, ifUnknownKind, poll, retry } from "./api.js";
 import { DeadLetters, readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, count, el, number, percent, soon, update } from "./dom.js";
-import { Drawing, color, partitionIndex } from "./drawing.js";
+import { Drawing } from "./drawing.js";
 import { explainPartition, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
 import { pathTable, routeTable } from "./routes.js";
@@ -16,6 +16,8 @@ const WORKERS_MAX = 100;
 const CHIPS_MAX = 200;
 const FINDINGS_MAX = 6;
 const KINDS = ["network", "partition", "load", "throughput"];
+
+const partitionIndex = ({ id }) => Number(id.slice(id.lastIndexOf("/") + 1));
 
 export async function network(name, place, signal, access) {
   const title = el("div", { class: "title" }, el("h1", {}, name));
@@ -136,7 +138,6 @@ function showWorkers(place, workers, partitions, { load, route, explain, access 
       title: [`${partition.id}: ${count(partition.processes.length, "process")}, load ${percent(load(partition.id))}`, ...remarks].join("\n"),
       "data-id": partition.id, "data-owner": owner, onclick: () => explain(partition.id),
     }, String(partitionIndex(partition)));
-    element.style.backgroundColor = color(partition);
     return element;
   };
   const standby = ({ id, ready }) => el("button", {

@@ -26,7 +26,7 @@ export async function networkTable(place, signal, { hasTools }) {
   const table = new Table([
     { name: "Network", value: (row) => row.name, cell: (row) => el("a", { href: `#/network/${encodeURIComponent(row.name)}` }, row.name) },
     { name: "Health", value: (row) => row.status.label, cell: (row) => badge(row.status) },
-    { name: "Cause", value: ({ findings: [worst] }) => (worst ? `${worst.subject}: ${worst.cause}` : "") },
+    { name: "Cause", value: ({ findings: [worst] }) => (worst ? `${worst.subject}: ${worst.cause}` : ""), isProse: true },
     figure("Input msg/s", "rate", compact), figure("Backlog", "backlog", number), figure("Failed", "failures", number),
     figure("Processes", "processes", number), figure("Partitions", "partitions", number),
   ], { key: (row) => row.name, empty: "No networks. Create one with `quorate network apply FILE`.", hasTools });

@@ -1,11 +1,11 @@
 // The side panel: a process's figures, the reasons for a placement, the effect of losing a worker, and long values.
 
 import { call } from "./api.js";
-import { bytes, compact, count, el, number, pairs, percent, share } from "./dom.js";
+import { bytes, compact, count, el, facts, number, pairs, percent, share } from "./dom.js";
+import { fixedTable, optionalTable } from "./table.js";
 
 /** Longer values are truncated, and shown in full on a click. */
 const SHORT = 200;
-const ROWS_MAX = 200;
 
 const panel = document.getElementById("panel");
 let asked = new AbortController();
@@ -50,7 +50,7 @@ export function explainPartition(partition, access, process, observed, route) {
     ...(access.readsAny("workers")
       ? placement(await call("partition/explain", { partition: partition.id }, signal))
       : [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]),
-    ...describeHolds((await call("ownership/holds", { partition: partition.id }, signal)).holds),
+    await readHolds(partition.id, signal),
     el("h2", {}, `Partition ${partition.id}`),
     facts({
       State: partition.state, Status: route?.state, "Last error": route?.error,
@@ -63,11 +63,19 @@ export function explainPartition(partition, access, process, observed, route) {
   ]);
 }
 
-/** What the ownership policies do to partitions, and until when. */
-export function describeHolds(holds) {
-  const left = (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : "");
-  return holds.length ? [el("h2", {}, "Holds"), rows(holds, (hold) => [hold.partition, hold.policy, left(hold), hold.text])] : [];
+async function readHolds(partition, signal) {
+  const table = holdTable();
+  table.update((await call("ownership/holds", { partition }, signal)).holds);
+  return table.element;
 }
+
+/** What the ownership policies do to partitions, and until when. */
+export const holdTable = () => optionalTable("Holds", [
+  { name: "Partition", value: (hold) => hold.partition },
+  { name: "Policy", value: (hold) => hold.policy },
+  { name: "Time left", value: (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : ""), isOptional: true },
+  { name: "Effect", value: (hold) => hold.text, isProse: true },
+], { hasTools: false, pageSize: 20 });
 
 function processFacts({ finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {
   const measured = isMeasured && { Rate: `${compact(rate)} msg/s`, Backlog: count(backlog, "message"), Busy: share(busy), Instances: number(instances) };
@@ -86,7 +94,10 @@ function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, o
     el("h2", {}, "Why is it here?"), el("p", {}, ...here),
     leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
     el("h2", {}, "Why not elsewhere?"),
-    others.length ? rows(others, (other) => [other.worker, verdict(other, !worker || load > fair)]) : el("p", {}, "There is no other worker."),
+    others.length ? fixedTable([
+      { name: "Worker", value: (other) => other.worker },
+      { name: "Reason", value: (other) => verdict(other, !worker || load > fair), isProse: true },
+    ], others) : el("p", {}, "There is no other worker."),
     el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
   ];
 }
@@ -109,16 +120,20 @@ export function explainWorker(name) {
     const { plan } = await call("worker/what-if-lost", { name }, signal);
     const moves = plan.waves.flatMap((wave) => wave.moves);
     const after = plan.after?.workers ?? [];
+    const partition = { name: "Partition", value: (row) => row.partition };
     return [
       el("h2", {}, "What if it is lost?"),
       el("p", {}, moves.length || plan.rejected.length
         ? `${count(moves.length, "partition")} would move to other workers, and ${plan.rejected.length} would be unassigned.`
         : "Nothing would move: it owns no partition."),
-      rows(moves, (move) => [move.partition, `→ ${move.to}`]),
-      plan.rejected.length ? el("h2", {}, "Unassigned") : null,
-      rows(plan.rejected, (it) => [it.partition, it.blocked?.text ?? ""]),
-      after.length ? el("h2", {}, "Resulting loads") : null,
-      rows(after, (it) => [it.worker, count(it.partitions, "partition"), percent(it.load_ppm)]),
+      moves.length > 0 && fixedTable([partition, { name: "Moves to", value: (move) => move.to }], moves),
+      plan.rejected.length > 0 && el("div", {}, el("h2", {}, "Unassigned"),
+        fixedTable([partition, { name: "Reason", value: (row) => row.blocked?.text, isProse: true }], plan.rejected)),
+      after.length > 0 && el("div", {}, el("h2", {}, "Resulting loads"), fixedTable([
+        { name: "Worker", value: (row) => row.worker },
+        { name: "Partitions", value: (row) => row.partitions, isNumber: true },
+        { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
+      ], after)),
     ];
   });
 }
@@ -132,10 +147,3 @@ export function expandable(title, text) {
 }
 
 export const shorten = (text) => (text.length <= SHORT ? text : `${text.slice(0, SHORT)}…`);
-
-const rows = (items, cells) => el("table", {}, items.slice(0, ROWS_MAX).map((item) => el("tr", {}, cells(item).map((it) => el("td", {}, it)))));
-
-function facts(values) {
-  const known = Object.entries(values).filter(([, value]) => value);
-  return el("table", {}, known.map(([name, value]) => el("tr", {}, el("th", { scope: "row" }, name), el("td", {}, value))));
-}

@@ -1,11 +1,11 @@
 // Pools: what each tenant uses and waits for, and the allocations.
 
 import { ifUnknownKind } from "./api.js";
-import { el, pairs } from "./dom.js";
+import { clock, el, pairs } from "./dom.js";
 import { Records } from "./records.js";
 import { Table } from "./table.js";
 
-const time = (ms) => (ms ? new Date(ms).toLocaleString() : "");
+const time = (ms) => (ms ? clock(ms) : "");
 const lists = (units) => Object.entries(units ?? {}).map(([name, all]) => `${name}=[${all.join(",")}]`).join(" ");
 
 /** Adds allocations up, under the key that `keyOf` gives each. */
@@ -41,7 +41,7 @@ export async function pools(place, signal) {
     { name: "Pool", value: (row) => row.name },
     { name: "Capacity", value: (row) => pairs(row.capacity) },
     { name: "Granted", value: (row) => pairs(row.granted) },
-    { name: "Units", value: (row) => row.units },
+    { name: "Units", value: (row) => row.units, isProse: true, isOptional: true },
   ], { key: (row) => row.name, version: (row) => pairs(row.granted), empty: "No pools. Create one with `quorate pool create NAME --capacity cpu=8`." });
   const tenantTable = new Table([
     { name: "Pool", value: (row) => row.pool }, { name: "Tenant", value: (row) => row.name },
@@ -53,7 +53,7 @@ export async function pools(place, signal) {
   const allocationTable = new Table([
     { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
     { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },
-    { name: "Units", value: (row) => lists(row.units) }, { name: "Holder", value: (row) => row.owner },
+    { name: "Units", value: (row) => lists(row.units), isProse: true, isOptional: true }, { name: "Holder", value: (row) => row.owner },
     { name: "Held by", value: (row) => [row.holder_account, row.holder_worker ?? row.holder_label].filter((it) => it).join(": ") },
     { name: "Job", value: (row) => (row.program ? `${row.user}@${row.host} ${row.program}` : "") },
   ], { key: (row) => row.id, version: (row) => row.state, empty: "No allocations." });

@@ -6,7 +6,7 @@ import { Table } from "./table.js";
 const LEVELS = { serving: "good", up: "good", loading: "warn", releasing: "warn", connecting: "warn", pending: "soft" };
 
 const STATE = { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: LEVELS[row.state] ?? "bad" }, row.state) };
-const ERROR = { name: "Error", value: (row) => row.error ?? "" };
+const ERROR = { name: "Error", value: (row) => row.error, isProse: true, isOptional: true };
 
 const endpoint = (end) => (end ? `${end.worker} (${end.address})` : "");
 const { compare } = new Intl.Collator("en", { numeric: true });
