@@ -36,6 +36,7 @@ files! {
     "icon.svg": ICON,
     "access.js": SCRIPT,
     "api.js": SCRIPT,
+    "contact.js": SCRIPT,
     "dead-letters.js": SCRIPT,
     "diagnosis.js": SCRIPT,
     "dom.js": SCRIPT,
@@ -52,6 +53,7 @@ files! {
     "pools.js": SCRIPT,
     "records.js": SCRIPT,
     "routes.js": SCRIPT,
+    "status.js": SCRIPT,
     "store.js": SCRIPT,
     "table.js": SCRIPT,
 }

@@ -1,11 +1,10 @@
-// Calls, polls and streams that continue after a lost connection, and failover to another coordinator.
+// Calls, polls and streams that continue after a lost connection, and local reads while there is no quorum.
 
+import { failOver, hasQuorum, report } from "./contact.js";
 import { el } from "./dom.js";
 
 /** The first and the longest backoff between attempts to reach a coordinator. */
 const PAUSE_MS = [250, 4_000];
-/** How long this coordinator may be unreachable before the UI fails over. */
-const GIVE_UP_MS = 3_000;
 /** A connection that is silent for this long is lost: streams report progress every second. */
 const SILENT_MS = 8_000;
 /** Time limit of a call. */
@@ -20,40 +19,12 @@ const POLL_PAUSE_FACTOR = 4;
 const API = new URL("../v1/", import.meta.url);
 /** Includes the path: one origin may serve several clusters. */
 const TOKEN = `quorate-token ${API.pathname}`;
-const listeners = new Set();
-/** The origins of the other coordinators' UIs. */
-let others = [];
-/** Why each failing poll or stream fails. One that works must not hide another that does not. */
-const failing = new Map();
-let lostSince = null;
-
-/** Calls `listener` with the reason why data is stale, or with `undefined` while it is live. */
-export const onContact = (listener) => listeners.add(listener);
-
-/** The URLs of the current view on the other coordinators. */
-export const otherPages = () => others.map((page) => `${page}/${location.hash}`);
-
-/** Records the coordinators' origins. Behind a proxy or tunnel they are ignored: the browser may not reach them. */
-export function setPages(pages) {
-  const known = pages.filter((page) => page);
-  const isLikeOwn = ({ protocol, port }) => protocol === location.protocol && port === location.port;
-  const isDirect = location.pathname === "/" && known.some((page) => isLikeOwn(new URL(page)));
-  others = isDirect ? known.filter((page) => page !== location.origin) : [];
-}
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
 export function signOut() {
   sessionStorage.removeItem(TOKEN);
   location.reload();
-}
-
-/** Records the error of a poll or stream, or without one that it works or has ended. */
-function report(source, error) {
-  if (error) failing.set(source, error instanceof Refused ? error.message : "the coordinator is unreachable");
-  else failing.delete(source);
-  lostSince = failing.size ? lostSince ?? Date.now() : null;
-  for (const listener of listeners) listener(failing.values().next().value);
 }
 
 const wait = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -65,6 +36,7 @@ class Refused extends Error {
     this.status = status;
     this.reason = details.reason;
     this.field = details.field;
+    this.oldest = details.oldest;
   }
 }
 
@@ -82,8 +54,17 @@ async function send(path, body, signal) {
   throw new Refused(answer.status, details);
 }
 
-/** Makes a call. */
-export async function call(path, body = {}, signal) {
+/**
+ * Reads the cluster's state. Without a quorum, that is the coordinator's own copy.
+ * @param {string} path
+ * @param {object} body
+ * @param {AbortSignal} signal
+ */
+export const call = (path, body, signal) =>
+  callCoordinator(path, hasQuorum() ? body : { ...body, read: { consistency: "local" } }, signal);
+
+/** Makes a call as it is given, for requests that have no read options. */
+export async function callCoordinator(path, body = {}, signal) {
   for (;;) {
     try {
       return await (await send(path, body, AbortSignal.any([AbortSignal.timeout(CALL_MS), ...(signal ? [signal] : [])]))).json();
@@ -149,7 +130,8 @@ export async function poll(work, signal) {
 }
 
 async function backOff(source, error, pause) {
-  report(source, error);
+  const isReachable = error instanceof Refused;
+  report(source, { isReachable, message: isReachable ? error.message : "the coordinator is unreachable" });
   await failOver();
   await wait(pause);
 }
@@ -261,20 +243,6 @@ async function* events(body, end) {
         if (name === "data") event.data = JSON.parse(text);
       }
       yield event;
-    }
-  }
-}
-
-/** Switches to the UI of a reachable coordinator, once this one has been unreachable for long enough. */
-async function failOver() {
-  if (Date.now() - (lostSince ?? Date.now()) < GIVE_UP_MS) return;
-  for (const page of others) {
-    try {
-      await fetch(`${page}/ready`, { mode: "no-cors", signal: AbortSignal.timeout(1_000) });
-      location.replace(`${page}/${location.hash}`);
-      return;
-    } catch {
-      // Try the next one.
     }
   }
 }

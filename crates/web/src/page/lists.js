@@ -1,6 +1,6 @@
 // Tables of workers, sessions, locks and past changes.
 
-import { call, callList, follow, poll, retry } from "./api.js";
+import { callCoordinator, callList, follow, poll, retry } from "./api.js";
 import { clock, el, number, pairs, percent, soon } from "./dom.js";
 import { holdTable, expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
@@ -93,7 +93,7 @@ export async function history(place, signal) {
   place.append(el("h1", {}, "History"), extent, table.element);
   const rows = [];
   const show = soon(() => follows.checked && table.update(rows));
-  const { revision, oldest_revision: oldest } = await retry(() => call("cluster/status", {}, signal), signal);
+  const { revision, oldest_revision: oldest } = await retry(() => callCoordinator("cluster/status", {}, signal), signal);
   const from = Math.max(oldest, revision - REVISIONS, 1);
   await follow("watch", { from_revision: Math.min(from, revision + 1), resync: true }, (step) => {
     const by = [step.account, step.label, step.reason].filter((it) => it).join(": ");

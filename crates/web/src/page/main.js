@@ -1,8 +1,9 @@
-// Routing, the navigation bar, and the connection status.
+// Routing and the navigation bar.
 
 import { Access, covers } from "./access.js";
-import { call, follow, hasToken, onContact, otherPages, retry, setPages, signOut } from "./api.js";
-import { el, update } from "./dom.js";
+import { call, follow, hasToken, retry, signOut } from "./api.js";
+import { setPages } from "./contact.js";
+import { el } from "./dom.js";
 import { keys } from "./keys.js";
 import { links } from "./links.js";
 import { history, lockScopes, locks, sessions, workers } from "./lists.js";
@@ -11,6 +12,7 @@ import { network } from "./network.js";
 import { networks } from "./networks.js";
 import { overview } from "./overview.js";
 import { closePanel } from "./panel.js";
+import { followStatus } from "./status.js";
 
 /** Path, title, view, and whether an account may see it. */
 const VIEWS = [
@@ -25,7 +27,7 @@ const VIEWS = [
   ["history", "History", history, (access) => access.readsEverything()],
 ];
 const main = document.getElementById("main");
-const state = document.getElementById("state");
+const firstStatus = followStatus();
 let shown = new AbortController();
 let isIntroduced = false;
 
@@ -44,8 +46,10 @@ async function show() {
   const place = el("section");
   main.replaceChildren(place);
   try {
-    // A local read, which also works without a quorum.
+    // A local read, which does not wait for an election.
     const access = new Access(await retry(() => call("access/who-am-i", { read: { consistency: "local" } }, signal), signal));
+    await firstStatus;
+    signal.throwIfAborted();
     const [current, title, view, isAllowed] = route();
     showHeader(access, current);
     if (isAllowed(access)) await view(place, signal, access);
@@ -59,16 +63,9 @@ function showHeader(access, current) {
   document.getElementById("views").replaceChildren(...VIEWS.filter(([, , , isAllowed]) => isAllowed(access)).map(([path, title]) =>
     el("a", { href: `#/${path}`, "aria-current": path === current ? "page" : null }, title)));
   document.getElementById("account").replaceChildren(`${access.account} `, hasToken() ? el("button", { onclick: signOut }, "Sign out") : "");
-  // Neither is essential, and the view reports a lost connection.
-  if (!isIntroduced) Promise.allSettled([showCluster(), access.readsAll("members") && findCoordinators()]);
+  // The UI also works without failover.
+  if (!isIntroduced && access.readsAll("members")) findCoordinators().catch(console.warn);
   isIntroduced = true;
-}
-
-async function showCluster() {
-  const { cluster_name: name, member_id: id } = await call("cluster/status");
-  document.getElementById("cluster").textContent = name;
-  document.title = `${name} – Quorate`;
-  state.title = `member ${id}`;
 }
 
 /** Learns where to fail over to. */
@@ -80,11 +77,6 @@ function findCoordinators() {
   }, done.signal);
 }
 
-onContact((problem) => {
-  const others = otherPages().flatMap((page) => [" ", el("a", { href: page }, new URL(page).host)]);
-  update(state, [problem ? el("span", {}, `Connection lost, retrying: ${problem}`, others) : el("span", {}, "live")]);
-  state.classList.toggle("lost", problem !== undefined);
-});
 // The link's own target would change the route.
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();

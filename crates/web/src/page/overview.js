@@ -1,6 +1,7 @@
 // The overview: the health of networks, and for operators also members, alerts, traffic and recent events.
 
-import { call, callList, follow, ifUnknownKind, otherPages, retry, setPages } from "./api.js";
+import { callCoordinator, callList, follow, ifUnknownKind, retry } from "./api.js";
+import { otherPages, setPages } from "./contact.js";
 import { bytes, el, number, soon, svg, update } from "./dom.js";
 import { networkTable } from "./networks.js";
 import { Records } from "./records.js";
@@ -47,7 +48,7 @@ async function events(place, signal) {
   const list = place.appendChild(el("ul", { class: "plain", id: "events" }));
   const notices = [];
   const show = soon(() => update(list, notices.length ? notices.map(notice) : [el("li", { class: "soft" }, "No events.")]));
-  const read = () => Promise.all([callList("network/list", {}, signal), call("cluster/status", {}, signal)]);
+  const read = () => Promise.all([callList("network/list", {}, signal), callCoordinator("cluster/status", {}, signal)]);
   const [{ networks, revision }, { oldest_revision: oldest }] = await retry(read, signal);
   const partitions = networks.reduce((sum, it) => sum + it.partitions, 0);
   const from = partitions > PARTITIONS_MAX ? revision + 1 : Math.max(1, oldest, revision - REVISIONS);
