@@ -50,7 +50,8 @@ async function send(path, body, signal) {
   const answer = await fetch(new URL(path, API), { method: "POST", headers, body: JSON.stringify(body), signal });
   if (answer.ok) return answer;
   const details = await answer.json().catch(() => ({}));
-  if (answer.status === 401) await askForToken(details.error);
+  // The user may have entered a token while this call was in flight.
+  if (answer.status === 401 && token === sessionStorage.getItem(TOKEN)) await askForToken(details.error);
   throw new Refused(answer.status, details);
 }
 
@@ -90,12 +91,15 @@ export async function callList(path, body, signal) {
     const isOlder = error.field === "page_size";
     if (isOlder) list = await call(path, body, signal);
     if (isOlder && !list.more) return list;
-    throw isOlder || error.reason === "COMPACTED" ? new Refused(503, { error: error.message }) : error;
+    throw isOlder ? new Refused(503, { error: error.message }) : error;
   }
 }
 
 /** An error handler that runs `fallback` if a coordinator of an older release, behind a proxy, refuses a kind of record. */
 export const ifUnknownKind = (fallback) => (error) => (/\bkinds?\b/.test(error.field ?? "") ? fallback() : Promise.reject(error));
+
+/** An error handler that returns `fallback` if the record has just been deleted, or an older coordinator lacks the call. */
+export const orIfMissing = (fallback) => (error) => (error.status === 404 ? fallback : Promise.reject(error));
 
 /** Runs `work` until it succeeds or fails permanently, and returns its result. */
 export async function retry(work, signal) {
@@ -107,7 +111,8 @@ export async function retry(work, signal) {
       try {
         return await work();
       } catch (error) {
-        if (signal.aborted || isPermanent(error)) throw error;
+        // A list whose page token has expired starts again.
+        if (signal.aborted || (isPermanent(error) && error.reason !== "COMPACTED")) throw error;
         console.warn(error);
         await backOff(source, error, pause);
       }
@@ -125,7 +130,7 @@ export async function poll(work, signal) {
       await work();
       return performance.now() - began;
     }, signal);
-    await wait(Math.max(POLL_MS, POLL_PAUSE_FACTOR * tookMs));
+    if (!signal.aborted) await wait(Math.max(POLL_MS, POLL_PAUSE_FACTOR * tookMs));
   }
 }
 
@@ -192,7 +197,10 @@ export async function follow(path, body, onEvent, signal) {
       }
     } catch (error) {
       if (signal.aborted) return;
-      if (isPermanent(error)) throw error;
+      if (isPermanent(error) || error.reason === "COMPACTED") {
+        report(source);
+        throw error;
+      }
       if (error instanceof Refused && error.status === 401) continue;
       failure = error;
     } finally {

@@ -84,6 +84,7 @@ export function clock(time) {
 
 /**
  * Replaces those children of an element that differ, so that a refresh keeps the focus and the selection in the others.
+ * A child with the attribute `data-patch` has only elements in it, and is updated in the same way.
  * @param {Element} element
  * @param {Element[]} children
  */
@@ -91,6 +92,7 @@ export function update(element, children) {
   const present = [...element.children];
   for (const [at, child] of children.entries()) {
     if (at >= present.length) element.append(child);
+    else if (child.hasAttribute("data-patch") && child.cloneNode().isEqualNode(present[at].cloneNode())) update(present[at], [...child.children]);
     else if (!child.isEqualNode(present[at])) present[at].replaceWith(child);
   }
   for (const surplus of present.slice(children.length)) surplus.remove();

@@ -1,8 +1,10 @@
 // Tables of workers, sessions, locks and past changes.
 
+import { partitionsAddress } from "./addresses.js";
 import { callCoordinator, callList, follow, poll, retry } from "./api.js";
 import { clock, el, number, pairs, percent, soon } from "./dom.js";
-import { holdTable, expandable, explainWorker } from "./panel.js";
+import { holdTable } from "./explanation.js";
+import { expandable, explainWorker } from "./panel.js";
 import { Records } from "./records.js";
 import { keyText, readAll, valueText } from "./store.js";
 import { Table } from "./table.js";
@@ -15,10 +17,11 @@ const LOCK_PREFIXES = ["lock/", "locks/"];
 
 export async function workers(place, signal, access) {
   const preview = (row) => el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(row.name) }, row.name);
+  const owned = (row) => el("a", { href: partitionsAddress({ worker: row.name }) }, number(row.partitions));
   const table = new Table([
     { name: "Worker", value: (row) => row.name, cell: access.readsAny("networks") ? preview : null },
     { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: row.state === "active" ? "good" : "warn" }, row.state) },
-    { name: "Partitions", value: (row) => row.partitions, isNumber: true },
+    { name: "Partitions", value: (row) => row.partitions, cell: access.readsAny("networks") ? owned : null, isNumber: true },
     { name: "Load", value: (row) => row.load_ppm, cell: (row) => percent(row.load_ppm), isNumber: true },
     { name: "Observed", value: (row) => row.observed?.load_ppm ?? 0, cell: (row) => (row.observed ? percent(row.observed.load_ppm) : ""), isNumber: true },
     { name: "Usage", value: (row) => pairs(row.observed?.usage), isOptional: true },

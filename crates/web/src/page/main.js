@@ -12,15 +12,20 @@ import { network } from "./network.js";
 import { networks } from "./networks.js";
 import { overview } from "./overview.js";
 import { closePanel } from "./panel.js";
+import { partition } from "./partition.js";
+import { partitions } from "./partitions.js";
 import { followStatus } from "./status.js";
 
-/** Path, title, view, and whether an account may see it. */
+/** @typedef {(place: HTMLElement, signal: AbortSignal, access: Access) => Promise<any>} View Fills `place` until `signal` is aborted. */
+
+/** @type {[string, string, View, (access: Access) => boolean][]} Path, title, view, and whether an account may see it. */
 const VIEWS = [
   ["", "Overview", overview, () => true],
-  ["networks", "Networks", networks, (access) => access.readsAny("networks")],
-  ["workers", "Workers", workers, (access) => access.readsAny("workers")],
-  ["links", "Links", links, (access) => access.readsAll("workers")],
+  ["partitions", "Partitions", partitions, (access) => access.readsAny("networks")],
   ["pools", "Pools", pools, (access) => access.readsAny("pools")],
+  ["links", "Links", links, (access) => access.readsAll("workers")],
+  ["workers", "Workers", workers, (access) => access.readsAny("workers")],
+  ["networks", "Networks", networks, (access) => access.readsAny("networks")],
   ["keys", "Keys", keys, (access) => access.readsAny("keys")],
   ["sessions", "Sessions", sessions, (access) => access.readsAll("members")],
   ["locks", "Locks", locks, (access) => lockScopes(access).length > 0],
@@ -31,11 +36,14 @@ const firstStatus = followStatus();
 let shown = new AbortController();
 let isIntroduced = false;
 
-/** `#/network/NAME` selects a network, `#/PATH` a view. */
+/** `#/network/NAME` selects a network, `#/partition/NAME/NUMBER` a partition, and `#/PATH` a view. A query may follow. */
 function route() {
-  const [path, name = ""] = location.hash.slice(2).split("/").map(decodeURIComponent);
-  if (path !== "network") return VIEWS.find((view) => view[0] === path) ?? VIEWS[0];
-  return ["networks", name, (...context) => network(name, ...context), (access) => access.scopes("networks").some((it) => covers(it, { name }))];
+  const [address] = location.hash.slice(2).split("?");
+  const [path, name = "", index = ""] = address.split("/").map(decodeURIComponent);
+  const readsNetwork = (access) => access.scopes("networks").some((scope) => covers(scope, { name, isPrefix: false }));
+  if (path === "network") return ["networks", name, network.bind(null, name), readsNetwork];
+  if (path === "partition") return ["partitions", `${name}/${index}`, partition.bind(null, `${name}/${index}`), readsNetwork];
+  return VIEWS.find((view) => view[0] === path) ?? VIEWS[0];
 }
 
 async function show() {
@@ -45,6 +53,7 @@ async function show() {
   closePanel();
   const place = el("section");
   main.replaceChildren(place);
+  scrollTo(0, 0);
   try {
     // A local read, which does not wait for an election.
     const access = new Access(await retry(() => call("access/who-am-i", { read: { consistency: "local" } }, signal), signal));
@@ -82,5 +91,9 @@ document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.focus();
 });
-addEventListener("hashchange", show);
+addEventListener("hashchange", () => {
+  show();
+  // The link that had the focus is gone, and a screen reader must learn of the new view.
+  main.focus({ preventScroll: true });
+});
 show();

@@ -1,57 +1,92 @@
-// One network: its health, its graph, its partitions on their workers, and its dead letters.
+// One network. A shard set has only its partitions; a dataflow network also has its health, graph, dead letters and connections.
 
+import { partitionLink } from "./addresses.js";
 import { call, ifUnknownKind, poll, retry } from "./api.js";
+import { listNetworks } from "./census.js";
 import { DeadLetters, readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
-import { badge, compact, count, el, number, percent, soon, update } from "./dom.js";
+import { badge, compact, count, el, naturalOrder, number, soon, update } from "./dom.js";
 import { Drawing } from "./drawing.js";
-import { explainPartition, explainWorker } from "./panel.js";
+import { PagedList } from "./pager.js";
+import { explainProcess } from "./panel.js";
+import { showPartitions } from "./partitions.js";
 import { Records } from "./records.js";
-import { pathTable, routeTable } from "./routes.js";
+import { optionalTable } from "./table.js";
 
 /** Networks with more processes are drawn by partition, and those with more partitions are not drawn. */
 const BOXES_MAX = 2_000;
-/** The most workers, partitions per worker and findings that are shown. */
-const WORKERS_MAX = 100;
-const CHIPS_MAX = 200;
-const FINDINGS_MAX = 6;
-const KINDS = ["network", "partition", "load", "throughput"];
+const KINDS = ["network", "partition", "throughput"];
+const PATH_LEVELS = { up: "good", connecting: "warn", pending: "soft" };
 
-const partitionIndex = ({ id }) => Number(id.slice(id.lastIndexOf("/") + 1));
-
+/**
+ * @param {string} name
+ * @param {HTMLElement} place
+ * @param {AbortSignal} signal
+ * @param {import("./access.js").Access} access
+ */
 export async function network(name, place, signal, access) {
-  const title = el("div", { class: "title" }, el("h1", {}, name));
-  const findings = el("ul", { class: "findings", id: "findings" });
-  const boxes = el("div", { class: "workers", id: "workers" });
+  const title = place.appendChild(el("div", { class: "title" }, el("h1", {}, name)));
+  const { sets } = await waitForNetwork(name, title, signal);
+  if (sets.length === 0) return dataflow(name, { title, place }, signal, access);
+
+  update(title, [el("h1", {}, name), el("span", { class: "soft" }, "Shard set")]);
+  return showPartitions(name, place, signal, access);
+}
+
+/**
+ * @param {string} name
+ * @param {HTMLElement} title Says meanwhile that the network does not exist.
+ * @param {AbortSignal} signal
+ */
+async function waitForNetwork(name, title, signal) {
+  const exists = new AbortController();
+  let found;
+  await poll(async () => {
+    found = await listNetworks(name, signal);
+    if (found.sets.length + found.networks.length > 0) exists.abort();
+    else update(title, missing(name));
+  }, AbortSignal.any([signal, exists.signal]));
+  signal.throwIfAborted();
+  return found;
+}
+
+/** @type {(name: string) => HTMLElement[]} */
+const missing = (name) => [el("h1", {}, name), el("span", { class: "soft" }, "This network does not exist.")];
+
+/**
+ * @param {string} name
+ * @param {{ title: HTMLElement, place: HTMLElement }} page
+ * @param {AbortSignal} signal
+ * @param {import("./access.js").Access} access
+ */
+async function dataflow(name, { title, place }, signal, access) {
+  const findings = new PagedList(findingItem, { id: "findings", size: 6, style: "findings" });
   const drawing = new Drawing((id) => choose(id), signal);
+  const tooLarge = el("p", { class: "soft", hidden: true }, `The graph is not drawn above ${count(BOXES_MAX, "partition")}.`);
   const letters = new DeadLetters(name, signal);
-  const routes = routeTable();
+  const partitionSections = el("div");
   const paths = pathTable();
-  const content = el("div", { hidden: true }, findings, drawing.element, letters.element, el("h2", {}, "Partitions by worker"), boxes,
-    routes.element, paths.element);
-  place.append(title, content);
+  const content = el("div", { hidden: true }, findings.element, drawing.element, tooLarge, letters.element, partitionSections, paths.element);
+  place.append(content);
 
   const show = soon(() => records.isComplete && failures && render());
-  const [records, workers] = [new Records(show), new Records(show)];
-  let [failures, health, drawn] = [null, null, null];
+  const records = new Records(show);
+  let failures = null;
+  let health = null;
+  let drawn = null;
 
-  const load = (id) => records.of("load").get(id)?.value.load_ppm ?? 0;
-  const route = (id) => records.of("route").get(id)?.value;
-  // Looked up at the click: an element outlives the record that it was made from.
-  const explain = (id, process) => explainPartition(
-    records.of("partition").get(id).value, access, process, records.of("load").get(id)?.value.load_ppm, route(id));
   const choose = (id) => {
-    const process = health.processes.get(id);
-    if (process || records.of("partition").has(id)) explain(process?.partition.id ?? id, process);
+    if (health.processes.has(id)) explainProcess(health.processes.get(id), access);
+    else location.assign(partitionLink(id).href);
   };
 
   const render = () => {
     const spec = records.of("network").get(name)?.value;
-    const partitions = records.values("partition").sort((one, other) => partitionIndex(one) - partitionIndex(other));
+    const partitions = records.values("partition");
     content.hidden = !spec && !partitions.length;
     if (content.hidden) {
       drawn = null;
-      update(title, [el("h1", {}, name), el("span", { class: "soft" }, "This network does not exist.")]);
+      update(title, missing(name));
       return;
     }
     health = diagnose({
@@ -59,14 +94,12 @@ export async function network(name, place, signal, access) {
       paths: records.values("path"), ...failures,
     });
     update(title, summary(name, health, partitions));
-    update(findings, findingItems(health.findings));
-    showWorkers(boxes, workers.values("worker"), partitions, { load, route, explain, access });
-    routes.update(records.values("route"));
-    paths.update(records.values("path"));
+    findings.update(health.findings);
+    paths.update(records.values("path").sort((one, other) => naturalOrder(one.connection, other.connection)));
+
     const isGrouped = health.processes.size > BOXES_MAX;
-    // A shard set has no connections or throughput to draw.
-    const isShardSet = partitions.some((it) => route(it.id)?.shard_count);
-    drawing.element.hidden = !spec || isShardSet || (isGrouped && partitions.length > BOXES_MAX);
+    tooLarge.hidden = partitions.length <= BOXES_MAX;
+    drawing.element.hidden = !spec || !tooLarge.hidden;
     if (drawing.element.hidden) return;
     const wanted = `${spec.generation} ${isGrouped ? partitions.length : ""}`;
     if (drawn !== wanted) draw(wanted, isGrouped);
@@ -86,7 +119,7 @@ export async function network(name, place, signal, access) {
   const follow = (kinds) => records.follow({ kinds, network: name }, signal);
   await Promise.all([
     follow([...KINDS, "route", "path"]).catch(ifUnknownKind(() => follow(KINDS))),
-    access.readsAll("workers") && workers.follow({ kinds: ["worker"] }, signal),
+    showPartitions(name, partitionSections, signal, access),
     poll(async () => {
       failures = await readFailures(name, signal);
       show();
@@ -106,12 +139,8 @@ function summary(name, { status, rate, backlog, lag, failures, processes }, part
   ];
 }
 
-function findingItems(findings) {
-  const item = ({ level, label, subject, cause }) => el("li", { class: level },
-    el("strong", {}, `${label}: ${subject}`), el("span", {}, cause));
-  const more = findings.length - FINDINGS_MAX;
-  return [...findings.slice(0, FINDINGS_MAX).map(item), ...(more > 0 ? [el("li", { class: "soft" }, `and ${number(more)} more`)] : [])];
-}
+/** @type {(finding: any) => HTMLElement} */
+const findingItem = ({ level, label, subject, cause }) => el("li", { class: level }, el("strong", {}, `${label}: ${subject}`), el("span", {}, cause));
 
 /** Partitions in the form of processes, each with the worst finding about any of its own. */
 function grouped(partitions, { processes, findings }) {
@@ -121,41 +150,13 @@ function grouped(partitions, { processes, findings }) {
   }));
 }
 
-/** Workers as boxes with their partitions. A partition that has just moved is animated. */
-function showWorkers(place, workers, partitions, { load, route, explain, access }) {
-  const states = new Map(workers.map((it) => [it.name, it.state]));
-  const before = new Map([...place.querySelectorAll(".chip")].map((chip) => [chip.dataset.id, chip.dataset.owner]));
-  const server = (partition) => route(partition.id)?.owner?.worker ?? partition.owner ?? "";
-  const owned = Map.groupBy(partitions, server);
-  const followed = Map.groupBy(partitions.flatMap(({ id }) => (route(id)?.standbys ?? []).map((it) => ({ id, ...it }))), (it) => it.worker);
-  const names = [...new Set([...(states.size <= WORKERS_MAX ? states.keys() : []), ...owned.keys(), ...followed.keys()])].filter((it) => it).sort();
-  const chip = (partition) => {
-    const owner = server(partition);
-    const { state = "serving", error } = route(partition.id) ?? {};
-    const remarks = [state === "serving" ? null : state, error].filter((it) => it);
-    const element = el("button", {
-      class: `chip${state === "serving" ? "" : ` ${state}`}${(before.get(partition.id) ?? owner) === owner ? "" : " moved"}`,
-      title: [`${partition.id}: ${count(partition.processes.length, "process")}, load ${percent(load(partition.id))}`, ...remarks].join("\n"),
-      "data-id": partition.id, "data-owner": owner, onclick: () => explain(partition.id),
-    }, String(partitionIndex(partition)));
-    return element;
-  };
-  const standby = ({ id, ready }) => el("button", {
-    class: `standby${ready ? "" : " behind"}`, title: `standby of ${id}: ${ready ? "ready" : "catching up"}`, onclick: () => explain(id),
-  }, String(partitionIndex({ id })));
-  const heading = (name) => {
-    if (!name) return el("strong", { class: "bad" }, "Unassigned");
-    const mayPreview = access.readsAny("workers") && access.readsAny("networks");
-    return mayPreview ? el("button", { title: "Preview the loss of this worker", onclick: () => explainWorker(name) }, name) : el("strong", {}, name);
-  };
-  const box = (name) => {
-    const state = states.get(name) ?? "active";
-    return el("div", { class: `worker${state === "active" ? "" : " down"}`, "data-worker": name },
-      heading(name), state === "active" ? null : el("span", { class: "warn" }, ` ${state}`),
-      el("div", { class: "chips" }, (owned.get(name) ?? []).slice(0, CHIPS_MAX).map(chip)),
-      followed.has(name) ? el("div", { class: "chips soft" }, "standby of", followed.get(name).slice(0, CHIPS_MAX).map(standby)) : null);
-  };
-  const more = names.length - WORKERS_MAX;
-  update(place, [...[...names.slice(0, WORKERS_MAX), ...(owned.has("") ? [""] : [])].map(box),
-    ...(more > 0 ? [el("p", {}, `and ${count(more, "more worker")}`)] : [])]);
-}
+/** @type {(end: { worker: string, address: string } | null) => string} */
+const endpoint = (end) => (end ? `${end.worker} (${end.address})` : "");
+
+const pathTable = () => optionalTable("Paths", [
+  { name: "Connection", value: (path) => path.connection },
+  { name: "State", value: (path) => path.state, cell: (path) => el("span", { class: PATH_LEVELS[path.state] ?? "bad" }, path.state) },
+  { name: "Sender", value: (path) => endpoint(path.sender) },
+  { name: "Receiver", value: (path) => endpoint(path.receiver) },
+  { name: "Error", value: (path) => path.error, isProse: true, isOptional: true },
+], { key: (path) => path.connection, version: (path) => path.state, pageSize: 25 });

@@ -1,12 +1,15 @@
-// The list of networks, with the health of each.
+// The shard sets with the states of their shards, and the dataflow networks with their health and figures.
 
 import { prefixScope } from "./access.js";
-import { callList, poll } from "./api.js";
+import { networkLink } from "./addresses.js";
+import { callList, orIfMissing, poll } from "./api.js";
+import { listNetworks, ofShardSet } from "./census.js";
 import { readFailures } from "./dead-letters.js";
 import { diagnose } from "./diagnosis.js";
 import { badge, compact, el, number } from "./dom.js";
+import { CENSUS_COLUMNS, worstFirst } from "./states.js";
 import { readAll } from "./store.js";
-import { Table } from "./table.js";
+import { optionalTable } from "./table.js";
 
 /** Unhealthy networks come first. */
 const LEVELS = ["bad", "warn", "soft", "good"];
@@ -14,26 +17,31 @@ const LOADING = { status: { level: "soft", label: "Loading" }, findings: [], rat
 /** How often the table is redrawn while a long list is being checked. */
 const REDRAW_MS = 500;
 
+/**
+ * It polls: a stream per network would exhaust a browser's connections.
+ * @type {import("./main.js").View}
+ */
 export async function networks(place, signal) {
-  place.append(el("h1", {}, "Networks"));
-  await networkTable(place, signal, { hasTools: true });
-}
-
-/** Appends the table, and keeps it current. It polls: a stream per network would exhaust a browser's connections. */
-export async function networkTable(place, signal, { hasTools }) {
   const figure = (name, field, format) => (
     { name, value: (row) => row[field], cell: (row) => (row[field] === null ? "–" : format(row[field])), isNumber: true });
-  const table = new Table([
-    { name: "Network", value: (row) => row.name, cell: (row) => el("a", { href: `#/network/${encodeURIComponent(row.name)}` }, row.name) },
+  const setTable = optionalTable("Shard sets", CENSUS_COLUMNS, {});
+  const table = optionalTable("Dataflow networks", [
+    { name: "Network", value: (row) => row.name, cell: (row) => networkLink(row.name) },
     { name: "Health", value: (row) => row.status.label, cell: (row) => badge(row.status) },
     { name: "Cause", value: ({ findings: [worst] }) => (worst ? `${worst.subject}: ${worst.cause}` : ""), isProse: true },
     figure("Input msg/s", "rate", compact), figure("Backlog", "backlog", number), figure("Failed", "failures", number),
     figure("Processes", "processes", number), figure("Partitions", "partitions", number),
-  ], { key: (row) => row.name, empty: "No networks. Create one with `quorate network apply FILE`.", hasTools });
-  place.append(table.element);
+  ], {});
+  const empty = el("p", { class: "soft", hidden: true },
+    "No networks. Create one with `quorate shards create NAME COUNT` or `quorate network apply FILE`.");
+  place.append(el("h1", {}, "Networks"), setTable.element, table.element, empty);
+
   const known = new Map();
   await poll(async () => {
-    const listed = (await callList("network/list", {}, signal)).networks;
+    const { sets, networks: listed } = await listNetworks("", signal);
+    setTable.update(worstFirst(sets.map(ofShardSet)));
+    empty.hidden = sets.length + listed.length > 0;
+
     let shownAt = 0;
     const show = () => {
       const rows = listed.map((it) => ({ ...(known.get(it.name) ?? LOADING), ...it }));
@@ -51,8 +59,7 @@ export async function networkTable(place, signal, { hasTools }) {
 
 async function health(name, signal) {
   const values = async (kind) => (await readAll(kind, prefixScope(`${name}/`), signal)).map((it) => it.value);
-  // The network may just have been deleted, or a coordinator of an older release may respond behind a proxy.
-  const view = (path) => callList(path, { network: name }, signal).catch((error) => (error.status === 404 ? {} : Promise.reject(error)));
+  const view = (path) => callList(path, { network: name }, signal).catch(orIfMissing({}));
   const [partitions, { routes = [] }, throughput, { paths = [] }, failures] = await Promise.all(
     [values("partition"), view("partition/list-routes"), values("throughput"), view("connection/list-paths"), readFailures(name, signal)]);
   return diagnose({ partitions, routes, throughput, paths, ...failures });

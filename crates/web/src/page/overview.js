@@ -3,7 +3,6 @@
 import { callCoordinator, callList, follow, ifUnknownKind, retry } from "./api.js";
 import { otherPages, setPages } from "./contact.js";
 import { bytes, el, number, soon, svg, update } from "./dom.js";
-import { networkTable } from "./networks.js";
 import { Records } from "./records.js";
 
 /** The points of a sparkline: one minute. */
@@ -21,7 +20,6 @@ export async function overview(place, signal, access) {
   const sections = [
     [access.readsAll("members"), "Coordinators", coordinators],
     [access.readsAll("members"), "Alerts", alerts],
-    [access.scopes("networks").length > 0, "Networks", (part) => networkTable(part, signal, { hasTools: false })],
     [access.readsEverything(), "Recent events", events],
   ].filter(([isAllowed]) => isAllowed);
   if (!sections.length) place.append(el("p", { class: "soft" }, "Your account may read neither networks nor members."));

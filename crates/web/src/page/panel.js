@@ -1,8 +1,10 @@
 // The side panel: a process's figures, the reasons for a placement, the effect of losing a worker, and long values.
 
+import { partitionLink } from "./addresses.js";
 import { call } from "./api.js";
-import { bytes, compact, count, el, facts, number, pairs, percent, share } from "./dom.js";
-import { fixedTable, optionalTable } from "./table.js";
+import { compact, count, el, facts, number, percent, share } from "./dom.js";
+import { readExplanation } from "./explanation.js";
+import { fixedTable } from "./table.js";
 
 /** Longer values are truncated, and shown in full on a click. */
 const SHORT = 200;
@@ -43,75 +45,21 @@ async function open(title, fill) {
   }
 }
 
-/** Why a partition is on its worker and not on another. `process` is the one that was clicked, if any. */
-export function explainPartition(partition, access, process, observed, route) {
-  return open(process ? `Process ${process.id}` : `Partition ${partition.id}`, async (signal) => [
-    ...(process ? processFacts(process) : []),
-    ...(access.readsAny("workers")
-      ? placement(await call("partition/explain", { partition: partition.id }, signal))
-      : [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')]),
-    await readHolds(partition.id, signal),
-    el("h2", {}, `Partition ${partition.id}`),
-    facts({
-      State: partition.state, Status: route?.state, "Last error": route?.error,
-      Worker: partition.owner, Address: route?.owner?.address, Epoch: partition.epoch, Token: partition.token,
-      Resources: pairs(partition.demand),
-      "Observed load": observed !== undefined && percent(observed),
-      "Required labels": pairs(partition.requires), "Anti-affinity": partition.apart.join(" "),
-      Processes: partition.processes.join(", "),
-    }),
-  ]);
+/**
+ * The figures of a process, and the placement of its partition.
+ * @param {any} process A process of the result of `diagnose`.
+ * @param {import("./access.js").Access} access
+ */
+export function explainProcess(process, access) {
+  return open(`Process ${process.id}`, async (signal) => [...processFacts(process), ...await readExplanation(process.partition.id, access, signal)]);
 }
 
-async function readHolds(partition, signal) {
-  const table = holdTable();
-  table.update((await call("ownership/holds", { partition }, signal)).holds);
-  return table.element;
-}
-
-/** What the ownership policies do to partitions, and until when. */
-export const holdTable = () => optionalTable("Holds", [
-  { name: "Partition", value: (hold) => hold.partition },
-  { name: "Policy", value: (hold) => hold.policy },
-  { name: "Time left", value: (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : ""), isOptional: true },
-  { name: "Effect", value: (hold) => hold.text, isProse: true },
-], { hasTools: false, pageSize: 20 });
-
-function processFacts({ finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {
+function processFacts({ partition, finding, isMeasured, rate, backlog, busy, instances, failures, blockedBy }) {
   const measured = isMeasured && { Rate: `${compact(rate)} msg/s`, Backlog: count(backlog, "message"), Busy: share(busy), Instances: number(instances) };
   return [
     finding && el("p", { class: finding.level }, `${finding.label}: ${finding.cause}`),
-    facts({ ...measured, Failed: count(failures, "message"), "Backpressure from": blockedBy.join(", ") }),
+    facts({ Partition: partitionLink(partition.id), ...measured, Failed: count(failures, "message"), "Backpressure from": blockedBy.join(", ") }),
   ];
-}
-
-function placement({ worker, leaving, traffic, load_ppm: load, fair_ppm: fair, others }) {
-  const here = worker
-    ? ["It runs on ", el("strong", {}, worker), `, with ${byteRate(traffic)} of cross-worker traffic. `
-      + `The worker's load is ${percent(load)}; its fair share is ${percent(fair)}.`]
-    : ["No worker owns it."];
-  return [
-    el("h2", {}, "Why is it here?"), el("p", {}, ...here),
-    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
-    el("h2", {}, "Why not elsewhere?"),
-    others.length ? fixedTable([
-      { name: "Worker", value: (other) => other.worker },
-      { name: "Reason", value: (other) => verdict(other, !worker || load > fair), isProse: true },
-    ], others) : el("p", {}, "There is no other worker."),
-    el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
-  ];
-}
-
-const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
-
-/** The same reasons as in `quorate partition explain`. */
-function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }, isWanting) {
-  if (blocked) return blocked.text;
-  if (over > 0) return `its load would be ${percent(load)}, above the balancer's limit of ${percent(load - over)}`;
-  if (traffic > 0) return `would add ${byteRate(traffic)} of cross-worker traffic`;
-  if (traffic === 0 && isWanting) return "it fits, but a hold, a failed load, a cooldown or the tolerance of balancing takes precedence";
-  if (traffic === 0) return "no gain: cross-worker traffic would stay the same";
-  return `would save ${byteRate(traffic)} of cross-worker traffic, but even loads, the cost of a move, a cooldown or a pause in balancing take precedence`;
 }
 
 /** What would happen if a worker were lost. */

@@ -1,42 +1,188 @@
-// The tables of a network's routes and paths.
+// The list of partitions, with counts by state, a filter and a search by key.
+//
+// It reads only as many routes as it shows, unless the user asks for all, or filters by something that the coordinator cannot.
 
-import { el } from "./dom.js";
-import { Table } from "./table.js";
+import { partitionLink, readQuery, writeQuery } from "./addresses.js";
+import { call, orIfMissing, poll } from "./api.js";
+import { STATES, readCensus, total, totalCounts } from "./census.js";
+import { count, el, naturalOrder, number, update } from "./dom.js";
+import { stateLabel } from "./states.js";
+import { Table, matcher } from "./table.js";
 
-const LEVELS = { serving: "good", up: "good", loading: "warn", releasing: "warn", connecting: "warn", pending: "soft" };
+/**
+ * @typedef {{ state: string, worker: string, filter: string, key: string }} Query An empty field selects everything.
+ * @typedef {import("./census.js").NetworkCensus} NetworkCensus
+ */
 
-const STATE = { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: LEVELS[row.state] ?? "bad" }, row.state) };
-const ERROR = { name: "Error", value: (row) => row.error, isProse: true, isOptional: true };
+/** How many partitions are read until the user asks for all. */
+const FIRST = 500;
+/** A search starts when the typing has paused for this long. */
+const TYPING_MS = 200;
 
-const endpoint = (end) => (end ? `${end.worker} (${end.address})` : "");
-const { compare } = new Intl.Collator("en", { numeric: true });
+/** @type {(route: any) => string} */
+export const standbyNames = (route) => route.standbys.map(({ worker, ready }) => (ready ? worker : `${worker} (catching up)`)).join(", ");
 
-/** A table under a heading, hidden while it has no rows. `id` is the field that identifies a row. */
-function section(title, id, columns) {
-  const table = new Table(columns, { key: (row) => row[id], version: (row) => row.state, empty: "" });
-  const element = el("div", { id: title.toLowerCase(), hidden: true }, el("h2", {}, title), table.element);
-  const update = (rows) => {
-    element.hidden = !rows.length;
-    table.update(rows.toSorted((one, other) => compare(one[id], other[id])));
-  };
-  return { element, update };
+/** @type {import("./table.js").Column[]} */
+const COLUMNS = [
+  { name: "Partition", value: (route) => route.partition, cell: (route) => partitionLink(route.partition) },
+  { name: "State", value: (route) => route.state, cell: (route) => stateLabel(route.state) },
+  { name: "Owner", value: (route) => route.owner?.worker },
+  { name: "Token", value: (route) => route.owner && route.token },
+  { name: "Address", value: (route) => route.owner?.address, isOptional: true },
+  { name: "Standbys", value: standbyNames, isOptional: true },
+  { name: "Keys still in", value: (route) => (route.served_by === route.partition ? "" : route.served_by), isOptional: true },
+  { name: "Moving to", value: (route) => route.moving_to, isOptional: true },
+  { name: "Error", value: (route) => route.error, isProse: true, isOptional: true },
+];
+
+export class RouteList {
+  #network;
+  #signal;
+  /** @type {Query} */
+  #query = { state: "", worker: "", filter: "", key: "", ...readQuery() };
+  #limit = FIRST;
+  #reading = new AbortController();
+  #table = new Table(COLUMNS, {
+    key: (route) => route.partition, version: (route) => `${route.state} ${route.token}`, empty: "", hasTools: false, pageSize: 25,
+  });
+  #states = new Map(["", ...Object.keys(STATES)].map((state) => [state, this.#stateButton(state)]));
+  #keyField = this.#field("key", "Find the shard of a key");
+  #workerButton = el("button", { title: "Show the partitions of all workers", onclick: () => this.select({ worker: "" }) });
+  #extent = el("div", { class: "tools", id: "extent", role: "status" }, el("span", { class: "soft" }, "Loading…"));
+
+  /**
+   * @param {string} network Empty: all.
+   * @param {AbortSignal} signal
+   */
+  constructor(network, signal) {
+    this.#network = network;
+    this.#signal = signal;
+    this.element = el("div", { id: "routes" },
+      el("div", { class: "tools states", id: "states", role: "group", "aria-label": "Partitions by state" }, [...this.#states.values()]),
+      el("div", { class: "tools" }, this.#field("filter", "Filter by id, owner or error"), this.#keyField, this.#workerButton),
+      this.#extent, this.#table.element);
+    this.select({});
+  }
+
+  /** @param {Partial<Query>} change */
+  select(change) {
+    // The address may already be that of another view.
+    if (this.#signal.aborted) return;
+    Object.assign(this.#query, change);
+    writeQuery(this.#query);
+    for (const [state, button] of this.#states) button.setAttribute("aria-pressed", String(state === this.#query.state));
+    this.#workerButton.hidden = !this.#query.worker;
+    this.#workerButton.textContent = `Owner ${this.#query.worker} ✕`;
+    this.#table.rewind();
+    this.#read(FIRST);
+  }
+
+  /** @param {string} state Empty: all. */
+  #stateButton(state) {
+    return el("button", { "data-state": state, onclick: () => this.select({ state }) }, el("strong", {}, "–"), ` ${state || "in all"}`);
+  }
+
+  /**
+   * @param {"filter" | "key"} name
+   * @param {string} label
+   */
+  #field(name, label) {
+    let timer = 0;
+    const oninput = ({ target }) => {
+      clearTimeout(timer);
+      timer = setTimeout(() => this.select({ [name]: target.value }), TYPING_MS);
+    };
+    return el("input", { type: "search", name, value: this.#query[name], placeholder: label, "aria-label": label, oninput });
+  }
+
+  /** @param {number} limit */
+  async #read(limit) {
+    this.#limit = limit;
+    this.#reading.abort();
+    this.#reading = new AbortController();
+    const signal = AbortSignal.any([this.#signal, this.#reading.signal]);
+    try {
+      await poll(() => this.#refresh(signal), signal);
+    } catch (error) {
+      if (!signal.aborted) update(this.#extent, [el("span", { class: "bad" }, error.message)]);
+    }
+  }
+
+  /** @param {AbortSignal} signal */
+  async #refresh(signal) {
+    const query = this.#query;
+    const census = await readCensus(this.#network, signal);
+    const counts = totalCounts(census);
+    const { routes, hasMore } = query.key ? await findKey(census, query.key, signal) : await scan(census, query, this.#limit, signal);
+    signal.throwIfAborted();
+
+    for (const [state, button] of this.#states) {
+      button.firstChild.textContent = number(state ? counts[state] : total(counts));
+      button.firstChild.className = counts[state] > 0 ? STATES[state] : "";
+    }
+    this.#keyField.hidden = !query.key && !census.some((network) => network.isShardSet);
+    // In numerical order, a partial list would seem to have gaps.
+    if (!hasMore) routes.sort((one, other) => naturalOrder(one.partition, other.partition));
+    this.#table.update(routes);
+
+    const extent = [el("span", { class: "soft" }, describeExtent(query, counts, { shown: routes.length, hasMore }))];
+    if (hasMore) extent.push(el("button", { onclick: () => this.#read(Infinity) }, "Load all"));
+    update(this.#extent, extent);
+  }
 }
 
-export const routeTable = () => section("Routes", "partition", [
-  { name: "Partition", value: (row) => row.partition },
-  STATE,
-  { name: "Worker", value: (row) => row.owner?.worker ?? "" },
-  { name: "Address", value: (row) => row.owner?.address ?? "" },
-  { name: "Epoch", value: (row) => row.epoch ?? "" },
-  { name: "Keys still in", value: (row) => (row.served_by === row.partition ? "" : row.served_by) },
-  { name: "Moving to", value: (row) => row.moving_to ?? "" },
-  ERROR,
-]);
+/**
+ * The route of a key in each shard set. The coordinator computes the hash.
+ * @param {NetworkCensus[]} census
+ * @param {string} key
+ * @param {AbortSignal} signal
+ */
+async function findKey(census, key, signal) {
+  const routes = [];
+  for (const { name } of census.filter((network) => network.isShardSet)) {
+    const found = await call("partition/list-routes", { network: name, key }, signal).catch(orIfMissing({ routes: [] }));
+    routes.push(...found.routes);
+  }
+  return { routes, hasMore: false };
+}
 
-export const pathTable = () => section("Paths", "connection", [
-  { name: "Connection", value: (row) => row.connection },
-  STATE,
-  { name: "Sender", value: (row) => endpoint(row.sender) },
-  { name: "Receiver", value: (row) => endpoint(row.receiver) },
-  ERROR,
-]);
+/**
+ * The first `limit` routes that match. It skips the networks that have no partition in the wanted state.
+ * @param {NetworkCensus[]} census
+ * @param {Query} query
+ * @param {number} limit
+ * @param {AbortSignal} signal
+ */
+async function scan(census, { state, worker, filter }, limit, signal) {
+  const matchesText = matcher(COLUMNS, filter);
+  const isWanted = (route) => (!state || route.state === state) && matchesText(route);
+  const routes = [];
+  for (const { name, counts } of census) {
+    if (state && counts[state] === 0) continue;
+    let token = "";
+    do {
+      // One more than the limit shows whether the list is complete.
+      const request = { network: name, worker: worker || undefined, page_size: FIRST + 1, page_token: token };
+      const page = await call("partition/list-routes", request, signal).catch(orIfMissing({ routes: [] }));
+      routes.push(...page.routes.filter(isWanted));
+      if (routes.length > limit) return { routes: routes.slice(0, limit), hasMore: true };
+      token = page.next_page_token;
+    } while (token);
+  }
+  return { routes, hasMore: false };
+}
+
+/**
+ * Says which partitions the table has.
+ * @param {Query} query
+ * @param {import("./census.js").Counts} counts
+ * @param {{ shown: number, hasMore: boolean }} result
+ */
+function describeExtent({ state, worker, filter, key }, counts, { shown, hasMore }) {
+  if (total(counts) === 0) return "No partitions. Create some with `quorate shards create NAME COUNT`.";
+  if (key) return `The shard of the key “${key}”${shown > 1 ? " in each shard set" : ""}, regardless of the filters.`;
+  if (!hasMore) return state || worker || filter ? `${number(shown)} of ${count(total(counts), "partition")} match.` : `${count(shown, "partition")}.`;
+
+  const all = worker || filter ? "the matching" : number(state ? counts[state] : total(counts));
+  return `${number(shown)} of ${all} partitions are loaded: the first in alphabetical order.`;
+}

@@ -1,0 +1,58 @@
+// Why a partition is on its worker and not on another, and what holds it back.
+
+import { call } from "./api.js";
+import { bytes, el, number, percent } from "./dom.js";
+import { fixedTable, optionalTable } from "./table.js";
+
+/** What the ownership policies do to partitions, and until when. */
+export const holdTable = () => optionalTable("Holds", [
+  { name: "Partition", value: (hold) => hold.partition },
+  { name: "Policy", value: (hold) => hold.policy },
+  { name: "Time left", value: (hold) => (hold.until_ms ? `at most ${number(Math.ceil(hold.left_ms / 1_000))} s` : ""), isOptional: true },
+  { name: "Effect", value: (hold) => hold.text, isProse: true },
+], { hasTools: false, pageSize: 20 });
+
+/**
+ * The same as `quorate partition explain`.
+ * @param {string} partition
+ * @param {import("./access.js").Access} access
+ * @param {AbortSignal} signal
+ * @returns {Promise<HTMLElement[]>}
+ */
+export async function readExplanation(partition, access, signal) {
+  if (!access.readsAny("workers")) return [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')];
+
+  const { worker, leaving, traffic, load_ppm: load, fair_ppm: fair, others } = await call("partition/explain", { partition }, signal);
+  const hasTraffic = traffic !== 0 || others.some((other) => other.traffic !== 0);
+  const alternatives = fixedTable([
+    { name: "Worker", value: (other) => other.worker },
+    { name: "Reason", value: (other) => verdict(other, { isWanting: !worker || load > fair, hasTraffic }), isProse: true },
+  ], others);
+  const elsewhere = others.length > 0 ? alternatives : el("p", {}, "There is no other worker.");
+  if (!worker) return [el("h2", {}, "Why has it no owner?"), elsewhere];
+
+  return [
+    el("h2", {}, "Why is it here?"),
+    el("p", {}, "It runs on ", el("strong", {}, worker), hasTraffic ? `, with ${byteRate(traffic)} of cross-worker traffic. ` : ". ",
+      `The worker's load is ${percent(load)}; its fair share is ${percent(fair)}.`),
+    leaving && el("p", { class: "warn" }, `It is moving: ${leaving} still owns it.`),
+    el("h2", {}, "Why not elsewhere?"),
+    elsewhere,
+    hasTraffic && el("p", { class: "soft" }, "Traffic counts once more for each rack or zone boundary that it crosses."),
+  ].filter(Boolean);
+}
+
+const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
+
+/**
+ * @param {any} alternative
+ * @param {{ isWanting: boolean, hasTraffic: boolean }} partition `isWanting`: it has no owner, or one above its fair share.
+ */
+function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }, { isWanting, hasTraffic }) {
+  if (blocked) return blocked.text;
+  if (over > 0) return `its load would be ${percent(load)}, above the balancer's limit of ${percent(load - over)}`;
+  if (traffic > 0) return `would add ${byteRate(traffic)} of cross-worker traffic`;
+  if (traffic === 0 && isWanting) return "it fits, but a hold, a failed load, a cooldown or the tolerance of balancing takes precedence";
+  if (traffic === 0) return hasTraffic ? "no gain: cross-worker traffic would stay the same" : "no gain: its owner has no more than its fair share";
+  return `would save ${byteRate(traffic)} of cross-worker traffic, but even loads, the cost of a move, a cooldown or a pause in balancing take precedence`;
+}

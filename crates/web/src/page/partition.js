@@ -1,0 +1,123 @@
+// One partition: its owner and fencing token, the reasons for its placement, and its history.
+
+import { networkLink, partitionsAddress } from "./addresses.js";
+import { call, orIfMissing, poll } from "./api.js";
+import { STATES } from "./census.js";
+import { badge, clock, el, facts, pairs, percent, soon, update } from "./dom.js";
+import { holdTable, readExplanation } from "./explanation.js";
+import { WHOLE_HISTORY, replay, withinHistory } from "./replay.js";
+import { standbyNames } from "./routes.js";
+import { stateLabel } from "./states.js";
+import { readAll } from "./store.js";
+import { optionalTable } from "./table.js";
+import { Timeline } from "./timeline.js";
+
+/** An explanation takes a pass of the planner, so it is kept this long unless the route changes. */
+const EXPLANATION_MS = 10_000;
+
+/**
+ * @param {string} id Such as `carts/7`.
+ * @param {HTMLElement} place
+ * @param {AbortSignal} signal
+ * @param {import("./access.js").Access} access
+ */
+export async function partition(id, place, signal, access) {
+  const title = el("div", { class: "title" }, el("h1", {}, id));
+  const details = el("div", { id: "facts" });
+  const holds = holdTable();
+  const explanation = el("div", { id: "explanation" });
+  const timeline = new Timeline({ partition: id }, access);
+  const history = historyTable();
+  const present = el("div", { class: "columns" }, details, explanation);
+  const retention = el("p", { class: "soft" }, "The cluster keeps changes for an hour, unless ", el("code", {}, "history_age_ms_max"), " says otherwise.");
+  place.append(title, present, holds.element, timeline.element, history.element, retention);
+
+  let explained = { route: "", text: "", atMs: 0 };
+  const refresh = async () => {
+    const found = await read(id, signal);
+    present.hidden = !found;
+    holds.update(found?.holds ?? []);
+    if (!found) {
+      update(title, [el("h1", {}, id), el("span", { class: "soft" }, "This partition does not exist.")]);
+      return;
+    }
+    update(title, [el("h1", {}, id), badge({ level: STATES[found.route.state], label: found.route.state })]);
+    update(details, [el("h2", {}, "Ownership"), describe(found)]);
+
+    const route = JSON.stringify(found.route);
+    if (route === explained.route && Date.now() - explained.atMs < EXPLANATION_MS) return;
+    const parts = await readExplanation(id, access, signal).catch(orIfMissing([]));
+    const text = parts.map((part) => part.textContent).join("");
+    // A new table would take the reader back to its first page.
+    if (route !== explained.route || text !== explained.text) explanation.replaceChildren(...parts);
+    explained = { route, text, atMs: Date.now() };
+  };
+  await Promise.all([poll(refresh, signal), timeline.follow(signal), followHistory(id, history, signal)]);
+}
+
+/**
+ * Null if the partition does not exist.
+ * @param {string} id
+ * @param {AbortSignal} signal
+ */
+async function read(id, signal) {
+  const value = async (kind) => (await readAll(kind, { name: id, isPrefix: false }, signal))[0]?.value;
+  const { routes: [route] } = await call("partition/list-routes", { partition: id }, signal).catch(orIfMissing({ routes: [] }));
+  const [record, load] = await Promise.all([value("partition"), value("load")]);
+  if (!route || !record) return null;
+  const { holds } = await call("ownership/holds", { partition: id }, signal).catch(orIfMissing({ holds: [] }));
+  return { route, record, load, holds };
+}
+
+/** @param {{ route: any, record: any, load: any }} partition */
+function describe({ route, record, load }) {
+  const { owner, shard_count: shardCount } = route;
+  return facts({
+    Owner: owner ? el("a", { href: partitionsAddress({ worker: owner.worker }) }, owner.worker) : "none",
+    Address: owner?.address,
+    "Fencing token": owner && route.token,
+    Epoch: owner && route.epoch,
+    "Moving to": route.moving_to,
+    Standbys: standbyNames(route),
+    "Given back by": route.failed_on,
+    "Last error": route.error,
+    "Standby error": route.standby_error,
+    [shardCount ? "Shard set" : "Network"]: networkLink(record.network),
+    Keys: shardCount && `CRC-32 modulo ${shardCount} is ${route.shards.join(" or ")}`,
+    "Keys still in": route.served_by !== route.partition && route.served_by,
+    "Observed load": load && percent(load.load_ppm),
+    "Anti-affinity": record.apart.join(" "),
+    // A shard has these too, but only as the means by which its set is stored.
+    Resources: !shardCount && pairs(record.demand),
+    "Required labels": !shardCount && pairs(record.requires),
+    Processes: !shardCount && record.processes.join(", "),
+  });
+}
+
+const historyTable = () => optionalTable("History", [
+  { name: "Time", value: (row) => row.timeMs, cell: (row) => clock(row.timeMs) },
+  { name: "State", value: (row) => row.route?.state, cell: (row) => (row.route ? stateLabel(row.route.state) : "deleted") },
+  { name: "Owner", value: (row) => row.route?.owner?.worker },
+  { name: "Token", value: (row) => row.route?.owner && row.route.token },
+  { name: "Moving to", value: (row) => row.route?.moving_to, isOptional: true },
+  { name: "Cause", value: (row) => row.cause, isProse: true },
+  { name: "Error", value: (row) => row.route?.error, isProse: true, isOptional: true },
+  { name: "Revision", value: (row) => row.revision, isNumber: true },
+], { hasTools: false, pageSize: 20 });
+
+/**
+ * Fills the table with every retained change of the route, newest first.
+ * @param {string} id
+ * @param {ReturnType<typeof historyTable>} table
+ * @param {AbortSignal} signal
+ */
+function followHistory(id, table, signal) {
+  const rows = [];
+  const show = soon(() => table.update(rows));
+  const add = (/** @type {import("./replay.js").Step} */ { revision, time_ms: timeMs, changes, account, label, reason }) => {
+    const cause = [account, label, reason].filter(Boolean).join(": ");
+    for (const change of changes) rows.unshift({ revision, timeMs, cause, route: change.value });
+    if (changes.length > 0) show();
+  };
+  return withinHistory(WHOLE_HISTORY, (from) => replay(from, { kinds: ["route"], partition: id }, add, signal));
+}

@@ -1,0 +1,139 @@
+// Follows who owns the partitions of a cluster, a network or one partition, and keeps their picture current.
+
+import { call, callList, orIfMissing, retry } from "./api.js";
+import { hasQuorum, staleness } from "./contact.js";
+import { el, update } from "./dom.js";
+import { Lanes } from "./lanes.js";
+import { NO_OWNER, Ownership, ownerOf } from "./ownership.js";
+import { WHOLE_HISTORY, chooseStart, readNotices, replay, withinHistory } from "./replay.js";
+
+/** @typedef {{ network?: string, partition?: string }} Scope Neither: all that the account may read. */
+
+const REDRAW_MS = 1_000;
+
+export class Timeline {
+  #scope;
+  #access;
+  #lanes;
+  /** @type {Ownership | null} */
+  #ownership = null;
+  #openedMs = Date.now();
+  #from = WHOLE_HISTORY;
+  /** Aborted when the user asks for the whole history. */
+  #recentOnly = new AbortController();
+  #note = el("div", { class: "tools soft" });
+
+  /**
+   * @param {Scope} scope
+   * @param {import("./access.js").Access} access
+   * @param {ConstructorParameters<typeof Lanes>[0]} actions
+   */
+  constructor(scope, access, actions = {}) {
+    this.#scope = scope;
+    this.#access = access;
+    this.#lanes = new Lanes(actions);
+    this.element = el("div", { id: "timeline" }, el("h2", {}, "Owners over time"), this.#lanes.element, this.#note);
+  }
+
+  /**
+   * Runs until `signal` is aborted.
+   * @param {AbortSignal} signal
+   */
+  async follow(signal) {
+    const timer = setInterval(() => document.hidden || this.#draw(), REDRAW_MS);
+    signal.addEventListener("abort", () => clearInterval(timer));
+
+    const { partitions, revision } = await this.#count(signal);
+    if (!this.#scope.partition) {
+      const past = await readNotices(this.#access.readsAll("workers") ? ["worker"] : [], signal);
+      // No change after the count may be missed.
+      this.#from = Math.min(chooseStart(past, partitions), revision + 1);
+    }
+    await this.#replay(AbortSignal.any([signal, this.#recentOnly.signal]), signal);
+    if (signal.aborted) return;
+
+    this.#from = WHOLE_HISTORY;
+    await this.#count(signal);
+    await this.#replay(signal, signal);
+  }
+
+  /**
+   * @param {AbortSignal} until Ends the stream.
+   * @param {AbortSignal} signal
+   */
+  #replay(until, signal) {
+    let hasStarted = false;
+    return withinHistory(this.#from, async (from) => {
+      // After a gap in the changes, the counts may be wrong.
+      if (hasStarted) await this.#count(signal);
+      await replay(from, { kinds: ["partition"], ...this.#scope }, (step) => {
+        hasStarted = true;
+        const wasComplete = this.#ownership.isComplete;
+        this.#ownership.apply(step);
+        if (this.#ownership.isComplete && !wasComplete) this.#draw();
+      }, until);
+    });
+  }
+
+  /**
+   * Starts again with the present owners, and returns the number of partitions and its revision.
+   * @param {AbortSignal} signal
+   */
+  async #count(signal) {
+    const { counts, revision } = await retry(() => countOwners(this.#scope, this.#access, signal), signal);
+    this.#ownership = new Ownership(counts, revision);
+    this.#draw();
+    return { partitions: [...counts.values()].reduce((sum, amount) => sum + amount, 0), revision };
+  }
+
+  #draw() {
+    if (!this.#ownership) return;
+    // Time stands still where the knowledge ends.
+    this.#lanes.draw(this.#ownership, { openedMs: this.#openedMs, nowMs: staleness()?.sinceMs ?? Date.now() });
+
+    if (!this.#ownership.isComplete) {
+      update(this.#note, [el("span", {}, hasQuorum() ? "Loading the history…" : "The history cannot be read without a quorum.")]);
+    } else if (this.#from > WHOLE_HISTORY) {
+      const button = el("button", { onclick: () => this.#recentOnly.abort() }, "Load the whole history");
+      update(this.#note, [el("span", {}, "Earlier changes are not loaded."), button]);
+    } else {
+      update(this.#note, []);
+    }
+  }
+}
+
+/**
+ * @param {Scope} scope
+ * @param {import("./access.js").Access} access
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ counts: Map<string, number>, revision: number }>} Partitions by owner.
+ */
+async function countOwners({ network, partition }, access, signal) {
+  if (partition) {
+    const { records, revision } = await call("store/range", { selector: { kind: "partition", key: partition } }, signal);
+    return { counts: new Map(records.map((record) => [ownerOf(record.value), 1])), revision };
+  }
+  if (!network && access.readsAll("workers") && access.readsAll("networks")) return countByWorkers(signal);
+
+  const { partitions, revision } = await callList("partition/list", { network }, signal).catch(orIfMissing({ partitions: [], revision: 0 }));
+  const byOwner = [...Map.groupBy(partitions, ownerOf)];
+  return { counts: new Map(byOwner.map(([owner, owned]) => [owner, owned.length])), revision };
+}
+
+/**
+ * Counts all partitions without reading them.
+ * @param {AbortSignal} signal
+ */
+async function countByWorkers(signal) {
+  const countAll = async () => (await call("store/range", { selector: { kind: "partition", prefix: "" }, count_only: true }, signal)).count;
+  for (;;) {
+    const all = await countAll();
+    const { workers, revision } = await callList("worker/list", {}, signal);
+    // The two calls read different revisions, so they fit together only if no partition came or went.
+    if (all !== await countAll()) continue;
+
+    const owners = workers.filter((worker) => worker.partitions > 0);
+    const owned = owners.reduce((sum, worker) => sum + worker.partitions, 0);
+    return { counts: new Map([[NO_OWNER, all - owned], ...owners.map((worker) => [worker.name, worker.partitions])]), revision };
+  }
+}
