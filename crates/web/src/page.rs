@@ -37,13 +37,17 @@ files! {
     "access.js": SCRIPT,
     "addresses.js": SCRIPT,
     "api.js": SCRIPT,
+    "batches.js": SCRIPT,
     "census.js": SCRIPT,
     "contact.js": SCRIPT,
+    "coordinators.js": SCRIPT,
     "dead-letters.js": SCRIPT,
     "diagnosis.js": SCRIPT,
     "dom.js": SCRIPT,
     "drawing.js": SCRIPT,
+    "events.js": SCRIPT,
     "explanation.js": SCRIPT,
+    "health.js": SCRIPT,
     "keys.js": SCRIPT,
     "lanes.js": SCRIPT,
     "links.js": SCRIPT,
@@ -65,7 +69,9 @@ files! {
     "status.js": SCRIPT,
     "store.js": SCRIPT,
     "table.js": SCRIPT,
+    "tiles.js": SCRIPT,
     "timeline.js": SCRIPT,
+    "usage.js": SCRIPT,
 }
 
 /// Serves the HTML document. Its policy allows failover to the other coordinators, which are not

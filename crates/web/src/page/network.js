@@ -40,7 +40,7 @@ export async function network(name, place, signal, access) {
  */
 async function waitForNetwork(name, title, signal) {
   const exists = new AbortController();
-  let found;
+  let found = { sets: [], networks: [] };
   await poll(async () => {
     found = await listNetworks(name, signal);
     if (found.sets.length + found.networks.length > 0) exists.abort();
@@ -140,7 +140,7 @@ function summary(name, { status, rate, backlog, lag, failures, processes }, part
 }
 
 /** @type {(finding: any) => HTMLElement} */
-const findingItem = ({ level, label, subject, cause }) => el("li", { class: level }, el("strong", {}, `${label}: ${subject}`), el("span", {}, cause));
+const findingItem = ({ level, label, subject, cause }) => el("li", { class: level }, el("strong", {}, `${label}: ${subject}`), " ", el("span", {}, cause));
 
 /** Partitions in the form of processes, each with the worst finding about any of its own. */
 function grouped(partitions, { processes, findings }) {

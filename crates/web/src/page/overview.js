@@ -1,121 +1,120 @@
-// The overview: the health of networks, and for operators also members, alerts, traffic and recent events.
+// The overview, which answers "is anything wrong?". Each part loads on its own, so that a slow one delays no other.
 
-import { callCoordinator, callList, follow, ifUnknownKind, retry } from "./api.js";
-import { otherPages, setPages } from "./contact.js";
-import { bytes, el, number, soon, svg, update } from "./dom.js";
+import { call, callList, follow, poll } from "./api.js";
+import { readCensus } from "./census.js";
+import { onContact, setPages, staleness } from "./contact.js";
+import { Coordinators } from "./coordinators.js";
+import { badge, clock, count, el, soon, update } from "./dom.js";
+import { Events } from "./events.js";
+import { findProblems } from "./health.js";
+import { PagedList } from "./pager.js";
+import { showTable } from "./panel.js";
 import { Records } from "./records.js";
+import { CENSUS_COLUMNS, worstFirst } from "./states.js";
+import { optionalTable } from "./table.js";
+import { tiles } from "./tiles.js";
 
-/** The points of a sparkline: one minute. */
-const CURVE = 60;
-/** How many events are shown, and how many revisions back they are searched. */
-const NOTICES = 40;
-const REVISIONS = 20_000;
-/** With more partitions, past events are omitted: one revision may have changed them all. */
-const PARTITIONS_MAX = 1_000;
-/** The kinds of records that have events. */
-const KINDS = ["alert", "worker", "network", "partition", "member", "setting", "session", "role", "account"];
+/** @typedef {import("./health.js").Observations} Observations */
 
+/** @type {import("./main.js").View} */
 export async function overview(place, signal, access) {
-  place.append(el("h1", {}, "Overview"));
-  const sections = [
-    [access.readsAll("members"), "Coordinators", coordinators],
-    [access.readsAll("members"), "Alerts", alerts],
-    [access.readsEverything(), "Recent events", events],
-  ].filter(([isAllowed]) => isAllowed);
-  if (!sections.length) place.append(el("p", { class: "soft" }, "Your account may read neither networks nor members."));
-  await Promise.all(sections.map(([, title, fill]) => fill(place.appendChild(el("div", {}, el("h2", {}, title))), signal)));
-}
+  const verdict = el("span", { id: "verdict", role: "status" });
+  const figures = el("div", { class: "tiles" });
+  const problems = new PagedList(problemItem, { id: "problems", size: 6, style: "findings" });
+  const networks = optionalTable("Partitions by network", CENSUS_COLUMNS, { hasTools: false, pageSize: 10 });
+  const coordinators = new Coordinators();
+  const events = access.readsEverything() ? new Events() : null;
+  const sections = el("div", { class: "columns" }, networks.element, access.readsAll("members") ? coordinators.element : null);
+  place.append(el("div", { class: "title" }, el("h1", {}, "Overview"), verdict), figures, problems.element, sections, events?.element ?? "");
 
-function coordinators(place, signal) {
-  const members = el("div", { class: "row", id: "members" });
-  const [writes, reads] = [curve("writes per second"), curve("reads per second")];
-  place.append(el("div", { class: "row" }, members, writes.element, reads.element));
-  return follow("cluster/vitals", {}, vitals(members, writes, reads), signal);
-}
-
-function alerts(place, signal) {
-  const list = place.appendChild(el("ul", { class: "plain", id: "alerts" }));
-  const records = new Records(() => {
-    const found = records.values("alert").sort((one, other) => one.severity.localeCompare(other.severity));
-    update(list, found.length ? found.map(alert) : [el("li", { class: "good" }, "No alerts.")]);
+  /** @type {Observations} */
+  const observations = {};
+  const readable = readableParts(access);
+  const render = soon(() => {
+    const found = findProblems(observations);
+    update(verdict, [badge(judge(found, observations, readable))]);
+    update(figures, tiles(observations, readable));
+    problems.update(found);
+    networks.update(worstFirst(observations.census ?? []));
   });
-  return records.follow({ kinds: ["alert"] }, signal);
-}
-
-async function events(place, signal) {
-  const list = place.appendChild(el("ul", { class: "plain", id: "events" }));
-  const notices = [];
-  const show = soon(() => update(list, notices.length ? notices.map(notice) : [el("li", { class: "soft" }, "No events.")]));
-  const read = () => Promise.all([callList("network/list", {}, signal), callCoordinator("cluster/status", {}, signal)]);
-  const [{ networks, revision }, { oldest_revision: oldest }] = await retry(read, signal);
-  const partitions = networks.reduce((sum, it) => sum + it.partitions, 0);
-  const from = partitions > PARTITIONS_MAX ? revision + 1 : Math.max(1, oldest, revision - REVISIONS);
-  const watch = (kinds) => follow("watch", { from_revision: from, with_previous: true, resync: true, filter: { kinds } }, (step) => {
-    notices.unshift(...(step.notices ?? []).slice(-NOTICES).reverse());
-    notices.length = Math.min(notices.length, NOTICES);
-    show();
-  }, signal);
-  await watch([...KINDS, "partition_status", "action"]).catch(ifUnknownKind(() => watch(KINDS)));
-}
-
-const alert = ({ severity, message, subject, since }) => el("li", {},
-  el("strong", { class: severity === "critical" ? "bad" : "warn" }, `${severity} `), `${subject}: ${message} `,
-  el("span", { class: "soft" }, `since ${time(since)}`));
-
-const notice = ({ time: at, subject, text, account, by, reason }) => {
-  const who = [account, by, reason].filter((it) => it).join(": ");
-  return el("li", {}, el("span", { class: "soft" }, `${time(at)} `), el("strong", {}, subject), ` ${text}`,
-    who ? el("span", { class: "soft" }, ` by ${who}`) : "");
-};
-
-const time = (text) => new Date(text).toLocaleTimeString();
-
-function vitals(place, writes, reads) {
-  let before = null;
-  return ({ members, leader_id: leader }) => {
-    setPages(members.map((member) => member.page));
-    update(place, members.map((member) => card(member, leader)));
-    const now = {
-      at: performance.now(),
-      revision: Math.max(0, ...members.map((member) => member.revision)),
-      reads: new Map(members.map((member) => [member.member_id, member.reads])),
-    };
-    if (before) {
-      const seconds = (now.at - before.at) / 1_000;
-      // A restarted member counts from 0.
-      const read = [...now.reads].map(([id, count]) => Math.max(0, count - (before.reads.get(id) ?? count)));
-      writes.add((now.revision - before.revision) / seconds);
-      reads.add(read.reduce((sum, count) => sum + count, 0) / seconds);
-    }
-    before = now;
+  const observe = (/** @type {Observations} */ part) => {
+    Object.assign(observations, part);
+    if (part.vitals) coordinators.update(part.vitals);
+    render();
   };
+  onContact(render, signal);
+  render();
+  await Promise.all([...observeCluster(readable, observe, signal), events?.follow(signal)]);
 }
 
-function card(member, leader) {
-  const { member_id: id, answers, role, revision, disk_free_bytes: free, disk_bytes: all, client_address: address, page } = member;
-  const isFull = all > 0 && free < all / 10;
-  const name = otherPages().includes(`${page}/${location.hash}`) ? el("a", { href: `${page}/${location.hash}` }, `Member ${id}`) : `Member ${id}`;
-  return el("div", { class: "card" }, el("h3", {}, name),
-    el("div", { class: answers ? "good" : "bad" }, answers ? (id === leader ? "leader" : role ?? "reachable") : "unreachable"),
-    el("div", { class: "soft" }, address),
-    answers ? el("div", {}, `revision ${number(revision)}`) : null,
-    answers && all ? el("div", { class: isFull && "bad" }, `${bytes(free)} of ${bytes(all)} free`) : null);
+/**
+ * The fields of `Observations` that an account may read.
+ * @param {import("./access.js").Access} access
+ */
+function readableParts(access) {
+  const parts = [];
+  if (access.readsAll("members")) parts.push("members", "vitals", "alerts");
+  if (access.readsAny("networks")) parts.push("census");
+  if (access.readsAny("pools")) parts.push("pools");
+  if (access.readsAll("workers")) parts.push("workers", "links");
+  return parts;
 }
 
-/** A figure with a sparkline of the last minute. */
-function curve(name) {
-  const figure = el("div", { class: "figure" }, "–");
-  const line = svg("polyline", { fill: "none", stroke: "currentColor", "stroke-width": 1.5, "vector-effect": "non-scaling-stroke" });
-  const element = el("div", { class: "card" }, figure, el("div", { class: "soft" }, name),
-    svg("svg", { class: "spark", viewBox: `0 0 ${CURVE} 20`, preserveAspectRatio: "none", "aria-hidden": "true" }, line));
-  const values = [];
-  const add = (value) => {
-    values.push(value);
-    if (values.length > CURVE) values.shift();
-    const most = Math.max(1, ...values);
-    figure.textContent = number(Math.round(value));
-    const point = (it, at) => `${CURVE - values.length + at},${(19 - (18 * it) / most).toFixed(2)}`;
-    line.setAttribute("points", values.map(point).join(" "));
-  };
-  return { element, add };
+/**
+ * Starts the polls and streams. One stream carries all records, since HTTP/1 gives a page only six connections.
+ * @param {string[]} readable
+ * @param {(part: Observations) => void} observe
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>[]}
+ */
+function observeCluster(readable, observe, signal) {
+  const tasks = [];
+  const kinds = [];
+  if (readable.includes("members")) {
+    kinds.push("alert");
+    tasks.push(poll(async () => observe({ members: (await call("cluster/members", {}, signal)).members }), signal));
+    tasks.push(follow("cluster/vitals", {}, ({ members }) => {
+      setPages(members.map((member) => member.page));
+      observe({ vitals: members });
+    }, signal));
+  }
+  if (readable.includes("census")) tasks.push(poll(async () => observe({ census: await readCensus("", signal) }), signal));
+  if (readable.includes("pools")) tasks.push(poll(async () => observe({ pools: (await callList("resource/list-pools", {}, signal)).pools }), signal));
+  if (readable.includes("workers")) kinds.push("worker", "link");
+
+  const records = new Records(() => observe({
+    alerts: records.values("alert"),
+    workers: records.values("worker"),
+    links: records.values("link").filter((link) => link.from.worker !== link.to.worker),
+  }));
+  if (kinds.length > 0) tasks.push(records.follow({ kinds }, signal));
+  return tasks;
+}
+
+/**
+ * The answer in a few words. It never calls a cluster healthy on partial or stale data.
+ * @param {import("./health.js").Problem[]} problems
+ * @param {Observations} observations
+ * @param {string[]} readable
+ */
+function judge(problems, observations, readable) {
+  const stale = staleness();
+  if (stale) return { level: "bad", label: stale.title };
+  if (problems.length > 0) return { level: problems[0].level, label: count(problems.length, "problem") };
+  if (readable.some((part) => !observations[part])) return { level: "soft", label: "Checking…" };
+  if (!readable.includes("alerts")) return { level: "soft", label: "Your account may not read alerts" };
+  return { level: "good", label: "No problems" };
+}
+
+/** @param {import("./health.js").Problem} problem */
+function problemItem({ level, title, detail, href, since, alerts }) {
+  const onclick = () => showTable(title, [
+    { name: "Subject", value: (alert) => alert.subject },
+    { name: "Message", value: (alert) => alert.message, isProse: true },
+    { name: "Since", value: (alert) => alert.since, cell: (alert) => clock(alert.since) },
+  ], alerts);
+  const heading = alerts ? el("button", { title: "List them", onclick }, title) : title;
+  return el("li", { class: level },
+    el("strong", {}, href ? el("a", { href }, heading) : heading), " ",
+    el("span", {}, since ? `${detail} (since ${clock(since)})` : detail));
 }

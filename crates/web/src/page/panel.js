@@ -1,10 +1,10 @@
-// The side panel: a process's figures, the reasons for a placement, the effect of losing a worker, and long values.
+// The side panel: a process's figures, the reasons for a placement, the effect of losing a worker, and long lists and values.
 
 import { partitionLink } from "./addresses.js";
 import { call } from "./api.js";
 import { compact, count, el, facts, number, percent, share } from "./dom.js";
 import { readExplanation } from "./explanation.js";
-import { fixedTable } from "./table.js";
+import { Table, fixedTable } from "./table.js";
 
 /** Longer values are truncated, and shown in full on a click. */
 const SHORT = 200;
@@ -84,6 +84,18 @@ export function explainWorker(name) {
       ], after)),
     ];
   });
+}
+
+/**
+ * Shows rows that are too many for the page.
+ * @param {string} title
+ * @param {import("./table.js").Column[]} columns
+ * @param {object[]} rows
+ */
+export function showTable(title, columns, rows) {
+  const table = new Table(columns, { pageSize: 20 });
+  table.update(rows);
+  return open(title, async () => [table.element]);
 }
 
 /** A short text as it is, and a long one as a button that shows all of it. */

@@ -4,6 +4,7 @@ import { ifUnknownKind } from "./api.js";
 import { clock, el, pairs } from "./dom.js";
 import { Records } from "./records.js";
 import { Table } from "./table.js";
+import { fullest, usageBar } from "./usage.js";
 
 const time = (ms) => (ms ? clock(ms) : "");
 const lists = (units) => Object.entries(units ?? {}).map(([name, all]) => `${name}=[${all.join(",")}]`).join(" ");
@@ -39,6 +40,7 @@ function tenants(pools, allocations) {
 export async function pools(place, signal) {
   const poolTable = new Table([
     { name: "Pool", value: (row) => row.name },
+    { name: "In use", value: fullest, cell: usageBar },
     { name: "Capacity", value: (row) => pairs(row.capacity) },
     { name: "Granted", value: (row) => pairs(row.granted) },
     { name: "Units", value: (row) => row.units, isProse: true, isOptional: true },
@@ -52,7 +54,8 @@ export async function pools(place, signal) {
   ], { key: (row) => `${row.pool}/${row.name}`, version: (row) => `${pairs(row.granted)} ${row.waiting}`, empty: "No tenants." });
   const allocationTable = new Table([
     { name: "Allocation", value: (row) => row.id }, { name: "Tenant", value: (row) => row.tenant },
-    { name: "State", value: (row) => row.state }, { name: "Amount", value: (row) => pairs(row.amount) },
+    { name: "State", value: (row) => row.state, cell: (row) => el("span", { class: row.state === "granted" ? "good" : "warn" }, row.state) },
+    { name: "Amount", value: (row) => pairs(row.amount) },
     { name: "Units", value: (row) => lists(row.units), isProse: true, isOptional: true }, { name: "Holder", value: (row) => row.owner },
     { name: "Held by", value: (row) => [row.holder_account, row.holder_worker ?? row.holder_label].filter((it) => it).join(": ") },
     { name: "Job", value: (row) => (row.program ? `${row.user}@${row.host} ${row.program}` : "") },

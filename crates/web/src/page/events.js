@@ -1,0 +1,124 @@
+// The recent events. Rare kinds of records are replayed for the whole history, and numerous ones as far as replay.js chooses.
+
+import { networkLink, partitionLink } from "./addresses.js";
+import { callList, ifUnknownKind, retry } from "./api.js";
+import { Batches, family } from "./batches.js";
+import { hasQuorum, onContact } from "./contact.js";
+import { clock, count, el, number, soon, update } from "./dom.js";
+import { PagedList } from "./pager.js";
+import { showTable } from "./panel.js";
+import { WHOLE_HISTORY, chooseStart, readNotices, replay, withinHistory } from "./replay.js";
+
+/** @typedef {import("./batches.js").Notice} Notice */
+
+/** The kinds of records that have events. A coordinator of an older release refuses the newer ones. */
+const RARE_KINDS = ["alert", "worker", "network", "member", "setting", "role", "account"];
+const NUMEROUS_KINDS = ["partition", "session"];
+const NEWER_KINDS = { rare: ["action"], numerous: ["partition_status"] };
+/** Any other type, also of a later release, has no colour. */
+const LEVELS = { worker_lost: "bad", partition_failed: "bad", partition_error: "bad", alert_raised: "warn", session_evicted: "warn" };
+
+export class Events {
+  #list = new PagedList(line, { id: "events", size: 12, style: "events" });
+  #note = el("div", { class: "tools soft" });
+  /** @type {Batches | null} */
+  #batches = null;
+  /** The revision from which the numerous kinds are replayed. */
+  #from = WHOLE_HISTORY;
+  /** Aborted when the user asks for the whole history. */
+  #recentOnly = new AbortController();
+  #show = soon(() => this.#render());
+  element = el("div", {}, el("h2", {}, "Recent events"), this.#list.element, this.#note);
+
+  /**
+   * Runs until `signal` is aborted.
+   * @param {AbortSignal} signal
+   */
+  async follow(signal) {
+    onContact(this.#show, signal);
+    this.#show();
+    await this.#follow(NEWER_KINDS, signal).catch(ifUnknownKind(() => this.#follow({ rare: [], numerous: [] }, signal)));
+  }
+
+  /**
+   * @param {typeof NEWER_KINDS} newer
+   * @param {AbortSignal} signal
+   */
+  async #follow(newer, signal) {
+    const rare = [...RARE_KINDS, ...newer.rare];
+    const kinds = [...rare, ...NUMEROUS_KINDS, ...newer.numerous];
+    const past = await readNotices(rare, signal);
+    const { networks } = await retry(() => callList("network/list", {}, signal), signal);
+    this.#from = chooseStart(past, networks.reduce((sum, network) => sum + network.partitions, 0));
+    await this.#replay(past.notices, kinds, AbortSignal.any([signal, this.#recentOnly.signal]));
+    if (signal.aborted) return;
+
+    this.#from = WHOLE_HISTORY;
+    await this.#replay([], kinds, signal);
+  }
+
+  /**
+   * @param {Notice[]} past Shown up to the start of the stream.
+   * @param {string[]} kinds
+   * @param {AbortSignal} signal
+   */
+  #replay(past, kinds, signal) {
+    this.#batches = new Batches();
+    const add = (/** @type {Notice[]} */ notices) => {
+      for (const notice of notices) this.#batches.add(notice);
+      this.#show();
+    };
+    add(past.filter((notice) => notice.revision < this.#from));
+    return withinHistory(this.#from, (from) => replay(from, { kinds }, (step) => add(step.notices ?? []), signal));
+  }
+
+  #render() {
+    const text = (/** @type {string} */ content) => el("span", {}, content);
+    if (!this.#batches) {
+      update(this.#note, [text(hasQuorum() ? "Loading…" : "Events cannot be read without a quorum.")]);
+      return;
+    }
+    const lines = this.#batches.lines();
+    this.#list.update(lines);
+
+    if (this.#batches.isCut) {
+      update(this.#note, [text("Older events are left out. `quorate events` lists them.")]);
+    } else if (this.#from > WHOLE_HISTORY) {
+      const button = el("button", { onclick: () => this.#recentOnly.abort() }, "Load the whole history");
+      update(this.#note, [text("Earlier events of partitions and sessions are not loaded."), button]);
+    } else {
+      update(this.#note, lines.length > 0 ? [] : [text("No events in the retained history.")]);
+    }
+  }
+}
+
+/** @param {Notice[]} notices One, or a batch. */
+function line(notices) {
+  const [first] = notices;
+  const isUniform = notices.every((notice) => notice.text === first.text);
+  const who = [first.account, first.by, first.reason].filter(Boolean).join(": ");
+  const what = notices.length === 1 ? [subject(first)] : batchSubject(notices);
+  return el("li", {},
+    el("time", { class: "soft", datetime: first.time }, clock(first.time)),
+    el("span", { class: `type ${LEVELS[first.type] ?? ""}` }, first.type.replaceAll("_", " ")),
+    el("span", { class: "what" }, what, `: ${first.text}${isUniform ? "" : ", and similar"}`, who ? el("span", { class: "soft" }, ` (${who})`) : null));
+}
+
+/** @type {(notice: Notice) => boolean} An action on several partitions names their network instead. */
+const isAboutPartition = ({ type, subject }) => type.startsWith("partition_") && /^[^/\s]+\/\d+$/.test(subject);
+
+/** @type {(notice: Notice) => HTMLElement} */
+const subject = (notice) => (isAboutPartition(notice) ? partitionLink(notice.subject) : el("strong", {}, notice.subject));
+
+/** @param {Notice[]} notices */
+function batchSubject(notices) {
+  const [first] = notices;
+  const onclick = () => showTable(first.type.replaceAll("_", " "), [
+    { name: "Time", value: (notice) => notice.time, cell: (notice) => clock(notice.time) },
+    { name: "Subject", value: (notice) => notice.subject, cell: subject },
+    { name: "Event", value: (notice) => notice.text, isProse: true },
+  ], notices);
+  const button = (text) => el("button", { title: "List them", onclick }, text);
+  if (!isAboutPartition(first)) return [button(`${first.subject} and ${number(notices.length - 1)} more`)];
+  return [button(count(notices.length, "partition")), " of ", networkLink(family(first))];
+}
