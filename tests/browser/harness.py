@@ -1,6 +1,7 @@
 """What the browser tests run: a cluster, a worker with test networks, nginx, and Chromium."""
 
 import contextlib
+import http.client
 import json
 import os
 import pathlib
@@ -12,6 +13,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.parse
@@ -135,10 +137,73 @@ class Cluster:
         file.write_text("".join(f"{key} = {toml(value)}\n" for key, value in network.items()))
         self.run("network", "apply", str(file))
 
+    def leader(self) -> dict:
+        """Returns the leader's entry in `ready["members"]`."""
+        leader_id = wait_for(lambda: self.call("cluster/status", {})["leader_id"], "a leader")
+        return next(it for it in self.ready["members"] if it["member_id"] == leader_id)
+
+    def end_session_of(self, name: str) -> None:
+        """Saves the wait for the expiry of a killed worker."""
+        for worker in self.call("worker/list", {})["workers"]:
+            if worker["name"] == name and worker["session"]:
+                self.call("session/close", {"session": worker["session"]})
+
+    def restart(self, member: dict) -> None:
+        """Starts a coordinator that was killed."""
+        command = [self.binary, "serve", "--log", "off", "--config", member["config"]]
+        self.restarted.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
+        member["pid"] = self.restarted[-1].pid
+
     def stop(self) -> None:
         for process in [*reversed(self.children), self.process, *self.restarted]:
             stop(process)
         self.temporary.cleanup()
+
+
+class ShardWorker:
+    """Owns shards by heartbeats, as in docs/guides/heartbeats.md. Its name in the cluster is `SET.NAME`."""
+
+    def __init__(self, cluster: Cluster, shard_set: str, name: str, **options: Any) -> None:
+        self.cluster = cluster
+        self.request = {"set": shard_set, "name": name, "address": f"{name}.example.com:8080", **options}
+        self.is_killed = threading.Event()
+        threading.Thread(target=self.run, daemon=True).start()
+
+    def run(self) -> None:
+        while not self.is_killed.is_set():
+            try:
+                response = self.cluster.call("partition/heartbeat", self.request)
+            except (AssertionError, OSError, http.client.HTTPException):
+                time.sleep(0.2)
+                continue
+            released = [it for it in response["shards"] if it["release"]]
+            reports = [{"partition": it["partition"], "token": it["token"], "type": "released"} for it in released]
+            self.request |= {"cursor": response["cursor"], "reports": reports}
+
+    def kill(self) -> None:
+        """Stops the heartbeats, so that the session expires."""
+        self.is_killed.set()
+
+
+@contextlib.contextmanager
+def shard_set(cluster: Cluster, name: str, count: int, workers: str, **options: Any) -> Iterator[dict[str, ShardWorker]]:
+    """Creates a set with a worker for each letter of `workers`, and waits until all of them serve shards."""
+    cluster.run("shards", "create", name, str(count))
+    running = {it: ShardWorker(cluster, name, it, **options) for it in workers}
+
+    def is_served() -> bool:
+        owners = [
+            it for it in cluster.call("worker/list", {})["workers"] if it["name"].startswith(f"{name}.") and it["partitions"]
+        ]
+        summary = cluster.call("partition/get-shard-set", {"name": name})["shard_set"]
+        return len(owners) == len(workers) and summary["serving"] == count
+
+    try:
+        wait_for(is_served, f"owners for the shards of {name}")
+        yield running
+    finally:
+        for worker in running.values():
+            worker.kill()
 
 
 @contextlib.contextmanager

@@ -9,16 +9,18 @@ those that destroy it are named to run last.
 
 import argparse
 import contextlib
+import json
 import os
 import re
 import signal
 import subprocess
 import sys
 import unittest
+import zlib
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, reported_ring, start_browser, stop, wait_for
+from harness import NGINX, PATIENCE_S, ROOT, Cluster, Proxy, reported_ring, shard_set, start_browser, stop, wait_for
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
@@ -48,6 +50,29 @@ MANY_STREAMS = """
     statuses.push(await get("access/who-am-i"));
     end.abort();
     done([[...new Set(statuses)], performance.getEntriesByType("navigation")[0].nextHopProtocol]);
+"""
+# Turns the pages of the events until one matches, since the balancer adds events at any time.
+TURN_TO_EVENT = """
+    const [previous, next] = document.querySelectorAll("#events .pager button");
+    const matches = () => RegExp(arguments[0]).test(document.querySelector("#events").innerText.replace(/\\s+/g, " "));
+    if (!document.querySelector("#events li")) return false;
+    while (!previous.disabled) previous.click();
+    while (!matches() && !next.disabled) next.click();
+    return matches();
+"""
+# Returns whether the page is wider than the window, and the words that are split over two lines.
+LAYOUT_FAULTS = """
+    const faults = document.documentElement.scrollWidth > document.documentElement.clientWidth ? ["too wide"] : [];
+    const texts = document.createTreeWalker(document.querySelector("main"), NodeFilter.SHOW_TEXT);
+    while (texts.nextNode()) {
+      for (const { 0: word, index } of texts.currentNode.data.matchAll(/\\w+/g)) {
+        const range = new Range();
+        range.setStart(texts.currentNode, index);
+        range.setEnd(texts.currentNode, index + word.length);
+        if (range.getClientRects().length > 1) faults.push(word);
+      }
+    }
+    return faults;
 """
 
 
@@ -117,7 +142,17 @@ class Views:
         self.until(lambda: re.search(pattern, self.text(selector)), f"{pattern} in {selector}")
 
     def click(self, selector: str) -> None:
-        self.until(lambda: self.find(selector).click() or True, f"a click on {selector}")
+        def attempt() -> bool:
+            element = self.find(selector)
+            # At the top of the window, the header would cover it.
+            self.browser.execute_script("arguments[0].scrollIntoView({ block: 'center' })", element)
+            element.click()
+            return True
+
+        self.until(attempt, f"a click on {selector}")
+
+    def shows_event(self, pattern: str) -> None:
+        self.until(lambda: self.browser.execute_script(TURN_TO_EVENT, pattern), f"the event {pattern}")
 
     def find(self, selector: str) -> Any:
         return self.browser.find_element(By.CSS_SELECTOR, selector)
@@ -127,6 +162,9 @@ class Views:
 
     def text(self, selector: str = "main") -> str:
         return " ".join(self.find(selector).text.split())
+
+    def route(self, partition: str) -> dict:
+        return self.cluster.call("partition/list-routes", {"partition": partition})["routes"][0]
 
     def test_keys_are_a_tree_without_internal_keys(self) -> None:
         put = [{"put": {"key": f"many/{at:03}", "value": "v"}} for at in range(120)]
@@ -191,14 +229,14 @@ class Views:
     def test_placement_is_explained_with_units(self) -> None:
         for _ in self.each_page():
             self.show("network/visits")
-            self.until(lambda: not self.all("[data-worker='']") and self.all(".chip"), "owners")
+            self.shows(r"[1-9]\d* serving 0 loading 0 releasing 0 unowned", "#states")
             self.until(lambda: self.all(".box .name"), "the processes are drawn")
             self.find(".box").send_keys(Keys.ENTER)
             self.shows(r"with [\d.]+ (Ki)?B/s of cross-worker traffic", "#panel")
             self.shows(r"Why not elsewhere\?.* w\d (its load would be \d|would \w+ \d)", "#panel")
             self.browser.switch_to.active_element.send_keys(Keys.ESCAPE)
             self.until(lambda: not self.find("#panel").is_displayed(), "the panel is closed")
-            self.click(".worker:has(.chip) > button")
+            self.click(f".lane[data-owner={self.route('visits/0')['owner']['worker']}] .name button")
             self.shows(r"\d partitions? would move to other workers", "#panel")
 
     def test_the_graph_marks_the_bottleneck_and_the_list_shows_health(self) -> None:
@@ -206,15 +244,73 @@ class Views:
             self.show("network/orders")
             self.shows(r"store [\d.]+ msg/s \d+% busy backlog [1-9].* Bottleneck", ".drawing")
             self.shows("Bottleneck: store", "#findings")
-            self.shows(r"orders/0 serving shop (https://)?127\.0\.0\.1:\d+", "#routes")
+            self.shows(r"orders/0 serving shop \d+ (https://)?127\.0\.0\.1:\d+", "#routes")
             self.shows(r"[1-9] failed", ".box[aria-label=check]")
             self.shows(f"messages .* check {re.escape(MARKUP)}", "#dead-letters")
             self.show("networks")
-            self.shows("^billing Stuck charge: .*bank is down.* orders Bottleneck store", "tbody")
-            self.shows("light Healthy", "tbody")
+            self.shows("^billing Stuck charge: .*bank is down.* orders Bottleneck store", "#dataflow-networks tbody")
+            self.shows("light Healthy", "#dataflow-networks")
+            self.show("")
+            self.shows("Alert process_stuck billing.*bank is down", "#problems")
 
 
 class Plain(Views, unittest.TestCase):
+    def delete_set(self, name: str) -> None:
+        """Also removes its killed worker `a`, which later tests would see as a problem."""
+        self.cluster.end_session_of(f"{name}.a")
+        self.cluster.run("worker", "leave", f"{name}.a")
+        self.cluster.run("shards", "delete", name)
+
+    def test_w_a_key_leads_to_its_shard(self) -> None:
+        self.page = self.pages[-1]
+        self.addCleanup(self.delete_set, "carts")
+        with shard_set(self.cluster, "carts", 8, "a"):
+            self.show("network/carts")
+            self.shows("^8 in all 8 serving", "#states")
+            self.assertNotRegex(self.text(), "msg/s|backlog|processes")
+            listed = subprocess.check_output(self.cluster.command("shards", "show", "carts", "--output", "json"))
+            routes = {shard: route for route in json.loads(listed)["routes"] for shard in route["shards"]}
+            for key in ("cart/17", "größe & ?", MARKUP):
+                route = routes[zlib.crc32(key.encode()) % 8]
+                token = route["token"]
+                self.find("input[name=key]").send_keys(Keys.CONTROL, "a", Keys.NULL, key)
+                self.shows(f"“{re.escape(key)}”", "#extent")
+                self.shows(rf"^{route['partition']} serving carts.a {token} \S+$", "#routes tbody")
+            self.browser.refresh()
+            self.shows(f"“{re.escape(MARKUP)}”", "#extent")
+            self.click("#routes tbody a")
+            self.shows(f"Owner carts.a .* Fencing token {token} ", "#facts")
+            self.shows("It runs on carts.a", "#explanation")
+            self.shows(f"serving carts.a {token} .* unowned", "#history")
+
+    def test_w_no_word_is_split_on_a_phone(self) -> None:
+        self.page = self.pages[-1]
+        metrics = {"width": 360, "height": 800, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", metrics)
+        self.addCleanup(self.browser.execute_cdp_cmd, "Emulation.clearDeviceMetricsOverride", {})
+        for view, loaded in {
+            "": "#events li",
+            "partitions": "#routes td",
+            "partition/visits/0": "#explanation td",
+            "network/orders": "#dead-letters td",
+            "workers": "td",
+        }.items():
+            self.show(view)
+            self.until(lambda selector=loaded: self.all(selector), loaded)
+            self.assertEqual(self.browser.execute_script(LAYOUT_FAULTS), [], view)
+
+    def test_w_the_overview_shows_pools_in_use(self) -> None:
+        self.page = self.pages[-1]
+        self.cluster.run("pool", "create", "gpus", "--capacity", "gpu=4", "--tenant", "team")
+        session = self.cluster.call("session/open", {"ttl_ms": 600_000})["session"]
+        request = {"pool": "gpus", "tenant": "team", "amount": {"gpu": 3}, "holder": {"session": session}}
+        for _ in range(2):
+            self.cluster.call("resource/request", request)
+        self.show("")
+        self.shows("1 of 1 in use gpus is 75% granted 1 request waiting", "#tile-pools")
+        self.cluster.call("session/close", {"session": session})
+        self.shows("0 of 1 in use", "#tile-pools")
+
     def test_w_holds_and_cordons_are_shown(self) -> None:
         self.page = self.pages[-1]
         self.cluster.run("partition", "pin", "visits/0")
@@ -232,19 +328,89 @@ class Plain(Views, unittest.TestCase):
             self.until(lambda: self.all("#matrix td.bad[data-link='r0038->r0039']"), "a red cell")
             self.shows("r0038 r0039 r0039:1 broken .* broken unknown 1 " + re.escape(MARKUP), "main > section > div:last-child")
             self.assertEqual(self.all("main b, main img"), [], "markup stays text")
+            self.show("")
+            self.shows("3 broken", "#tile-links")
+            self.shows("3 links broken r003", "#problems")
 
     def test_x_a_worker_dies_and_its_partitions_move(self) -> None:
         self.page = self.pages[-1]
         self.show("network/visits")
-        owned = ".worker:not([data-worker='']) .chip"
-        read = "const { id, owner } = document.querySelector(arguments[0]).dataset; return [id, owner]"
-        partition, owner = self.until(lambda: self.browser.execute_script(read, owned), "an owner")
+        self.shows("0 unowned", "#states")
+        owner = self.until(lambda: self.route("visits/0")["owner"], "an owner")["worker"]
         pid = next(it["pid"] for it in self.cluster.ready["workers"] if it["name"] == owner)
         os.kill(pid, signal.SIGKILL)
-        moved = f"{owned}[data-id='{partition}']:not([data-owner='{owner}'])"
-        self.until(lambda: self.all(moved), "its partition is on another worker")
+        self.shows(rf"{owner} lost \d partitions?\. The last new owner was chosen", "#timeline")
+        self.until(lambda: self.all(f".lane[data-owner={owner}] .loss"), "a mark in its lane")
+        self.shows(f"^{owner} 0$", f".lane[data-owner={owner}]")
+        self.shows(f"visits/0 serving (?!{owner})", "#routes")
+        self.show("partition/visits/0")
+        self.shows(f" serving (?!{owner}).* unowned .* serving {owner} ", "#history")
         self.show("")
-        self.shows(f"{owner} its session ended", "#events")
+        self.shows_event(f"worker lost {owner}: its session ended")
+        self.shows(f"worker.down {owner}", "#problems")
+
+    def test_x_a_large_set_has_events_and_a_complete_list(self) -> None:
+        """It has more shards than the UI replays or lists without being asked."""
+        self.page = self.pages[-1]
+        self.addCleanup(self.delete_set, "large")
+        with shard_set(self.cluster, "large", 1_100, "a") as workers:
+            self.show("network/large")
+            self.shows("^500 of 1,100 partitions are loaded", "#extent")
+            self.click("#extent button")
+            self.shows("1.25 of 1,100 shown", "#routes .pager")
+            self.find("input[name=filter]").send_keys("large/999")
+            self.shows("^1 of 1,100 partitions match", "#extent")
+
+            workers["a"].kill()
+            self.cluster.end_session_of("large.a")
+            self.show("")
+            self.shows("1,100 partitions without an owner", "#problems")
+            self.shows_event("partition failed 1,100 partitions of large: worker large.a was lost")
+            self.click("#events .bad + .what button")
+            self.shows("1.20 of 1,100 shown", "#panel")
+            self.browser.switch_to.active_element.send_keys(Keys.ESCAPE)
+            self.click("#events + .tools button")
+            self.shows_event(r"partition assigned [\d,]+ partitions of large")
+            self.click("#tile-census a[href$=unowned]")
+            self.shows(r"large/0 unowned", "#routes")
+            self.shows("large.a lost 1,100 partitions. Not all have a new owner", "#timeline")
+            self.shows("^no owner 1,1", ".lane[data-owner='']")
+            self.click("#timeline > .tools button")
+            self.until(lambda: self.all("[data-owner='large.a'] svg[aria-label^='0 at the start, at most 1100']"), "its grants")
+
+    def test_y_without_a_quorum_the_last_known_state_is_marked(self) -> None:
+        self.page = self.cluster.page
+        self.show("")
+        self.shows("1 failure tolerated", "#tile-members")
+        self.until(lambda: self.all("#events li"), "events")
+        _, second, third = self.cluster.ready["members"]
+        for member in (second, third):
+            os.kill(member["pid"], signal.SIGKILL)
+        self.shows("^No quorum. This is the last known state", "#stale")
+        self.shows("No quorum 1 of 3 voters", "#tile-members")
+        self.assertTrue(self.all("#events li"), "the events stay")
+
+        self.browser.refresh()
+        self.shows("^No quorum", "#stale")
+        self.shows("2 coordinators unreachable", "#problems")
+        for view, text in {
+            "partitions": r"orders/0 \w+ shop",
+            "partition/orders/0": "Owner shop .* Why is it here",
+            "network/orders": "3 processes in 1 partition.* msg/s",
+            "sessions": "worker shop",
+            "pools": "No allocations",
+            "": "Events cannot be read without a quorum",
+        }.items():
+            self.show(view)
+            self.shows(text)
+
+        self.cluster.restart(second)
+        self.shows("^live$", "#state")
+        self.shows("No failure tolerated 2 of 3 voters", "#tile-members")
+        self.until(lambda: self.all("#events li"), "events")
+        self.assertTrue(self.browser.current_url.startswith(self.page), "the page stays on its coordinator")
+        self.cluster.restart(third)
+        self.shows("1 failure tolerated", "#tile-members")
 
     def test_y_an_event_source_outlives_an_outage(self) -> None:
         """Through nginx it meets both a coordinator without a quorum and stopped ones."""
@@ -264,9 +430,7 @@ class Plain(Views, unittest.TestCase):
                 os.kill(member["pid"], signal.SIGKILL)
             self.until(lambda before=errors: seen("errors") > before + 2, "failed reconnects")
         for member in members:
-            command = [self.binary, "serve", "--log", "off", "--config", member["config"]]
-            self.cluster.restarted.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
-            member["pid"] = self.cluster.restarted[-1].pid
+            self.cluster.restart(member)
         self.cluster.run("status", "--wait", "60s")
         self.cluster.run("--exactly-once", "kv", "put", "outage/after", "v")
         self.until(lambda: len(seen("keys")) > 1, "the write after the outage")
@@ -297,14 +461,18 @@ class Secured(Views, unittest.TestCase):
         for name, names in {"exact": "orders", "prefix": "ord*"}.items():
             token = self.cluster.account(name, f"read networks:{names}", "read keys:lock/own/*")
             for _ in self.each_page(token):
-                self.shows("^Overview Networks Keys Locks$", "nav")
+                self.shows("^Overview Partitions Networks Keys Locks$", "nav")
                 self.shows(r"^orders \w+", "tbody")
+                self.shows("may not read alerts", "#verdict")
                 self.assertNotRegex(self.text(), "billing|visits")
                 self.click("tbody a")
                 self.shows(re.escape(MARKUP), "#dead-letters")
                 self.click(".box[aria-label=store] .name")
                 self.shows('need the permission "read workers"', "#panel")
                 for view, text in {
+                    "partitions": r"shop 1 no owner 0 \d\d:.* orders/0 serving shop",
+                    "partition/orders/0": r"Owner shop .* History .* serving shop",
+                    "partition/billing/0": "may not read this",
                     "keys": "networks/orders/",
                     "locks": "No lock is held",
                     "network/billing": "may not read this",
@@ -315,6 +483,7 @@ class Secured(Views, unittest.TestCase):
     def test_a_tenant_has_the_pools_page(self) -> None:
         for _ in self.each_page(self.cluster.account("borrower", "write pools:absent")):
             self.shows("^Overview Pools$", "nav")
+            self.shows("None", "#tile-pools")
             self.show("pools")
             self.shows("No pools")
 
@@ -328,7 +497,7 @@ class Secured(Views, unittest.TestCase):
             self.shows("^live$", "#state")
             self.assertEqual(self.all("#members a"), [], "no link bypasses the proxy")
         else:
-            self.shows("Connection lost", "#state")
+            self.shows("Connection lost. This is the last known state", "#stale")
 
 
 def main() -> None:
