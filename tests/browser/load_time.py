@@ -19,9 +19,12 @@ WORKERS, PARTITIONS, PAGES, REPEAT = 1_000, 10_000, 50, 5
 PATIENCE_S = 60
 # What a view shows when it is there.
 VIEWS = {
-    "overview": ("", "document.querySelectorAll('#members .card').length === 3 && /large/.test(document.body.innerText)"),
+    "overview": ("", "document.querySelectorAll('#members tbody tr').length === 3 && document.querySelector('#events li')"
+                 " && /10,000 partitions/.test(document.querySelector('#tile-census').innerText)"),
+    "partitions": ("partitions", "document.querySelector('#routes td') && document.querySelector('.lane svg')"),
+    "partition": ("partition/large/7", "document.querySelector('#explanation td') && document.querySelector('#history td')"),
     "workers": ("workers", "document.querySelectorAll('tbody tr').length === 100"),
-    "network": ("network/large", "document.querySelectorAll('.chip').length >= 1000"),
+    "network": ("network/large", "document.querySelector('.title .badge') && document.querySelector('#routes td')"),
 }
 
 
