@@ -66,7 +66,7 @@ pub(crate) struct RunArgs {
     /// The workload that clients run.
     #[arg(long, value_enum, default_value = "register")]
     pub(crate) workload: Workload,
-    /// The fault classes to mix.
+    /// The fault classes to mix. With your own program, partition, kill, pause and restart hit its copies too.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "partition,kill")]
     pub(crate) nemesis: Vec<FaultClass>,
     /// How long faults are injected, in seconds or with a unit. The run continues for a bounded time

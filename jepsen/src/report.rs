@@ -183,11 +183,14 @@ pub(crate) fn tell(lines: &[Line], judgement: &Judgement, notes: &[String]) -> i
         for event in &witness.events {
             writeln!(out, "  {}", printable(&event.to_string()))?;
         }
-        if !witness.faults.is_empty() {
-            writeln!(out, "faults around it:")?;
+        let mut around: Vec<_> =
+            witness.faults.iter().map(|(_, fault)| fault).chain(&witness.moves).collect();
+        around.sort_by_key(|event| event.from);
+        if !around.is_empty() {
+            writeln!(out, "faults and moves around it:")?;
         }
-        for (_, fault) in &witness.faults {
-            writeln!(out, "  {fault}")?;
+        for event in around {
+            writeln!(out, "  {}", printable(&event.to_string()))?;
         }
     }
     let findings = findings(judgement, witness.as_ref());

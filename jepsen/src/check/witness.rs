@@ -5,12 +5,13 @@ use std::fmt::{self, Display};
 use super::{Finding, Judgement, Verdict, liveness};
 use crate::history::{
     FaultId, Line, LineIndex, Nanos, Stage, Step, What,
-    program::{ProgramEvent, Shard},
+    program::{ProgramEvent, Shard, abridged},
 };
 
 /// A longer witness shows only its last events, where the contradiction arises.
 const EVENTS_MAX: usize = 20;
 const FAULTS_MAX: usize = 8;
+const MOVES_MAX: usize = 4;
 
 /// A few events that cannot all be right.
 pub(crate) struct Witness {
@@ -19,6 +20,8 @@ pub(crate) struct Witness {
     pub(crate) events: Vec<Shown>,
     /// The faults that were active meanwhile, or else the last one before.
     pub(crate) faults: Vec<(FaultId, Shown)>,
+    /// The harness's last moves of shards meanwhile. A handoff exposes many mistakes without any fault.
+    pub(crate) moves: Vec<Shown>,
 }
 
 /// An operation, or an event without a duration.
@@ -52,8 +55,20 @@ impl Witness {
         }
         let first = events.first()?.from;
         let last = events.iter().map(|event| event.until.unwrap_or(event.from)).max()?;
-        Some(Self { title, events, faults: faults_around(lines, first, last) })
+        let faults = faults_around(lines, first, last);
+        Some(Self { title, events, faults, moves: moves_between(lines, first, last) })
     }
+}
+
+fn moves_between(lines: &[Line], first: Nanos, last: Nanos) -> Vec<Shown> {
+    let mut moves = Vec::new();
+    for line in lines.iter().filter(|line| (first..=last).contains(&line.time)) {
+        if let What::Program(ProgramEvent::Move { partitions }) = &line.what {
+            let text = format!("planned move of {}", abridged(&partitions.join(", ")));
+            moves.push(Shown { from: line.time, until: Some(line.time), text });
+        }
+    }
+    moves.split_off(moves.len().saturating_sub(MOVES_MAX))
 }
 
 fn faults_around(lines: &[Line], first: Nanos, last: Nanos) -> Vec<(FaultId, Shown)> {

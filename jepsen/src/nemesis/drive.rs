@@ -28,7 +28,7 @@ use crate::{
     },
     history::{FaultEvent, FaultId, OverEvent, What},
     net::{
-        bandwidth,
+        CutSet, Host, bandwidth,
         delay::Delay,
         dns::Lookups,
         nft::{Disturbance, Filter},
@@ -152,7 +152,7 @@ impl Fault {
 
     async fn work(&self) -> anyhow::Result<()> {
         match &self.injection.effect {
-            Effect::Cut(ways) => self.disturb(Disturbance::Cut(ways.clone())).await,
+            Effect::Cut(ways) => self.cut(ways).await,
             Effect::Lose { ways, percent } => {
                 self.disturb(Disturbance::Lose(ways.clone(), *percent)).await
             }
@@ -206,6 +206,15 @@ impl Fault {
         self.world.firewall.disturb(self.id, what).await?;
         self.span.pass().await;
         self.world.firewall.heal(self.id).await
+    }
+
+    /// A copy that is cut off must not reach the coordinators through the load balancer either.
+    async fn cut(&self, ways: &CutSet) -> anyhow::Result<()> {
+        let mut filter = Filter { packets: ways.clone(), ..Filter::default() };
+        for node in self.nodes().filter(|node| node.is_worker()) {
+            filter.balancer.both_ways(Host::Node(node.host), Host::Clients);
+        }
+        self.disturb(Disturbance::Filter(filter)).await
     }
 
     async fn filter(&self, filter: &Filter, down: &[MemberId]) -> anyhow::Result<()> {

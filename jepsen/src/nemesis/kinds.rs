@@ -38,6 +38,16 @@ names! {
 }
 
 impl Scenario {
+    /// Its name in the coverage table.
+    pub(crate) const fn heading(self) -> &'static str {
+        match self {
+            Self::LostResponse => "lost response",
+            Self::LostPeerResponse => "lost peer response",
+            Self::WithCoordinator => "with coordinator",
+            Self::HeldWrite => "held write",
+        }
+    }
+
     /// The class to which it belongs. Only `kill` may crash a copy.
     pub(crate) const fn class(self) -> FaultClass {
         match self {

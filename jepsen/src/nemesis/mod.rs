@@ -156,6 +156,7 @@ impl Nemesis {
 
     /// Makes one whole fault after the other, while one is needed.
     async fn extend(&mut self, until: Instant, stop: &CancellationToken) -> anyhow::Result<Ended> {
+        let mut is_first = true;
         while (Instant::now() < until || self.schedule.has_required()) && self.needs_fault() {
             let calm = Instant::now() + self.schedule.calm();
             if let Some(ended) = self.wait(calm, calm, stop).await.filter(|it| *it != Ended::InTime)
@@ -171,7 +172,11 @@ impl Nemesis {
                     self.schedule.require(class);
                 }
             }
-            eprintln!("--time is over, but the coverage needs another fault");
+            if std::mem::take(&mut is_first) {
+                eprintln!(
+                    "--time is over; the run continues until it has made the faults that it needs"
+                );
+            }
             self.world.await_leader(stop).await;
             let mut at_work = AtWork::new();
             at_work.halt = at_work.abandon.clone();

@@ -52,7 +52,7 @@ pub(crate) enum Disturbance {
     Filter(Filter),
 }
 
-/// What is dropped between coordinators, each from a sender to a receiver.
+/// What is dropped between hosts, each from a sender to a receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Filter {
     /// All packets, which breaks the TCP connections that either side opened.
@@ -61,6 +61,8 @@ pub(crate) struct Filter {
     pub(crate) connections: CutSet,
     /// Only SYN packets to that port. Established connections keep working.
     pub(crate) new_connections: CutSet,
+    /// Packets to or from the load balancer's port. Other clients on its host are not affected.
+    pub(crate) balancer: CutSet,
 }
 
 impl Firewall {
@@ -109,6 +111,13 @@ fn table() -> String {
         sets.push_str(&set(name.to_owned()));
         rules.push_str(&rule(name.to_owned(), format!("{to_peer}{flags}")));
     }
+    sets.push_str(&set("balancer".to_owned()));
+    for field in ["dport", "sport"] {
+        rules.push_str(&rule(
+            "balancer".to_owned(),
+            format!(" tcp {field} {}", Port::Client as u16),
+        ));
+    }
     sets.push_str(&set("mtu".to_owned()));
     rules.push_str(&rule("mtu".to_owned(), format!(" meta length > {MTU_BYTES}")));
     sets.push_str(&set("responses".to_owned()));
@@ -144,7 +153,8 @@ fn render(faults: &BTreeMap<FaultId, Disturbance>) -> String {
         _ => None,
     });
     text.push_str(&replace("blocked", filters.clone().map(|it| &it.connections)));
-    text.push_str(&replace("blocked_new", filters.map(|it| &it.new_connections)));
+    text.push_str(&replace("blocked_new", filters.clone().map(|it| &it.new_connections)));
+    text.push_str(&replace("balancer", filters.map(|it| &it.balancer)));
     let narrow = faults.values().filter_map(|fault| match fault {
         Disturbance::LoseLarge(ways) => Some(ways),
         _ => None,
@@ -187,6 +197,7 @@ mod tests {
 
     const EMPTY: &str = "flush set bridge quorate cut\n\
         flush set bridge quorate blocked\nflush set bridge quorate blocked_new\n\
+        flush set bridge quorate balancer\n\
         flush set bridge quorate mtu\nflush set bridge quorate responses\n\
         flush set bridge quorate lose5\nflush set bridge quorate lose20\n\
         flush set bridge quorate lose30\nflush set bridge quorate lose60\n";

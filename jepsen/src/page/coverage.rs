@@ -28,7 +28,7 @@ pub(crate) fn tables(coverage: &Coverage, is_of_program: bool) -> Vec<Table> {
         rows: work.collect(),
     };
 
-    let head = if is_of_program {
+    let mut head = if is_of_program {
         let victim = if coverage.work.is_empty() { "on an owner" } else { "on a working owner" };
         vec![
             "class",
@@ -38,15 +38,13 @@ pub(crate) fn tables(coverage: &Coverage, is_of_program: bool) -> Vec<Table> {
             "in a handoff",
             "with failover",
             "full outages",
-            // In the order of `Scenario::ALL`.
-            "lost response",
-            "lost peer response",
-            "with coordinator",
-            "held write",
         ]
     } else {
         vec!["class", "faults", "during work"]
     };
+    if is_of_program {
+        head.extend(Scenario::ALL.iter().map(|scenario| scenario.heading()));
+    }
     let row = |it: &ClassCoverage| {
         let counts = [
             it.faults,

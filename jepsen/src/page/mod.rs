@@ -300,7 +300,12 @@ mod tests {
         };
         let page = page(
             vec![finding],
-            Some(&Witness { title: "stale".to_owned(), events: vec![read], faults: Vec::new() }),
+            Some(&Witness {
+                title: "stale".to_owned(),
+                events: vec![read],
+                faults: Vec::new(),
+                moves: Vec::new(),
+            }),
         );
         assert!(
             page.find("read &lt;5&gt;</text>").unwrap() < page.find("no &lt;order&gt;").unwrap(),

@@ -48,7 +48,8 @@ pub(super) fn section(witness: &Witness, series: &Series) -> String {
         row(&format!("event {number}"), (event.from.seconds(), end), class, &event.text);
     }
     frame.time_axis(&mut drawing, height);
-    let lines: Vec<String> = witness.events.iter().map(ToString::to_string).collect();
+    let lines: Vec<String> =
+        witness.events.iter().chain(&witness.moves).map(ToString::to_string).collect();
     format!(
         "<section class=\"witness\">\n<h2>Invalid: {}</h2>\n{}<pre>{}</pre>\n</section>\n",
         escape(&witness.title),

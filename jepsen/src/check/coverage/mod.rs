@@ -193,15 +193,8 @@ impl Tracker {
 
     fn unreached_scenarios(&self) -> Option<String> {
         let unreached = Scenario::ALL.iter().filter(|it| !self.reached.contains(it));
-        let descriptions: Vec<&str> = unreached
-            .map(|scenario| match scenario {
-                Scenario::LostResponse => "the lost response of a write",
-                Scenario::LostPeerResponse => "a lost response between copies",
-                Scenario::WithCoordinator => "a copy that is cut off with its coordinator",
-                Scenario::HeldWrite => "a write that is held until its shard has moved",
-            })
-            .collect();
-        (!descriptions.is_empty()).then(|| format!("not reached: {}", descriptions.join("; ")))
+        let names: Vec<&str> = unreached.map(|scenario| scenario.heading()).collect();
+        (!names.is_empty()).then(|| format!("scenarios not reached: {}", names.join(", ")))
     }
 
     fn apply(&mut self, line: &Line) {

@@ -24,7 +24,7 @@ const HOSTS: [MemberId; 3] = [MemberId(4), MemberId(5), MemberId(6)];
 const PARTITION: FaultKind = FaultKind::Worker(FaultClass::Partition);
 
 /// No finding, and no limit but the scenarios.
-const NO_REMARK: &str = "[] [\"not reached";
+const NO_REMARK: &str = "[] [\"scenarios not reached";
 
 /// What happens in each second.
 type Work = fn(&mut Run);
@@ -245,7 +245,7 @@ fn a_verdict_lists_the_scenarios_that_it_did_not_reach() {
         run.add(What::Program(ProgramEvent::Reached { scenario }));
     }
     let run = run.end(ACTS);
-    run.is(Verdict::Valid, "not reached: a lost response between copies; a write that is held");
+    run.is(Verdict::Valid, "not reached: lost peer response, held write");
     let partition = &judge(&run.lines).coverage.faults[0];
     assert_eq!(Vec::from_iter(partition.scenarios.values().copied()), [1, 0, 1]);
     assert_eq!(partition.during_work, 1);
