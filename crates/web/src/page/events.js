@@ -16,7 +16,8 @@ const RARE_KINDS = ["alert", "worker", "network", "member", "setting", "role", "
 const NUMEROUS_KINDS = ["partition", "session"];
 const NEWER_KINDS = { rare: ["action"], numerous: ["partition_status"] };
 /** Any other type, also of a later release, has no colour. */
-const LEVELS = { worker_lost: "bad", partition_failed: "bad", partition_error: "bad", alert_raised: "warn", session_evicted: "warn" };
+const LEVELS = { worker_lost: "bad", partition_failed: "bad", partition_error: "bad", alert_raised: "warn", session_evicted: "warn",
+  leader_elected: "warn" };
 
 export class Events {
   #list = new PagedList(line, { id: "events", size: 12, style: "events" });

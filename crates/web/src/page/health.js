@@ -8,6 +8,7 @@ import { count, number } from "./dom.js";
  * @typedef {object} Observations A part is absent while it loads, or if the account may not read it.
  * @property {any[]} [members] The membership.
  * @property {any[]} [vitals]
+ * @property {any} [replication] It has the leader's count of the members that run.
  * @property {any[]} [alerts]
  * @property {import("./census.js").NetworkCensus[]} [census]
  * @property {any[]} [pools]
@@ -21,15 +22,16 @@ import { count, number } from "./dom.js";
 const NAMES = 3;
 
 /**
- * How many more voters may fail, counted like `quorate status` does. Null until the members are known.
+ * How many more voters may fail, as the leader counts them. Without a leader, the voters that respond are counted.
+ * Null until the members are known.
  * @param {Observations} observations
  */
-export function tolerance({ members, vitals, alerts = [] }) {
+export function tolerance({ members, vitals, replication }) {
   if (!members || !vitals) return null;
   const voters = members.filter((member) => member.voter);
-  const responds = ({ id }) => vitals.some((member) => member.member_id === id && member.answers);
-  const standsStill = alertedSubjects(alerts, "member_stands_still");
-  const running = voters.filter((voter) => responds(voter) && !standsStill.has(String(voter.id))).length;
+  const responding = vitals.filter((member) => member.answers).map((member) => member.member_id);
+  const runningIds = replication?.tolerance?.running ?? responding;
+  const running = voters.filter((voter) => runningIds.includes(voter.id)).length;
   const quorum = Math.floor(voters.length / 2) + 1;
   return { voters: voters.length, running, quorum, failures: Math.max(0, running - quorum) };
 }

@@ -1,6 +1,6 @@
 // The overview, which answers "is anything wrong?". Each part loads on its own, so that a slow one delays no other.
 
-import { call, callList, follow, poll } from "./api.js";
+import { call, callCoordinator, callList, follow, poll } from "./api.js";
 import { readCensus } from "./census.js";
 import { onContact, setPages, staleness } from "./contact.js";
 import { Coordinators } from "./coordinators.js";
@@ -61,6 +61,19 @@ function readableParts(access) {
 }
 
 /**
+ * The leader's count of the members that run. A coordinator of an older release refuses the option, and has no such count.
+ * @param {AbortSignal} signal
+ */
+async function readReplication(signal) {
+  try {
+    return await callCoordinator("cluster/replication", { with_tolerance: true }, signal);
+  } catch (error) {
+    if (error.field === "with_tolerance" || error.status === 404) return {};
+    throw error;
+  }
+}
+
+/**
  * Starts the polls and streams. One stream carries all records, since HTTP/1 gives a page only six connections.
  * @param {string[]} readable
  * @param {(part: Observations) => void} observe
@@ -73,6 +86,7 @@ function observeCluster(readable, observe, signal) {
   if (readable.includes("members")) {
     kinds.push("alert");
     tasks.push(poll(async () => observe({ members: (await call("cluster/members", {}, signal)).members }), signal));
+    tasks.push(poll(async () => observe({ replication: await readReplication(signal) }), signal));
     tasks.push(follow("cluster/vitals", {}, ({ members }) => {
       setPages(members.map((member) => member.page));
       observe({ vitals: members });
