@@ -97,7 +97,8 @@ fn back(cluster: &Cluster, config: &Path) -> Running {
     cluster.running.json_where(|line| line["event"] == "back");
     until_blocking("all have the same state", || {
         let rows = cluster.json(&["status"]);
-        rows.iter().all(|row| row["revision"] == 3)
+        let has_both_puts = rows[0]["revision"].as_u64() >= Some(3);
+        has_both_puts && rows.iter().all(|row| row["revision"] == rows[0]["revision"])
     });
     again
 }

@@ -1,6 +1,6 @@
 //! Leaves an event for each failover of the leader, so that the history shows it beside its consequences.
 //!
-//! The first leader of a cluster leaves none. Neither does one that took over by a transfer, since nothing has failed then.
+//! A leader leaves none if it is the first that its process has known, or if it took over by a transfer: nothing has failed then.
 
 use std::time::Duration;
 
@@ -15,6 +15,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs until `stop`.
 pub(super) async fn run(store: Store, stop: CancellationToken) {
     let following = async {
+        // Until then, the known leader is only the stored vote, from before a restart or a restore.
+        if store.in_contact().wait_for(|is_in_contact| *is_in_contact).await.is_err() {
+            return;
+        }
+
         let mut known = None;
         let mut last = None;
         while let Some(leader) = store.next_leader(known).await {

@@ -28,6 +28,10 @@ fn a_failover_is_logged_and_recorded_and_no_slow_request_hides_the_loss_of_the_q
     };
 
     let first = until_blocking("a leader", || leader_row(0));
+    until_blocking("all to follow it", || {
+        let rows = site.json(0, &["status"])?;
+        rows.iter().all(|row| row["leader_id"] == first["member_id"]).then_some(())
+    });
     let survivor = (machine_of(&first) + 1) % 3;
     running[machine_of(&first)] = None;
     let second = until_blocking("another leader", || leader_row(survivor));

@@ -79,7 +79,7 @@ async fn a_stopping_leader_serves_its_peers_until_it_follows_its_successor() -> 
         cluster.stop(leader, DEADLINE)?;
         let log = cluster.log(leader);
         cluster.spawn(leader)?;
-        Ok(log.rsplit_once("stopping").is_some_and(|it| it.1.contains("in contact with a leader")))
+        Ok(log.rsplit_once("stopping").is_some_and(|it| it.1.contains("is the leader in term")))
     })
     .await
 }
