@@ -280,8 +280,9 @@ async fn a_fleet_that_was_cut_off_keeps_its_state_under_new_epochs() {
         }
         even(&all).await;
         assert!(copies[0].owned()[0].epoch() > epoch);
+        // A cut before the cluster has heard that the state was kept would leave the alert, and rightly so.
+        until("the alerts to clear", async || alerts(&cluster).is_empty()).await;
     }
-    until("the alerts to clear", async || alerts(&cluster).is_empty()).await;
 
     assert_eq!(database.loads.load(SeqCst), loads);
     for copy in copies {
