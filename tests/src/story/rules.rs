@@ -142,12 +142,12 @@ impl Names {
         let kills = told.starts_with("kill ");
         let mut before = "";
         let words = told.split(' ').map(|word| {
-            let is_token = std::mem::replace(&mut before, word) == "token";
+            let is_revision = ["token", "--from"].contains(&std::mem::replace(&mut before, word));
             let bare = word.trim_matches('\'');
             let sort = if kills { Sort::Process } else { Sort::Revision };
             let (prefix, number) = match bare.split_once('.') {
                 Some(("0", number)) => ("0.", number),
-                _ if kills || is_token => ("", bare),
+                _ if kills || is_revision => ("", bare),
                 _ => return word.to_owned(),
             };
             match self.0.get(&(sort, number.to_owned())) {

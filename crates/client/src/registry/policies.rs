@@ -80,7 +80,7 @@ fn text(value: Option<&impl ToString>) -> String {
 pub struct Hold {
     /// The partition.
     pub partition: PartitionId,
-    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin`, `link`, `group`, `standby`, `resize` or `release_deadline`. More may be added.
+    /// `affinity`, `restart_grace`, `warm_up`, `crash_loop`, `mass_loss`, `pin`, `link`, `group`, `standby`, `resize`, `room` or `release_deadline`. More may be added.
     pub policy: String,
     /// The worker that the partition waits for or belongs to.
     pub worker: Option<Name>,

@@ -79,9 +79,9 @@ settings! {
     balance_gain_ppm_min = 100, 0..=1_000_000;
     /// How often the leader looks for partitions to move, in milliseconds. At 1000 or less, a worker that joins gets its whole share after this time. New clusters begin with 1000.
     balance_interval_ms = 10_000, 100..=24 * 3_600_000;
-    /// Maximum share of the total load that may be moving at the same time for balance and traffic, in parts per million.
+    /// Maximum share of a service's load that may be moving at the same time for balance and traffic, in parts per million.
     balance_moved_load_ppm_max = 90_000, 1..=1_000_000;
-    /// Maximum share of all partitions that may be moving at the same time for balance and traffic, in parts per million.
+    /// Maximum share of a service's partitions that may be moving at the same time for balance and traffic, in parts per million.
     balance_moved_ppm_max = 50_000, 1..=1_000_000;
     /// Maximum size of the changes of one request, old and new values together, in bytes.
     command_bytes_max = 64 * MIB, KIB..=128 * MIB;
