@@ -57,7 +57,7 @@ fn facts(snapshot: &str) -> BTreeSet<String> {
         if let Some((traits, target)) = simple_impl(line) {
             facts.extend(traits.split(" + ").map(|name| format!("impl {name} for {target}")));
         } else if line.contains("pub enum ") || line.contains("pub struct ") {
-            // Enums may grow (docs/concepts/guarantees.md), and `literal` lines cover structs.
+            // Enums may grow (docs/reference/guarantees.md), and `literal` lines cover structs.
             let line = line.replace("#[non_exhaustive] ", "");
             let private_tuple =
                 line.split_once("(_").filter(|(_, fields)| !fields.contains("pub "));

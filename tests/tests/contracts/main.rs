@@ -1,4 +1,4 @@
-//! What callers may rely on. The tests cite the numbers of docs/concepts/guarantees.md.
+//! What callers may rely on. The tests cite the numbers of docs/reference/guarantees.md.
 //!
 //! They run real coordinators in simulated time, with default settings unless a comment says why not.
 //! `QUORATE_SEED` picks another schedule. Only the tests in [`sockets`] use real clocks.

@@ -27,13 +27,13 @@ fn partitions_are_owned_as_typed() -> Result<()> {
 
 #[test]
 fn a_network_is_placed_as_typed() -> Result<()> {
-    story::follow("docs/start/networks.md", "Place a network")
+    story::follow("docs/dataflow/networks.md", "Place a network")
 }
 
 #[test]
 #[ignore = "slow"]
 fn two_gpus_are_shared_as_typed() -> Result<()> {
-    story::follow("docs/start/gpus.md", "Share two GPUs")
+    story::follow("docs/guides/gpus.md", "Share two GPUs")
 }
 
 #[test]
@@ -42,6 +42,20 @@ fn grpcurl_queries_and_subscribes_as_typed() -> Result<()> {
         return Ok(());
     }
     story::follow("docs/start/grpc.md", "With grpcurl")
+}
+
+#[test]
+fn changes_are_followed_as_typed() -> Result<()> {
+    story::follow("docs/start/streams.md", "Follow changes")
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_three_views_are_queried_as_typed() -> Result<()> {
+    if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
+        return Ok(());
+    }
+    story::follow("docs/guides/views.md", "With grpcurl")
 }
 
 #[test]
@@ -68,13 +82,13 @@ mod as_a_tenant {
     #[test]
     #[ignore = "slow"]
     fn networks() -> Result<()> {
-        story::follow_as_tenant("docs/start/networks.md", "Place a network")
+        story::follow_as_tenant("docs/dataflow/networks.md", "Place a network")
     }
 
     #[test]
     #[ignore = "slow"]
     fn two_gpus() -> Result<()> {
-        story::follow_as_tenant("docs/start/gpus.md", "Share two GPUs")
+        story::follow_as_tenant("docs/guides/gpus.md", "Share two GPUs")
     }
 
     #[test]
@@ -83,7 +97,7 @@ mod as_a_tenant {
         if quorate_skip::missing_programs(&["grpcurl", "jq", "node"]) {
             return Ok(());
         }
-        story::follow_as_tenant("docs/start/grpc.md", "With grpcurl")
+        story::follow_as_tenant("docs/guides/views.md", "With grpcurl")
     }
 
     #[test]

@@ -41,7 +41,7 @@ fn leads_somewhere(page: &Path, own: &[String], link: &str) -> Result<bool> {
 /// Markdown renumbers an ordered list, so the guarantees must not be one.
 #[test]
 fn each_guarantee_has_its_own_anchor() -> Result<()> {
-    let page = fs::read_to_string(root().join("docs/concepts/guarantees.md"))?;
+    let page = fs::read_to_string(root().join("docs/reference/guarantees.md"))?;
     for number in 1..=page.matches("<a id=").count() {
         assert!(page.contains(&format!("- <a id=\"g{number}\"></a>**{number}.** ")), "{number}");
     }

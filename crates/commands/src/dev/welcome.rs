@@ -131,17 +131,17 @@ impl Welcome {
         }
         let cluster =
             ["quorate status", "quorate kv put greeting hello", "quorate kv get greeting"];
-        let network = [
+        let shards = [
+            "quorate shards create carts 4",
+            "quorate shards show carts",
             "quorate watch --snapshot",
-            "quorate network apply config/networks/clickstream.toml --partitions 3",
-            "quorate worker register --name w1    # owns partitions until Ctrl-C",
         ];
         let sample = [
             "quorate partition list --network visits",
             "quorate kv list networks/visits/state/count/",
             "echo 'visit=0 product=4' | quorate network send visits parse",
         ];
-        let more = if self.workers.is_empty() { network } else { sample };
+        let more = if self.workers.is_empty() { shards } else { sample };
         steps.extend(cluster.map(str::to_owned));
         steps.extend(self.etcdctl.iter().map(|etcdctl| format!("{etcdctl} get greeting")));
         steps.extend(more.map(str::to_owned));

@@ -1,13 +1,13 @@
 //! What was broken on purpose, and how a test tells what was broken by mistake.
 //!
-//! The exceptions to the promise that what is released stays are in docs/concepts/guarantees.md alone, where callers
+//! The exceptions to the promise that what is released stays are in docs/reference/guarantees.md alone, where callers
 //! find them. One that a test must know is a line "- `ITEM`: REASON" there, with the item that the test names.
 
 use std::{collections::BTreeSet, fs};
 
 use crate::released::{Release, root};
 
-const PAGE: &str = "docs/concepts/guarantees.md";
+const PAGE: &str = "docs/reference/guarantees.md";
 /// What the list begins with.
 const HEADING: &str = "\nExceptions:\n";
 

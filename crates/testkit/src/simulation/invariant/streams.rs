@@ -1,4 +1,4 @@
-//! A change stream tells what it was asked for (7 to 9 in docs/concepts/guarantees.md): after its start, or after
+//! A change stream tells what it was asked for (7 to 9 in docs/reference/guarantees.md): after its start, or after
 //! the snapshot it was told to take, every matching change of every revision, once, in order,
 //! whole, with the right values before and after; and progress only when nothing was left out.
 

@@ -1,4 +1,4 @@
-//! Wall clocks that are set wrong (27 in docs/concepts/guarantees.md), in simulated time.
+//! Wall clocks that are set wrong (27 in docs/reference/guarantees.md), in simulated time.
 
 use quorate_node::{
     Coordinator,

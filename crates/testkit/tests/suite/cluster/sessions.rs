@@ -1,4 +1,4 @@
-//! Sessions over changes of leader (13 to 17 in docs/concepts/guarantees.md), in simulated time.
+//! Sessions over changes of leader (13 to 17 in docs/reference/guarantees.md), in simulated time.
 //!
 //! A holder counts its session as promised: from before it sent a keep-alive that was
 //! answered. The cluster must never end it before that.
