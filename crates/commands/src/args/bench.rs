@@ -192,7 +192,7 @@ const FAILOVER_EXAMPLES: &str = "\
 Registers workers, creates networks and waits until every partition has an owner. Then some
 workers stop renewing their sessions. Checks at every revision that no worker owns more than its
 capacity, that owners are alive and that epochs grow. Each worker has its own change stream, which
-must deliver its grants. Exit code 1 on any error. Removes its networks and workers at the end.
+must deliver its assignments. Exit code 1 on any error. Removes its networks and workers at the end.
 Run it on a cluster without other workers, since they would be granted partitions, too.
 
 Examples:

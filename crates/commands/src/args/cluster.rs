@@ -23,12 +23,12 @@ pub(crate) struct Status {
 }
 
 const STATUS_EXAMPLES: &str = "\
-Asks the coordinators in --endpoints who the members are, and then each member for its status. One
-reachable address is enough, and no quorum is needed. Exit code 0 while a leader has a quorum, even
-if other members are down; 4 otherwise.
+Asks the coordinators in --endpoints for the membership, and then each coordinator for its status.
+One reachable address is enough, and no quorum is needed. Exit code 0 while a leader has a quorum,
+even if other coordinators are down; 4 otherwise.
 
 Roles: leader, follower, learner (has no vote), candidate (seeks election), forming (waits for
-other members before there is a cluster), unreachable.
+other coordinators before there is a cluster), unreachable.
 
 Examples:
   quorate status

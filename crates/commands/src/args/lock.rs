@@ -14,7 +14,7 @@ pub(crate) struct Lock {
     /// Name of the lock
     #[arg(value_name = "NAME", value_parser = values::name)]
     pub(crate) name: Name,
-    /// Lease duration: how long the lock stays held if this process or its machine dies
+    /// Session TTL: how long the lock stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
     /// Maximum time to wait for the lock and for the cluster, in seconds or as 10m; 0 does not wait

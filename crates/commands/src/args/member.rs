@@ -19,13 +19,13 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "ID", value_parser = member_id())]
         id: Option<u64>,
     },
-    /// Add a coordinator; it joins as a learner (non-voting member) once you start it
+    /// Add a coordinator; it joins as a learner (without a vote) once you start it
     #[command(
         after_help = ADD_EXAMPLES,
         override_usage = "quorate member add [OPTIONS] [ID] --peer <HOST:PORT> --client <HOST:PORT>"
     )]
     Add {
-        /// Id of the new member; must never have been used [default: highest id ever used + 1]
+        /// Id of the new coordinator; must never have been used [default: highest id ever used + 1]
         #[arg(value_name = "ID", value_parser = member_id())]
         id: Option<u64>,
         /// Its addresses
@@ -42,10 +42,10 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Remove a member permanently; its id cannot be used again
+    /// Remove a coordinator permanently; its id cannot be used again
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
-        /// Id of the member
+        /// Id of the coordinator
         #[arg(value_name = "ID", value_parser = member_id())]
         id: u64,
         /// Remove it even if too few of the remaining voters are reachable to form a quorum; the
@@ -53,21 +53,21 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Remove members from a cluster with seeds, and keep them from joining again
+    /// Remove coordinators from a cluster with seeds, and keep them from joining again
     #[command(after_help = SHRINK_EXAMPLES)]
     Shrink {
-        /// Ids of the members to remove
+        /// Ids of the coordinators to remove
         #[arg(value_name = "ID", required = true, value_parser = member_id())]
         ids: Vec<u64>,
     },
-    /// Replace a member with a coordinator on another machine
+    /// Replace a coordinator with a new one on another machine
     #[command(
         after_help = REPLACE_EXAMPLES,
         override_usage = "quorate member replace [OPTIONS] <OLD> [NEW] --peer <HOST:PORT> --client \
                           <HOST:PORT>"
     )]
     Replace(Replace),
-    /// Bring back a machine whose data was lost, as a new member
+    /// Bring back a machine whose data was lost, as a new coordinator
     #[command(after_help = REJOIN_EXAMPLES)]
     Rejoin(Rejoin),
 }
@@ -86,16 +86,17 @@ pub(crate) struct Addresses {
 /// Replaces a member.
 #[derive(Debug, Args)]
 pub(crate) struct Replace {
-    /// Id of the member to replace; it may be down
+    /// Id of the coordinator to replace; it may be down
     #[arg(value_name = "OLD", value_parser = member_id())]
     pub(crate) old: u64,
-    /// Id of the new member; must never have been used [default: highest id ever used + 1]
+    /// Id of the new coordinator; must never have been used [default: highest id ever used + 1]
     #[arg(value_name = "NEW", value_parser = member_id())]
     pub(crate) new: Option<u64>,
     /// Addresses of the new member
     #[command(flatten)]
     pub(crate) addresses: Addresses,
-    /// Remove the old member even if too few of the remaining voters are reachable to form a quorum
+    /// Remove the old coordinator even if too few of the remaining voters are reachable to form a
+    /// quorum
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -103,13 +104,13 @@ pub(crate) struct Replace {
 /// Brings a machine back.
 #[derive(Debug, Args)]
 pub(crate) struct Rejoin {
-    /// Configuration file of the member that lost its data
+    /// Configuration file of the coordinator that lost its data
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG", hide_env_values = true)]
     pub(crate) config: PathBuf,
     /// Its data directory; overrides node.data_dir of the file
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Remove the lost member even if too few of the remaining voters are reachable to form a
+    /// Remove the lost coordinator even if too few of the remaining voters are reachable to form a
     /// quorum. With seeds: set the data aside even if no quorum responds
     #[arg(long)]
     pub(crate) force: bool,
@@ -133,7 +134,7 @@ Examples:
 const ADD_EXAMPLES: &str = "\
 Start the new coordinator with a configuration file that has node.id = ID and, instead of
 cluster.initial_members, cluster.join = [\"HOST:PORT\", ...] with the peer addresses of some
-members. `quorate member promote ID` gives it a vote.
+coordinators. `quorate member promote ID` gives it a vote.
 
 A coordinator with cluster.seeds needs neither command: it joins when it starts.
 
@@ -149,8 +150,8 @@ Examples:
   quorate member promote 4 --wait --timeout 2m";
 
 const REMOVE_EXAMPLES: &str = "\
-If the member is the leader, it transfers leadership first. The removed coordinator stops
-automatically. With cluster.seeds, its next start joins as a new member; `member shrink`
+If the coordinator is the leader, it transfers leadership first. The removed coordinator stops
+automatically. With cluster.seeds, its next start joins as a new coordinator; `member shrink`
 prevents that.
 
 Examples:
@@ -158,9 +159,9 @@ Examples:
   quorate member remove 4 --force";
 
 const SHRINK_EXAMPLES: &str = "\
-The members may be running or stopped. They are removed one at a time, and a removal that would
-leave no quorum is refused. The other members need no restart. A removed coordinator stops; if it
-is started again, it waits and is never ready. To let it join again, empty its data directory.
+The coordinators may be running or stopped. They are removed one at a time, and a removal that would
+leave no quorum is refused. The other coordinators need no restart. A removed coordinator stops; if
+it is started again, it waits and is never ready. To let it join again, empty its data directory.
 
 If the command is interrupted, run it again.
 
@@ -168,8 +169,8 @@ Examples:
   quorate member shrink 4 5";
 
 const REPLACE_EXAMPLES: &str = "\
-Adds the new member, prints how to start it, waits until it has caught up (at most for
---timeout, default 10m), gives it a vote, and then removes the old member. If the command is
+Adds the new coordinator, prints how to start it, waits until it has caught up (at most for
+--timeout, default 10m), gives it a vote, and then removes the old coordinator. If the command is
 interrupted, run it again: it continues where it stopped.
 
 Examples:
@@ -178,15 +179,15 @@ Examples:
 
 const REJOIN_EXAMPLES: &str = "\
 Run it on the machine whose data was lost, while its coordinator is stopped. It removes the lost
-member from the cluster, moves the old data to the subdirectory removed-N (nothing is deleted),
-and adds a new member at the same addresses. The configuration file stays as it is: the new id is
-written to the data directory.
+coordinator from the cluster, moves the old data to the subdirectory removed-N (nothing is deleted),
+and adds a new coordinator at the same addresses. The configuration file stays as it is: the new id
+is written to the data directory.
 
 Start the coordinator when the command tells you to. The command waits until it has caught up
 (at most for --timeout, default 10m) and gives it a vote. If the command is interrupted, run it
 again: it continues where it stopped.
 
-Without --endpoints, it asks the other members in the configuration file.
+Without --endpoints, it asks the other coordinators in the configuration file.
 
 With cluster.seeds, it only checks that the others have a quorum, moves the old data, and returns.
 The coordinator then joins when it starts.

@@ -218,7 +218,7 @@ Examples:
   quorate network list --watch";
 
 const RESIZE_EXAMPLES: &str = "\
-Every running copy must have the option `resizable`. A resize cannot be undone. It goes on if this
+Every running worker must have the option `resizable`. A resize cannot be undone. It goes on if this
 command is interrupted; run it again to wait. `quorate shards resize NAME COUNT` does the same, and
 has --dry-run.
 

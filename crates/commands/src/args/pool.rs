@@ -48,14 +48,15 @@ pub(crate) struct PoolCreate {
     /// required): 'NAME weight=2 guarantee=cpu=4 limit=cpu=8 priority=1'
     #[arg(long, value_name = "TENANT", value_parser = tenant)]
     tenant: Vec<(Name, TenantChange)>,
-    /// Grace period: how long a holder may keep a grant after the leader has revoked it
+    /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = values::duration)]
     grace: Duration,
     /// Reserve released resources for an allocation that has waited this long. With `never`, that
-    /// is done only for leases, such as those of `pool run`, after 30s [default: never]
+    /// is done only for allocations that a running client holds, as `pool run` does, after 30s
+    /// [default: never]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
-    /// End a grant after this time without reported use [default: never]
+    /// End an allocation after this time without reported use [default: never]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     idle_timeout: Option<u64>,
 }
@@ -78,14 +79,14 @@ pub(crate) struct PoolSet {
     /// Tenant to remove; it must have no allocations, and no network may name it
     #[arg(long, group = "change", value_name = "NAME", value_parser = values::name)]
     remove_tenant: Vec<Name>,
-    /// Grace period: how long a holder may keep a grant after the leader has revoked it
+    /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, group = "change", value_name = "DURATION", value_parser = values::duration)]
     grace: Option<Duration>,
     /// Reserve released resources for an allocation that has waited this long. With `never`, that
-    /// is done only for leases, after 30s
+    /// is done only for allocations that a running client holds, after 30s
     #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
-    /// End a grant after this time without reported use, or `never`
+    /// End an allocation after this time without reported use, or `never`
     #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
     idle_timeout: Option<u64>,
 }
@@ -103,17 +104,17 @@ pub(crate) struct PoolRun {
     /// Amount: cpu in cores, memory in bytes or as 4GiB, others as whole numbers
     #[arg(long, value_name = "RESOURCE=AMOUNT,...", value_parser = values::resources)]
     pub(crate) amount: Resources,
-    /// Tenant that the grant is charged to; a pool without tenants needs none
+    /// Tenant that the allocation is charged to; a pool without tenants needs none
     #[arg(long, value_name = "NAME", value_parser = values::name)]
     pub(crate) tenant: Option<Name>,
     /// Priority among the requests of the same tenant; higher numbers go first
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub(crate) priority: u32,
-    /// Lease duration: how long the grant stays held if this process or its machine dies
+    /// Session TTL: how long the allocation stays held if this process or its machine dies
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = values::duration)]
     pub(crate) ttl: Duration,
-    /// Maximum time to wait for the grant and for the cluster; with 0, it is granted only if it
-    /// fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
+    /// Maximum time to wait for the allocation and for the cluster; with 0, it is granted only if
+    /// it fits now. Within a guarantee, even such a request starts a preemption [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) wait: Option<Duration>,
     /// Command to run, with its arguments
@@ -237,7 +238,7 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release only the grant with this epoch [default: the current grant]
+        /// Release the allocation only if it has this epoch [default: its current epoch]
         #[arg(long, value_name = "EPOCH", value_parser = epoch)]
         epoch: Option<Epoch>,
     },
@@ -267,7 +268,7 @@ pub(crate) struct AllocationRequest {
     /// Session that holds the allocation; the allocation ends with it
     #[arg(long, value_name = "ID", value_parser = session)]
     pub(crate) session: Option<SessionId>,
-    /// Partition that holds the allocation, such as net/0; its owner uses the grant
+    /// Partition that holds the allocation, such as net/0; its owner uses the resources
     #[arg(long, value_name = "ID", value_parser = values::partition)]
     pub(crate) partition: Option<PartitionId>,
 }
@@ -321,7 +322,7 @@ fn epoch(text: &str) -> Result<Epoch, String> {
 
 const CREATE_EXAMPLES: &str = "\
 Tenants share the pool by weight. A tenant gets its guarantee first, even if the leader has to
-revoke grants of others, and never more than its limit. Tenants with a higher priority are
+revoke allocations of others, and never more than its limit. Tenants with a higher priority are
 served first.
 
 A pool without tenants is a counting semaphore. To change an existing pool, use `pool set`: this
@@ -344,24 +345,25 @@ Examples:
   quorate pool set batch --grace 2m --starving-after never";
 
 const RUN_EXAMPLES: &str = "\
-Waits for the grant and says why, runs the command in its own process group, and releases the
-grant when the command ends. A request that can never be granted fails immediately.
+Waits for the resources and says why, runs the command in its own process group, and releases the
+allocation when the command ends. A request that can never be granted fails immediately.
 
-If the grant is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the end of
-the pool's grace period. Nobody else is granted its resources until they have all exited. Signals,
-an unreachable cluster and the death of this process act as under the command `lock`. In a pool
-with an idle timeout, a job is idle while none of its processes consumes CPU time.
+If the allocation is revoked, the command and all its descendants get SIGTERM, and SIGKILL at the
+end of the pool's grace period. Nobody else is granted its resources until they have all exited.
+Signals, an unreachable cluster and the death of this process act as under the command `lock`. In a
+pool with an idle timeout, a job is idle while none of its processes consumes CPU time.
 
 Exit code: that of the command (128 + N if signal N ended it); 1 if nothing was granted; 2 if the
-command cannot be started; 3 if the pool or tenant is unknown; 6 if the grant was revoked or lost
-while the command ran, whatever the command's own code, and even if the revocation was cancelled.
+command cannot be started; 3 if the pool or tenant is unknown; 6 if the allocation was revoked or
+lost while the command ran, whatever the command's own code, and even if the revocation was
+cancelled.
 
 Environment variables of the command:
   QUORATE_UNITS_GPU      the granted units of the resource gpu, such as 0,1, if the pool names them
   QUORATE_GRANT_TOKEN    fencing token: an integer above that of every earlier holder of its resources
   QUORATE_GRANT_EPOCH    the same as a pair, such as 0.12, which does not compare as a number
   QUORATE_GRANT_ID       id of the allocation
-  QUORATE_GRANT_SESSION  session that holds the grant
+  QUORATE_GRANT_SESSION  session that holds the allocation
 
 Examples:
   quorate pool run gpus --tenant train --amount gpu=2 -- ./train.sh
@@ -386,7 +388,7 @@ Examples:
 const REQUEST_EXAMPLES: &str = "\
 The allocation waits until the whole amount can be granted. The command returns before that:
 `quorate allocation list --watch` shows when it is granted. The allocation ends with its session
-or partition. To wait for a grant and use it, see `pool run`.
+or partition. To wait for an allocation and use it, see `pool run`.
 
 Examples:
   quorate allocation request batch --tenant reports --amount cpu=2,memory=4GiB --session 0.17
@@ -394,8 +396,8 @@ Examples:
 
 const RELEASE_EXAMPLES: &str = "\
 Allocations that a network requires for its partitions (`pool` in its policy) cannot be released
-here: change the network instead. A granted lease, such as that of `pool run`, is revoked: it ends
-when its holder has stopped.
+here: change the network instead. An allocation in use, such as that of `pool run`, is revoked. It
+ends when its client has stopped.
 
 Examples:
   quorate allocation release batch/17

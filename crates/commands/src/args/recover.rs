@@ -11,7 +11,7 @@ use super::values;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Recover {
-    /// Configuration file of the surviving member
+    /// Configuration file of the surviving coordinator
     #[arg(
         long,
         value_name = "FILE",
@@ -20,7 +20,7 @@ pub(crate) struct Recover {
         required_unless_present = "data_dir"
     )]
     pub(crate) config: Option<PathBuf>,
-    /// Its data directory; overrides node.data_dir. For an embedded node, give only this
+    /// Its data directory; overrides node.data_dir. For an embedded coordinator, give only this
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA_DIR", hide_env_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Do not ask for confirmation
@@ -36,10 +36,10 @@ pub(crate) struct Recover {
 /// The safeguards of a new cluster that an operator can override.
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Overrides {
-    /// Replace the former cluster even if it has a quorum or newer data; its members then stop
+    /// Replace the former cluster even if it has a quorum or newer data; its coordinators then stop
     #[arg(long)]
     pub(crate) force: bool,
-    /// Grant no locks and partitions for this long after the start: the longest TTL of a holder
+    /// Grant no locks and partitions for this long after the start: the longest TTL of a client
     /// that may still run, or 0 if none does [default: from the known sessions]
     #[arg(long, value_name = "DURATION", value_parser = values::wait)]
     pub(crate) lease_wait: Option<Duration>,
@@ -52,10 +52,11 @@ pub(crate) struct Choose {
     /// Id of the cluster that continues, as `quorate status` or the alert rival_cluster names it
     #[arg(value_name = "CLUSTER", value_parser = values::cluster_id)]
     pub(crate) cluster: ClusterId,
-    /// Confirm that the other cluster and its holders are stopped, if none of its members responds
+    /// Confirm that the other cluster and its clients are stopped, if none of its coordinators
+    /// responds
     #[arg(long)]
     pub(crate) rival_stopped: bool,
-    /// Configuration file of any member, for the peer addresses and the certificate
+    /// Configuration file of any coordinator, for the peer addresses and the certificate
     #[arg(
         long,
         value_name = "FILE",
@@ -64,18 +65,18 @@ pub(crate) struct Choose {
         required_unless_present = "peer"
     )]
     pub(crate) config: Option<PathBuf>,
-    /// Peer address of a member, such as an embedded node; repeatable
+    /// Peer address of a coordinator, which may be embedded; repeatable
     #[arg(long, value_name = "HOST:PORT", value_parser = values::endpoint)]
     pub(crate) peer: Vec<String>,
 }
 
 const CHOOSE_EXAMPLES: &str = "\
 When a restored or recovered cluster meets the former one, one serves and the other waits. If both
-have data of their own, the new one serves. This command overrides that while the members run.
+have data of their own, the new one serves. This command overrides that while the coordinators run.
 It needs a quorum of the chosen cluster. It deletes nothing, and you can choose again.
 
 The chosen cluster ends its sessions, takes a higher restore epoch, and grants no lock, partition
-or allocation until the other's leases have expired. So fencing tokens keep increasing.
+or allocation until the other's sessions have expired. So fencing tokens keep increasing.
 
 Examples:
   quorate choose 000d83d1a126edaa --config /etc/quorate/node.toml
@@ -84,19 +85,19 @@ Examples:
 const EXAMPLES: &str = "\
 Use it when a majority of the voters is permanently lost, like etcd's --force-new-cluster. Stop
 the survivor with the newest log, which `quorate status` names, and run this as its user, on that
-member only. Leave the other survivors running: it refuses if they have a quorum or a newer log.
-It becomes the only member of a new cluster with all its data, including log entries that it did
-not know to be committed. Writes that only the lost members had are lost.
+coordinator only. Leave the other survivors running: it refuses if they have a quorum or a newer
+log. It becomes the only coordinator of a new cluster with all its data, including log entries that
+it did not know to be committed. Writes that only the lost coordinators had are lost.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions end, the history
 starts empty, and workers register again. Locks and partitions are granted once the former
-holders' leases have expired. The old data moves to the subdirectory removed-N. After a crash,
+clients' sessions have expired. The old data moves to the subdirectory removed-N. After a crash,
 the data directory has either the old data or the new.
 
-Then start the member as usual. With seeds, the others join when they start with empty data
+Then start the coordinator as usual. With seeds, the others join when they start with empty data
 directories. With node.id, run `quorate member rejoin --config FILE` for each of them. A former
-member that starts with its old data waits, and says why. If the former cluster turns out to have
-a quorum, their data decides which one serves: see `quorate choose --help`.
+coordinator that starts with its old data waits, and says why. If the former cluster turns out to
+have a quorum, their data decides which one serves: see `quorate choose --help`.
 
 Examples:
   quorate recover --config /etc/quorate/node.toml

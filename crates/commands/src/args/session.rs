@@ -21,7 +21,7 @@ pub(crate) enum SessionCommand {
 }
 
 const LIST_EXAMPLES: &str = "\
-A session ends when its holder has not renewed it for its TTL. Then its entries are deleted, its
+A session ends when its client has not renewed it for its TTL. Then its keys are deleted, its
 worker is down, and its partitions and allocations are released.
 
 Examples:
@@ -31,7 +31,7 @@ Examples:
 
 const EVICT_EXAMPLES: &str = "\
 The session keeps its locks, partitions and allocations until its TTL expires, because its
-holder may act until then. The holder can open a new session, unless you revoke its access.
+client may act until then. The client can open a new session, unless you revoke its access.
 
 Examples:
   quorate session evict 0.17 --reason 'stuck deployment'";

@@ -14,10 +14,10 @@ pub(crate) struct Sidecar {
     /// Name of the network, or with --shards of the shard set
     #[arg(value_name = "NETWORK", value_parser = values::name)]
     pub(crate) network: Name,
-    /// Number of shards, 1 to 4096; the first copy creates the set
+    /// Number of shards, 1 to 4096; the first worker creates the set
     #[arg(long, value_name = "COUNT")]
     pub(crate) shards: Option<u32>,
-    /// Name of the worker, or this copy's identity in a shard set [default there: its address]
+    /// Name of the worker [default in a shard set: its address]
     #[arg(long, value_name = "NAME", value_parser = values::name,
         required_unless_present_any = ["shards", "follow"])]
     pub(crate) name: Option<Name>,
@@ -51,10 +51,10 @@ pub(crate) struct Sidecar {
     /// For the whole shard set: how long a planned move waits for its target's `ready`
     #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
     pub(crate) warm_up: Option<Duration>,
-    /// For the whole shard set: how long shards wait, unserved, for a copy that restarts
+    /// For the whole shard set: how long shards wait, unserved, for a worker that restarts
     #[arg(long, value_name = "DURATION", requires = "shards", value_parser = values::duration)]
     pub(crate) restart_grace: Option<Duration>,
-    /// For the whole shard set: how many other copies follow the owner of each shard, 0 to 4
+    /// For the whole shard set: how many other workers follow the owner of each shard, 0 to 4
     #[arg(long, value_name = "COUNT", requires = "shards")]
     pub(crate) standbys: Option<u32>,
     /// The program follows a resize: it takes the count from each event's "shards", and names saved state by "lineage"
@@ -72,7 +72,7 @@ const EXAMPLES: &str = r#"The program reads one JSON object per line on standard
 to standard error. It must flush each reply. By the "type" of the line:
 
   start      reply {"type":"started","address":"10.0.0.7:8080"} when you can serve
-  ping       reply {"type":"pong"}; has "ready" for your probe, and the lease's "deadline_ms"
+  ping       reply {"type":"pong"}; has "ready" for your probe, and the session's "deadline_ms"
   prepare    warm up, then reply {"type":"ready","partition":"carts/7"}
              if it has "standby", keep following the "owner", and repeat that field in replies
   cancelled  discard what you prepared

@@ -11,7 +11,7 @@ use super::{Overrides, values};
 /// What to do with backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save a consistent backup of the cluster, or of a stopped member, to a file or pipe
+    /// Save a consistent backup of the cluster, or of a stopped coordinator, to a file or pipe
     Save(SnapshotSave),
     /// Check a backup file and show what it contains; needs no cluster
     #[command(after_help = INSPECT_EXAMPLES)]
@@ -50,7 +50,7 @@ bytes as they arrive: they are a whole backup only if the exit code is 0. With -
 to standard error.
 
 With --data-dir, run it as the coordinator's user. The backup then also includes log entries that
-the member did not know to be committed.
+the coordinator did not know to be committed.
 
 Examples:
   quorate snapshot save backup.quorate
@@ -78,16 +78,19 @@ pub(crate) struct SnapshotRestore {
     /// Backup file; - for standard input
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Configuration file of a member of the new cluster; repeat the option for each member
+    /// Configuration file of a coordinator of the new cluster; repeat the option for each
+    /// coordinator
     #[arg(long, value_name = "FILE", required_unless_present = "data_dir")]
     pub(crate) config: Vec<PathBuf>,
-    /// Data directory of that member; overrides node.data_dir. Repeat it in the order of --config
+    /// Data directory of that coordinator; overrides node.data_dir. Repeat it in the order of
+    /// --config
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Vec<PathBuf>,
-    /// Make this member the only one of the new cluster, whatever cluster.initial_members says
+    /// Make this coordinator the only one of the new cluster, whatever cluster.initial_members says
     #[arg(long)]
     pub(crate) alone: bool,
-    /// Cluster id that the first restore printed; only to restore further members on other machines
+    /// Cluster id that the first restore printed; only to restore further coordinators on other
+    /// machines
     #[arg(long, value_name = "ID", value_parser = values::cluster_id, requires = "restore_epoch")]
     pub(crate) cluster_id: Option<ClusterId>,
     /// Restore epoch that the first restore printed; only together with --cluster-id
@@ -104,26 +107,26 @@ const RESTORE_EXAMPLES: &str = "\
 Fills a data directory, which must be missing or empty except for lost+found. Run it as the
 coordinator's user, then start the coordinator as usual.
 
-Stop all members of the former cluster first. The command refuses if they have a quorum or newer
-data, and a restored member that finds such a quorum stops. A single member that has lost its
-disk needs no backup: it rejoins.
+Stop all coordinators of the former cluster first. The command refuses if they have a quorum or
+newer data, and a restored coordinator that finds such a quorum stops. A single coordinator that has
+lost its disk needs no backup: it rejoins.
 
-With seeds, restore one member only: the others join it when they start with empty data
-directories. An embedded node has no configuration file: give only --data-dir.
+With seeds, restore one coordinator only: the others join it when they start with empty data
+directories. An embedded coordinator has no configuration file: give only --data-dir.
 
-With cluster.initial_members, restore every member. Or restore one with --alone, start it, and run
-`quorate member rejoin --config FILE` for each of the others.
+With cluster.initial_members, restore every coordinator. Or restore one with --alone, start it, and
+run `quorate member rejoin --config FILE` for each of the others.
 
 The new cluster has its own cluster id and a higher restore epoch. Sessions of the old cluster
 have ended, and clients cannot resume its watches. Locks and partitions are granted once the
-former holders' leases have expired.
+former clients' sessions have expired.
 
 etcd's clients know no restore epoch. So if the configurations have listen.etcd = true, the
 revision is raised: these clients find their old revision compacted, and read their keys again.
-Use --raise-revision if the API is turned on elsewhere, later, or on only some members.
+Use --raise-revision if the API is turned on elsewhere, later, or on only some coordinators.
 
-To restore initial members on other machines, run the command there with the same backup and with
-the --cluster-id and --restore-epoch that the first restore printed.
+To restore initial coordinators on other machines, run the command there with the same backup and
+with the --cluster-id and --restore-epoch that the first restore printed.
 
 Examples:
   quorate snapshot restore backup.quorate --config node1.toml --data-dir /var/lib/quorate
