@@ -6,7 +6,7 @@
 //! | `fault_tolerance` | there are two voters, or the running members could [tolerate more failures](docs/operations/membership.md#fault-tolerance) |
 //! | `member_stands_still` | a voter responds, but acknowledges no new log entries |
 //! | `rival_cluster` | a restored or recovered cluster [runs, or has just tried to run](docs/operations/runbooks.md#two-clusters-meet), in the place of this one |
-//! | `separate_cluster` | a seed, or a coordinator that has this one as a seed, [belongs to an unrelated cluster](docs/operations/membership.md#copies-that-ran-alone) of the same name |
+//! | `separate_cluster` | a seed, or a coordinator that has this one as a seed, [belongs to an unrelated cluster](docs/operations/membership.md#coordinators-that-ran-alone) of the same name |
 //! | `state_differs` | a member's [state has diverged](docs/operations/runbooks.md#replicas-have-diverged) |
 //! | `disk_space` | a data directory is [low on space](docs/operations/runbooks.md#a-disk-is-full) |
 //! | `disk_error` | a member [could not read its checkpoint or log](docs/internals/storage.md#repair) in the last day, since its start |
