@@ -60,7 +60,7 @@ Examples:
 const SET_EXAMPLES: &str = "\
 The store's default quota is about 1/8 of the smallest coordinator's memory. With a much larger one,
 coordinators can run out of memory. At a quota, writes that add data fail with QUOTA_EXCEEDED;
-reads, deletes, sessions and locks keep working.
+reads and deletes keep working, and sessions and locks draw on a reserve.
 
 Examples:
   quorate quota set 2GiB
