@@ -440,6 +440,9 @@ class Plain(Views, unittest.TestCase):
         self.page = self.cluster.page
         self.show("")
         self.until(lambda: len(self.all("#members a")) == 2, "links to the other coordinators")
+        # The document may be from an outage. Its content security policy names only the coordinators that responded then.
+        self.browser.refresh()
+        self.until(lambda: len(self.all("#members a")) == 2, "these links in a new document")
         self.show("workers")
         self.shows("w3", "tbody")
         os.kill(self.cluster.ready["members"][0]["pid"], signal.SIGKILL)
