@@ -238,7 +238,7 @@ pub(crate) enum AllocationCommand {
         /// Allocation, such as batch/17
         #[arg(value_name = "ID", value_parser = allocation)]
         id: AllocationId,
-        /// Release the allocation only if it has this epoch [default: its current epoch]
+        /// Release the allocation only if it was granted in this epoch [default: the current grant]
         #[arg(long, value_name = "EPOCH", value_parser = epoch)]
         epoch: Option<Epoch>,
     },
