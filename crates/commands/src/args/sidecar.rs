@@ -89,8 +89,8 @@ to standard error. It must flush each reply. By the "type" of the line:
   error      a line of yours was ignored; see "message"
 
 With "reports":true in started, it replies to each gained with serving or failed. With "links":true,
-it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps its
-state through slow saves and outages of the cluster. It may also send:
+it gets dial and hang_up. With "keeps_state":true, it gets overdue, suspended and resumed, and keeps
+its state through slow saves and outages of the cluster. It may also send:
 
   {"type":"serving","partition":"carts/7","epoch":"0.74"}
   {"type":"failed","partition":"carts/7","epoch":"0.74","error":"disk full"}
@@ -104,8 +104,8 @@ state through slow saves and outages of the cluster. It may also send:
 A program that does not reply in time is killed before its partitions are granted to another, even
 if the sidecar hangs or is killed. Ctrl-C and SIGTERM hand the partitions off; a second one kills.
 
-Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed, or lost state that it
-could not save.
+Exit code: 0 after a graceful stop; the program's if it exits; 1 if it had to be killed, or lost
+state that it could not save.
 
 Examples:
   quorate sidecar carts --shards 64 --map -- node carts.mjs
