@@ -167,6 +167,8 @@ class ShardWorker:
         self.cluster = cluster
         self.request = {"set": shard_set, "name": name, "address": f"{name}.example.com:8080", **options}
         self.is_killed = threading.Event()
+        # If this is set, the worker gives back every shard with it.
+        self.error: str | None = None
         threading.Thread(target=self.run, daemon=True).start()
 
     def run(self) -> None:
@@ -176,8 +178,9 @@ class ShardWorker:
             except (AssertionError, OSError, http.client.HTTPException):
                 time.sleep(0.2)
                 continue
-            released = [it for it in response["shards"] if it["release"]]
-            reports = [{"partition": it["partition"], "token": it["token"], "type": "released"} for it in released]
+            outcome = {"type": "failed", "error": self.error} if self.error else {"type": "released"}
+            ended = [it for it in response["shards"] if it["release"] or self.error]
+            reports = [{"partition": it["partition"], "token": it["token"], **outcome} for it in ended]
             self.request |= {"cursor": response["cursor"], "reports": reports}
 
     def kill(self) -> None:

@@ -283,6 +283,15 @@ class Plain(Views, unittest.TestCase):
             self.shows("It runs on carts.a", "#explanation")
             self.shows(f"serving carts.a {token} .* unowned", "#history")
 
+    def test_w_a_failed_shard_is_explained_by_its_error(self) -> None:
+        self.page = self.pages[-1]
+        self.addCleanup(self.delete_set, "broken")
+        with shard_set(self.cluster, "broken", 1, "a") as workers:
+            workers["a"].error = MARKUP
+            self.show("partition/broken/0")
+            self.shows(f"no owner. Its last owner, broken.a, gave it back. .* {re.escape(MARKUP)}", "#explanation")
+            self.assertEqual(self.all("main b, main img"), [], "markup stays text")
+
     def test_w_no_word_is_split_on_a_phone(self) -> None:
         self.page = self.pages[-1]
         metrics = {"width": 360, "height": 800, "deviceScaleFactor": 1, "mobile": False}
@@ -386,7 +395,7 @@ class Plain(Views, unittest.TestCase):
         _, second, third = self.cluster.ready["members"]
         for member in (second, third):
             os.kill(member["pid"], signal.SIGKILL)
-        self.shows("^No quorum. This is the last known state", "#stale")
+        self.shows("^No quorum. This is the last known state.* stop serving .* Start the coordinators", "#stale")
         self.shows("No quorum 1 of 3 voters", "#tile-members")
         self.assertTrue(self.all("#events li"), "the events stay")
 

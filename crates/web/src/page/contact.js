@@ -3,6 +3,9 @@
 /** How long the data may be stale before the UI fails over. */
 const GIVE_UP_MS = 3_000;
 
+const WITHOUT_QUORUM = "Workers that reach no leader stop serving when their session's TTL has passed, whatever is shown below. "
+  + "Start the coordinators that are down, or repair the network between them.";
+
 /**
  * @typedef {object} Failure Why a poll or stream fails.
  * @property {string} message
@@ -50,7 +53,7 @@ export function staleness() {
 
   const { id, revision, stall } = coordinator;
   if (stall) return stale("Replication stalled", `Member ${id} stays at revision ${revision}: ${stall}.`);
-  return stale("No quorum", `Member ${id} has no leader, and stays at revision ${revision}.`);
+  return stale("No quorum", `Member ${id} has no leader, and stays at revision ${revision}. ${WITHOUT_QUORUM}`);
 }
 
 /** @param {Coordinator} reported */

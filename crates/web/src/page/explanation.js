@@ -17,19 +17,22 @@ export const holdTable = () => optionalTable("Holds", [
  * @param {string} partition
  * @param {import("./access.js").Access} access
  * @param {AbortSignal} signal
+ * @param {any} [route] The partition's route, if the caller has it.
  * @returns {Promise<HTMLElement[]>}
  */
-export async function readExplanation(partition, access, signal) {
+export async function readExplanation(partition, access, signal, route) {
   if (!access.readsAny("workers")) return [el("p", { class: "soft" }, 'The reasons for this placement need the permission "read workers".')];
 
   const { worker, leaving, traffic, load_ppm: load, fair_ppm: fair, others } = await call("partition/explain", { partition }, signal);
   const hasTraffic = traffic !== 0 || others.some((other) => other.traffic !== 0);
+  // The balancer's limits do not apply to a partition without an owner.
+  const reason = (other) => (worker ? verdict(other, { isWanting: load > fair, hasTraffic }) : other.blocked?.text ?? "it fits");
   const alternatives = fixedTable([
     { name: "Worker", value: (other) => other.worker },
-    { name: "Reason", value: (other) => verdict(other, { isWanting: !worker || load > fair, hasTraffic }), isProse: true },
+    { name: "Reason", value: reason, isProse: true },
   ], others);
   const elsewhere = others.length > 0 ? alternatives : el("p", {}, "There is no other worker.");
-  if (!worker) return [el("h2", {}, "Why has it no owner?"), elsewhere];
+  if (!worker) return [el("h2", {}, "Why has it no owner?"), route && failure(route), elsewhere].filter(Boolean);
 
   return [
     el("h2", {}, "Why is it here?"),
@@ -42,11 +45,16 @@ export async function readExplanation(partition, access, signal) {
   ].filter(Boolean);
 }
 
+/** Says that the partition's last owner gave it back, if it did. */
+function failure({ state, failed_on: worker, error }) {
+  return state === "failed" && el("p", { class: "bad" }, `Its last owner, ${worker}, gave it back. That worker reported: ${error}`);
+}
+
 const byteRate = (value) => `${bytes(Math.abs(value))}/s`;
 
 /**
  * @param {any} alternative
- * @param {{ isWanting: boolean, hasTraffic: boolean }} partition `isWanting`: it has no owner, or one above its fair share.
+ * @param {{ isWanting: boolean, hasTraffic: boolean }} partition `isWanting`: its owner is above its fair share.
  */
 function verdict({ blocked, load_ppm: load, over_ppm: over, traffic }, { isWanting, hasTraffic }) {
   if (blocked) return blocked.text;

@@ -46,7 +46,7 @@ export async function partition(id, place, signal, access) {
 
     const route = JSON.stringify(found.route);
     if (route === explained.route && Date.now() - explained.atMs < EXPLANATION_MS) return;
-    const parts = await readExplanation(id, access, signal).catch(orIfMissing([]));
+    const parts = await readExplanation(id, access, signal, found.route).catch(orIfMissing([]));
     const text = parts.map((part) => part.textContent).join("");
     // A new table would take the reader back to its first page.
     if (route !== explained.route || text !== explained.text) explanation.replaceChildren(...parts);

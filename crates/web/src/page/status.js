@@ -44,5 +44,5 @@ function showStaleness() {
 function describe({ title, cause, sinceMs }) {
   const links = otherPages().flatMap((page) => [" ", el("a", { href: page }, new URL(page).host)]);
   return el("p", {}, el("strong", {}, `${title}. This is the last known state.`),
-    ` ${cause} Noticed at ${clock(sinceMs)}.`, links.length > 0 ? [" Other coordinators:", ...links] : null);
+    ` ${cause} This page noticed it at ${clock(sinceMs)}.`, links.length > 0 ? [" Other coordinators:", ...links] : null);
 }
