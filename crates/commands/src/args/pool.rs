@@ -51,8 +51,8 @@ pub(crate) struct PoolCreate {
     /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = values::duration)]
     grace: Duration,
-    /// Reserve released resources for an allocation that has waited this long. With `never`, that
-    /// is done only for allocations that a running client holds, as `pool run` does, after 30s
+    /// Reserve freed resources for any request that has waited this long. Even with `never`, they
+    /// are reserved after 30s for a request whose client holds it open, as `pool run` does
     /// [default: never]
     #[arg(long, value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
@@ -82,8 +82,8 @@ pub(crate) struct PoolSet {
     /// Grace period: how long a client may keep an allocation after the leader has revoked it
     #[arg(long, group = "change", value_name = "DURATION", value_parser = values::duration)]
     grace: Option<Duration>,
-    /// Reserve released resources for an allocation that has waited this long. With `never`, that
-    /// is done only for allocations that a running client holds, after 30s
+    /// Reserve freed resources for any request that has waited this long. Even with `never`, they
+    /// are reserved after 30s for a request whose client holds it open, as `pool run` does
     #[arg(long, group = "change", value_name = "DURATION", value_parser = millis_or_never)]
     starving_after: Option<u64>,
     /// End an allocation after this time without reported use, or `never`

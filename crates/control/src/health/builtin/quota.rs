@@ -24,7 +24,7 @@ pub(super) fn store(context: &HealthContext, _: &mut Ages) -> Findings {
         };
         let message = format!(
             "the store takes at least {percent}% of the {bytes_max} bytes that the disk of member {member} \
-             can hold, at which {effect}: delete data, or free or add disk space"
+             can hold. When that is full, {effect}: delete data, or free or add disk space"
         );
         let finding = Finding { value: quota.used_bytes, ..Finding::new(severity, message) };
         Some((format!("disk-{member}"), finding))
@@ -46,8 +46,8 @@ fn nearly_full(what: &str, quota: &QuotaUsage) -> Option<Finding> {
     let bytes_max = quota.bytes_max?;
     let (severity, percent) = fullness(quota.used_bytes, bytes_max)?;
     let message = format!(
-        "{what} uses at least {percent}% of its quota of {bytes_max} bytes, at which writes that add \
-         data fail: delete data, or see `quorate quota --help`"
+        "{what} uses at least {percent}% of its quota of {bytes_max} bytes. Writes that would exceed \
+         the quota fail: delete data, or see `quorate quota list` and `quorate quota --help`"
     );
     Some(Finding { value: quota.used_bytes, ..Finding::new(severity, message) })
 }

@@ -313,7 +313,8 @@ fn claim(record: &PartitionFacts) -> Effect<'_> {
         return Some(("pin", Some(pinned), None, format!("it is pinned to worker {pinned}")));
     }
     let first = record.former.first().filter(|_| record.crashes < PROBATION_CRASHES)?;
-    let text = format!("it returns to worker {} when that has room", first.worker);
+    let text =
+        format!("it returns to worker {} when that worker is active and has room", first.worker);
     Some(("affinity", Some(&first.worker), Some(first.left_ms.saturating_add(MEMORY_MS)), text))
 }
 
