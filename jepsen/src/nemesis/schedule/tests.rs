@@ -225,7 +225,7 @@ fn of_program(seed: u64) -> Schedule {
 }
 
 #[test]
-fn a_program_meets_each_class_an_outage_a_struck_handoff_and_the_scenarios_first() {
+fn a_program_meets_lost_responses_before_any_fault_leaves_unknown_outcomes() {
     let mut schedule = of_program(1);
     let mut opening = Vec::new();
     while schedule.has_required() {
@@ -235,20 +235,20 @@ fn a_program_meets_each_class_an_outage_a_struck_handoff_and_the_scenarios_first
     assert_eq!(
         kinds,
         [
+            "partition:lost_response",
+            "partition:lost_peer_response",
             "partition:worker",
             "kill:worker",
             "pause:worker",
             "kill:outage",
             "kill:worker",
-            "partition:lost_response",
-            "partition:lost_peer_response",
             "partition:with_coordinator",
             "kill:held_write"
         ]
     );
-    assert_eq!(opening[3].nodes, [1, 2, 3].map(MemberId));
-    assert!(opening[3].stays > Duration::from_secs(10));
-    assert_eq!(opening[4].aim.as_ref().unwrap().moment, workers::Moment::Release);
+    assert_eq!(opening[5].nodes, [1, 2, 3].map(MemberId));
+    assert!(opening[5].stays > Duration::from_secs(10));
+    assert_eq!(opening[6].aim.as_ref().unwrap().moment, workers::Moment::Release);
 
     schedule.require(FaultClass::Pause);
     assert!(play(&mut schedule, 1)[0].aim.as_ref().unwrap().outlasts_session);

@@ -141,9 +141,13 @@ impl Schedule {
         }
     }
 
-    /// The scenarios follow the required turns, and come again whenever the scripts do.
+    /// The scenarios that provoke duplicates open the run, because each operation of unknown outcome that another fault
+    /// leaves would excuse one duplicate in a counter. The others follow the required turns. All come again whenever the
+    /// scripts do.
     pub(super) fn next_scenario(&mut self) -> Option<Injection> {
-        if self.has_required_turn() {
+        let next = self.scenarios_due.front()?;
+        let opens_run = matches!(next, Scenario::LostResponse | Scenario::LostPeerResponse);
+        if self.has_required_turn() && !opens_run {
             return None;
         }
         let scenario = self.scenarios_due.pop_front()?;
