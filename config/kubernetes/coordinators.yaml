@@ -108,7 +108,7 @@ spec:
       containers:
         - name: coordinator
           # Build config/container/Containerfile and push it to your registry.
-          image: localhost/quorate:0.6.0
+          image: localhost/quorate:0.7.0
           args: [serve, --config, /etc/quorate/config/node.toml]
           env:
             - name: QUORATE_DATA_DIR

@@ -29,7 +29,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: recovery
-      image: localhost/quorate:0.6.0
+      image: localhost/quorate:0.7.0
       command: [sleep]
       args: [infinity]
       env:

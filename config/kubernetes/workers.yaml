@@ -72,7 +72,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: worker
-          image: localhost/quorate:0.6.0
+          image: localhost/quorate:0.7.0
           args:
             - worker
             - run

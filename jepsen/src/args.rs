@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use clap::{Args, Parser, Subcommand};
-use quorate_core::duration;
+use quorate_core::base::duration;
 
 use crate::{
     history::Minimum,

@@ -17,24 +17,21 @@
 //! coordinators work.
 
 pub mod access;
-mod allocations;
+pub mod allocations;
 pub mod call;
 pub mod client;
 pub mod cluster;
 mod compat;
 pub mod config;
 pub mod connections;
-mod dataflow;
+pub mod dataflow;
 pub mod error;
 #[doc(hidden)]
 pub mod internal;
-mod keys;
-mod registry;
-mod released;
+pub mod keys;
+pub mod registry;
 pub mod sessions;
-mod streams;
-
-pub use released::*;
+pub mod streams;
 
 pub use access::{Caller, FoundAccess};
 pub use allocations::leases::{AcquireError, PoolGrant, PoolHandle, RevocationNotice};
@@ -65,5 +62,3 @@ pub use streams::watch::{Position, Watch, WatchOptions};
 pub use tonic::Code;
 
 pub use compat::flow_options::{self, FlowOptions};
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{Balanced, Deleted, Gone, Lost, NotTaken, recipe};

@@ -1,6 +1,6 @@
 //! Support for clusters of earlier releases.
 
-use quorate_client::{Client, Error, definition::options_key};
+use quorate_client::{Client, Error, dataflow::definition::options_key};
 use quorate_core::{Name, Revision};
 
 /// Below feature level 8, deleting a network leaves its options entry. Deletes it, unless it was written

@@ -6,7 +6,7 @@ use anyhow::Result;
 use futures::future::join_all;
 use quorate_client::{
     Client, ClientConfig, Error,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 
 use crate::{

@@ -1,7 +1,7 @@
 //! Presents errors of the client library to the user: an exit code, one line, and hints.
 
 use quorate_client::{Code, Error, ErrorKind, internal::is_denial};
-use quorate_core::{Name, internal::is_disk_rule, setting::definition};
+use quorate_core::{Name, cluster::setting::definition, internal::is_disk_rule};
 use quorate_proto::Reason;
 
 use crate::failure::{Exit, Failure};

@@ -7,11 +7,9 @@ use futures::future::join_all;
 use quorate_client::{
     Backoff, Client, ClientConfig, Consistency, Endpoint, Error, Member, MemberContact,
     MemberStatus, Response,
+    access::{quotas::Quota, security::Security},
+    cluster::{roster, vitals::vitals},
     internal::{fault_tolerance, replication_stall, status_with_log, token_uses},
-    quotas::Quota,
-    roster,
-    security::Security,
-    vitals::vitals,
 };
 use quorate_core::MemberId;
 use quorate_proto::v1::{FaultTolerance, ListTokenUsesResponse, MemberRole, MemberVitals};

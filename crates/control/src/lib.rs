@@ -20,7 +20,6 @@
 //! | `start` | starts all of this on a replica |
 
 pub mod activity;
-pub mod compat;
 pub mod controller;
 pub mod coordinator;
 pub mod health;

@@ -31,29 +31,22 @@
 //! ```
 
 #[macro_use]
-mod base;
+pub mod base;
 
 pub mod access;
-mod allocations;
-mod cluster;
-mod compat;
-mod connections;
-mod dataflow;
+pub mod allocations;
+pub mod cluster;
+pub mod connections;
+pub mod dataflow;
 #[doc(hidden)]
 pub mod fixtures;
 #[doc(hidden)]
 pub mod internal;
 mod keys;
-mod registry;
-mod released;
+pub mod registry;
 mod sessions;
-mod store;
-mod streams;
-
-pub use released::*;
-
-#[expect(deprecated, reason = "the old names stay at their paths")]
-pub use compat::{Due, Raised, Seen};
+pub mod store;
+pub mod streams;
 
 pub use access::{
     AccessChange, Account, AccountName, Area, Attribution, Need, Permission, Right, Role, Token,

@@ -135,7 +135,7 @@ impl Auth for Etcd {
             return Err(Error::AuthenticationOff.into());
         };
         let wrong = || Status::unauthenticated("the password is not a token of that account");
-        password.parse::<quorate_tls_core::Secret>().map_err(|_| wrong())?;
+        password.parse::<quorate_tls::Secret>().map_err(|_| wrong())?;
         let bearer = format!("Bearer {password}").parse().map_err(|_| wrong())?;
         let identity = peer_identity.identify(&HeaderMap::from_iter([(AUTHORIZATION, bearer)]))?;
         identity.attribution(&view.state)?;

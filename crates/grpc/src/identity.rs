@@ -21,7 +21,7 @@ use quorate_replica::{
     overload::Flow,
     security::AuthPolicy,
 };
-use quorate_tls_core::{Accepted, Secret, internal::Holder};
+use quorate_tls::{Accepted, Secret, internal::Holder};
 use tonic::Status;
 
 /// The peer identity of a client connection.

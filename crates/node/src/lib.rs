@@ -1,27 +1,44 @@
-//! The coordinator of Quorate, an embedded, consensus-backed cluster store: consensus, reads, change
-//! streams and services.
+//! The coordinator of Quorate, for programs that add their own health checks or partitioning
+//! strategies. Other programs embed a coordinator through the crate `quorate`.
 //!
-//! Start a [`Node`] with a [`config::Config`]; read and write in this process through its
-//! [`Coordinator`], or over gRPC through its sockets. [`Replica`] is the same without sockets, for
-//! simulations.
+//! Start a [`Node`] with a [`config::Config`]. Register a [`health::HealthCheck`] or a
+//! [`plan::BalanceStrategy`] in its [`Environment`].
 //!
-//! This crate re-exports the public parts of the internal crates. The feature `etcd` adds etcd's API.
+//! The default feature `web` adds the web UI and the JSON gateway, and `etcd` adds etcd's API.
 //!
-//! There are no globals, so several nodes can run in one process.
+//! Invariants: there are no globals, so several nodes can run in one process; only the log changes
+//! the state; a write's error says whether it may have been applied. This crate must not know about
+//! command lines.
+//!
+//! # Modules
+//!
+//! Each module uses only those above it. A test in `tests/tests/repository/layout` enforces the order.
+//!
+//! | module | what it holds |
+//! | --- | --- |
+//! | `config` | the configuration |
+//! | `core` | the types that health checks and strategies read |
+//! | `health` | what a health check implements |
+//! | `plan` | what a partitioning strategy implements |
+//! | `replica` | a coordinator without sockets |
+//! | `servers` | the servers for clients and for metrics |
+//! | `node` | [`Node`]: a replica behind its sockets |
 
-mod exports;
-mod paths;
+pub mod config;
+pub mod core;
+pub mod health;
+pub mod plan;
 
-pub use coordinator::Coordinator;
-pub use exports::{core, plan, proto, storage};
-pub use paths::{
-    clock, controller, coordinator, health, http, members, metrics, network, planner, rejoin,
-    restore, service, transport, watch,
-};
+mod node;
+mod replica;
+mod servers;
+
 #[cfg(feature = "mutations")]
-pub use quorate_node_core::Fault;
 #[doc(hidden)]
-pub use quorate_node_core::internal;
-pub use quorate_node_core::{Node, config, replica};
-pub use quorate_replica::bootstrap::BootstrapError;
-pub use replica::{Environment, Replica, StartError};
+pub use node::Fault;
+pub use node::Node;
+#[doc(hidden)]
+pub use node::internal;
+#[doc(hidden)]
+pub use replica::Replica;
+pub use replica::{Environment, StartError};

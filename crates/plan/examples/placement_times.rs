@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use quorate_core::{
     Resources, WorkerState,
-    plan::{MoveReason, Plan},
+    registry::plan::{MoveReason, Plan},
 };
 use quorate_plan::cluster::{BalancePolicy, MoveScope, rebalance};
 
@@ -111,7 +111,7 @@ fn drift(partitions: u32, cluster: &mut Cluster, draw: &mut Draw) {
         }
     }
     let (plan, planned, seen) = timed(cluster, MoveScope::Worthwhile);
-    let worthwhile = |one: &&quorate_core::plan::Move| {
+    let worthwhile = |one: &&quorate_core::registry::plan::Move| {
         matches!(one.reason, MoveReason::Balance | MoveReason::Traffic)
     };
     assert!(plan.moves().filter(worthwhile).count() <= partitions as usize / 20, "within 5%");

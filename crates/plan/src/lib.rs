@@ -17,7 +17,6 @@
 
 pub mod allocate;
 pub mod cluster;
-mod compat;
 pub mod drawing;
 #[doc(hidden)]
 pub mod internal;

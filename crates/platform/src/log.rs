@@ -1,8 +1,8 @@
-//! `tracing`'s macros, with the log targets that were released.
+//! `tracing`'s macros, with the log targets that the manual names.
 //!
 //! Operators filter by target, as in `info,quorate_node::consensus=debug`. A target is normally the
 //! module path, which changes when a file moves. These macros replace the name of an internal crate
-//! with the released one, and leave out the folder of a subject.
+//! with that of the public one, and leave out the folder of a subject.
 
 /// The beginning of a module path, and the beginning of its target. The first match counts.
 const PREFIXES: &[(&str, &str)] = &[
@@ -29,7 +29,6 @@ const PREFIXES: &[(&str, &str)] = &[
     ("quorate_replica", "quorate_node"),
     ("quorate_control", "quorate_node"),
     ("quorate_grpc", "quorate_node"),
-    ("quorate_node_core", "quorate_node"),
     ("quorate_web", "quorate_node::http"),
     ("quorate_etcd_server", "quorate_node::service::etcd"),
 ];
@@ -94,25 +93,25 @@ macro_rules! log_target {
     }};
 }
 
-/// Like `tracing::debug`, with the released target.
+/// Like `tracing::debug`, with the documented target.
 #[macro_export]
 macro_rules! log_debug {
     ($($event:tt)+) => { $crate::log::tracing::debug!(target: $crate::log::target!(), $($event)+) };
 }
 
-/// Like `tracing::info`, with the released target.
+/// Like `tracing::info`, with the documented target.
 #[macro_export]
 macro_rules! log_info {
     ($($event:tt)+) => { $crate::log::tracing::info!(target: $crate::log::target!(), $($event)+) };
 }
 
-/// Like `tracing::warn`, with the released target.
+/// Like `tracing::warn`, with the documented target.
 #[macro_export]
 macro_rules! log_warn {
     ($($event:tt)+) => { $crate::log::tracing::warn!(target: $crate::log::target!(), $($event)+) };
 }
 
-/// Like `tracing::error`, with the released target.
+/// Like `tracing::error`, with the documented target.
 #[macro_export]
 macro_rules! log_error {
     ($($event:tt)+) => { $crate::log::tracing::error!(target: $crate::log::target!(), $($event)+) };

@@ -1,4 +1,4 @@
-//! The request header in which a client advertises its feature level ([`quorate_core::level`]).
+//! The request header in which a client advertises its feature level ([`quorate_core::base::level`]).
 //!
 //! It is a header rather than a field so that code that builds requests need not know about it. A
 //! client that omits it is assumed to have the level of the first release, and receives no records
@@ -30,11 +30,11 @@ mod tests {
     fn the_advertised_level_is_parsed() {
         let mut metadata = MetadataMap::new();
         let received = |metadata: &MetadataMap| told(metadata.get(HEADER).map(|it| it.as_bytes()));
-        assert_eq!(received(&metadata), Level::RELEASED);
+        assert_eq!(received(&metadata), Level::OLDEST);
         tell(&mut metadata);
         assert_eq!(received(&metadata), Level::NEWEST);
         for odd in ["", "x", "-1", "0"] {
-            assert_eq!(told(Some(odd.as_bytes())), Level::RELEASED, "{odd:?}");
+            assert_eq!(told(Some(odd.as_bytes())), Level::OLDEST, "{odd:?}");
         }
     }
 }

@@ -8,8 +8,9 @@ use std::{
 use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate::internal::{from_raw, with_probe};
 use quorate_client::{
-    ClientConfig, SessionOptions, Start, entries,
-    security::{Files, Security},
+    ClientConfig, SessionOptions, Start,
+    access::security::{Files, Security},
+    entries,
 };
 
 use crate::{
@@ -66,7 +67,7 @@ impl Client {
         }
         reseed_after_fork()?;
         let _runtime = runtime()?.enter();
-        let secured = || -> Result<Security, quorate_client::security::TlsError> {
+        let secured = || -> Result<Security, quorate_client::access::security::TlsError> {
             let security = match ca {
                 Some(ca) => Security::read(Files { ca, own })?,
                 None => Security::default(),

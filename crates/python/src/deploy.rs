@@ -2,7 +2,7 @@
 
 use quorate_client::{
     Client, Response,
-    definition::{AppliedDefinition, NetworkDefinition},
+    dataflow::definition::{AppliedDefinition, NetworkDefinition},
     internal::{Waited, await_switch, is_outdated, state_warnings, submit, submit_once},
 };
 use quorate_core::Name;

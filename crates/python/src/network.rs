@@ -5,8 +5,10 @@ use std::path::Path;
 use pyo3::prelude::*;
 use quorate_client::{
     Client, Response,
-    definition::{AppliedDefinition, NetworkDefinition},
-    network_file::{Format, parse_definition, read_definition},
+    dataflow::{
+        definition::{AppliedDefinition, NetworkDefinition},
+        network_file::{Format, parse_definition, read_definition},
+    },
 };
 use quorate_core::Name;
 use quorate_worker::{CallerOptions, RequestError};

@@ -26,8 +26,8 @@ impl Hold {
     }
 }
 
-impl From<quorate_client::policies::Hold> for Hold {
-    fn from(hold: quorate_client::policies::Hold) -> Self {
+impl From<quorate_client::registry::policies::Hold> for Hold {
+    fn from(hold: quorate_client::registry::policies::Hold) -> Self {
         Self {
             partition: hold.partition.to_string(),
             policy: hold.policy,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use pyo3::{exceptions::PyValueError, prelude::*};
 use quorate_client::{Client, PoolGrant, PoolHandle, SessionOptions, internal::when_some};
-use quorate_core::{Name, PoolChange, amount};
+use quorate_core::{Name, PoolChange, base::amount};
 use serde_json::json;
 use tokio::time::sleep_until;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use pyo3::{prelude::*, types::PyString};
-use quorate_client::{Call, Error, ResumeToken, WatchedChange, records::Range};
+use quorate_client::{Call, Error, ResumeToken, WatchedChange, keys::records::Range};
 use quorate_core::{ClusterId, Key, KeyedRecord, RestoreEpoch, Revision, Versioned};
 use tokio::sync::Mutex;
 

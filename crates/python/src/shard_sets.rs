@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use quorate_client::shard_sets::{ShardSetOptions, ShardSetSummary};
+use quorate_client::registry::shard_sets::{ShardSetOptions, ShardSetSummary};
 use serde_json::{Value, json};
 
 use crate::{client::seconds, face::CallAdapter, runtime::InRuntime, text::name};

@@ -4,35 +4,46 @@
 pub use quorate_client::{
     access::{
         AddToken, DeleteAccount, DeleteRole, ListAccess, PutAccount, PutRole, RevokeToken, WhoAmI,
+        quotas::{ListQuotas, SetQuota},
     },
-    alerts::ListAlerts,
-    balance::{Balance, PlanBalance},
+    allocations::{
+        leases::{CreatePool, CreatePoolIfAbsent, SetPool},
+        pools::{
+            AllocationRequest, DeletePool, ListAllocations, ListPools, PutPool, ReleaseAllocation,
+        },
+    },
     call::{Audited, Carried, Operation, Read, Safety, Write},
-    cluster::{AddMember, GetMembers, GetStatus, PromoteMember, RemoveMember, TransferLeader},
+    cluster::{
+        AddMember, GetMembers, GetStatus, PromoteMember, RemoveMember, TransferLeader,
+        alerts::ListAlerts,
+        snapshot::{OpenedSnapshot, SaveSnapshot},
+    },
     connections::{
         GetConnection, ListConnections, ReportConnections, ReportLinks, RetryConnection,
     },
-    definition::{ApplyDefinition, GetDefinition, PlanDefinition},
+    dataflow::{
+        definition::{ApplyDefinition, GetDefinition, PlanDefinition},
+        scale::{PlanScale, ScaleNetwork},
+    },
     error::ConvertError,
-    evictions::{EvictSession, EvictWorker},
-    expiry::{ExpiresAt, PutExpiring},
-    leases::{CreatePool, CreatePoolIfAbsent, SetPool},
-    network::{ApplyNetwork, DeleteNetwork, GetNetwork, ListNetworks, ListPartitions},
-    plan::{ExplainPartition, PlanNetwork, WhatIfLost},
-    policies::{CordonWorker, ListCordons, ListHolds, PinPartitions, ResumePartitions},
-    pools::{
-        AllocationRequest, DeletePool, ListAllocations, ListPools, PutPool, ReleaseAllocation,
+    keys::expiry::{ExpiresAt, PutExpiring},
+    registry::{
+        balance::{Balance, PlanBalance},
+        network::{ApplyNetwork, DeleteNetwork, GetNetwork, ListNetworks, ListPartitions},
+        plan::{ExplainPartition, PlanNetwork, WhatIfLost},
+        policies::{CordonWorker, ListCordons, ListHolds, PinPartitions, ResumePartitions},
+        reshape::{Merge, PlanMerge, PlanSplit, Split},
+        shard_sets::{
+            CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, ResizeShardSet,
+            UpdateShardSet,
+        },
+        workers::{
+            DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,
+            ReportThroughput, WorkerRegistration,
+        },
     },
-    quotas::{ListQuotas, SetQuota},
-    reshape::{Merge, PlanMerge, PlanSplit, Split},
-    scale::{PlanScale, ScaleNetwork},
-    sessions::{EndSession, ListSessions},
-    shard_sets::{
-        CreateShardSet, DeleteShardSet, GetShardSet, ListShardSets, ResizeShardSet, UpdateShardSet,
-    },
-    snapshot::{OpenedSnapshot, SaveSnapshot},
-    workers::{
-        DrainWorker, LeaveWorker, ListWorkers, MovePartitions, ReleasePartition, ReportLoads,
-        ReportThroughput, WorkerRegistration,
+    sessions::{
+        EndSession, ListSessions,
+        evictions::{EvictSession, EvictWorker},
     },
 };

@@ -11,16 +11,20 @@ pub use quorate_client::{
     MemberStatus, Members, NetworkNumbers, OwnedPartition, Ownership, OwnershipEvent,
     PlannedNetwork, Removal, ReportedConnections, SnapshotDownload, SnapshotPart, SupposedWorker,
     WorkerProfile,
-    definition::{AppliedDefinition, PlannedDefinition},
-    evictions::EvictedSession,
+    access::quotas::{AccountUsage, Quota},
+    dataflow::{
+        definition::{AppliedDefinition, PlannedDefinition},
+        scale::ScaleOutcome,
+    },
     flow_options::{
         EdgeOptions as FlowEdgeOptions, EdgeShare as FlowEdgeShare, FlowOptions, NotApplied,
         ProcessOptions as FlowProcessOptions,
     },
-    policies::Hold,
-    quotas::{AccountUsage, Quota},
-    scale::ScaleOutcome,
-    shard_sets::{ChangedShardSet, ShardSetOptions, ShardSetSummary},
+    registry::{
+        policies::Hold,
+        shard_sets::{ChangedShardSet, ShardSetOptions, ShardSetSummary},
+    },
+    sessions::evictions::EvictedSession,
 };
 pub use quorate_core::{
     Account, AccountName, Action, Alert, AlertContent, AlertId, Allocation, AllocationGrant,
@@ -34,13 +38,13 @@ pub use quorate_core::{
     RequestAllocation, Resources, Right, Role as AccessRole, Session as SessionRecord, Settings,
     Severity, Standby as StandbyRecord, StateHash, Tenant, Throughput, Token, Worker, WorkerState,
     access::{InvalidAccountName, InvalidPermission},
-    definition,
+    dataflow::definition,
 };
 
 pub mod plan {
     //! What a planner has decided or would decide, and why.
 
-    pub use quorate_core::plan::{
+    pub use quorate_core::registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
         MoveReason, NetworkPlan, Obstacle, Occupancy, PartitionChange, PartitionLayout, Plan,
         ProcessMove, ProcessReason, ProcessScaling, RejectedPartition, Reshaping, Standing,

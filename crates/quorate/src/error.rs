@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_client::{
-    AcquireError, ErrorKind, LockError, network_file::FileError, security::TlsError,
+    AcquireError, ErrorKind, LockError, access::security::TlsError,
+    dataflow::network_file::FileError,
 };
 use quorate_core::{
     access::{InvalidAccountName, InvalidPermission},
-    key::UnknownKind,
-    name::InvalidName,
+    base::{key::UnknownKind, name::InvalidName},
 };
 
 /// Why a node, shard set, router, lock or typed value failed.

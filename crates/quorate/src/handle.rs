@@ -4,7 +4,7 @@ use std::{ops::Deref, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quorate_client::{
-    ClientConfig, ErrorKind, SessionOptions, internal::Embedding, security::Security,
+    ClientConfig, ErrorKind, SessionOptions, access::security::Security, internal::Embedding,
 };
 use quorate_core::Record;
 use tokio::runtime::Handle;

@@ -71,12 +71,12 @@ pub use self::{
 #[cfg(feature = "coordinator-core")]
 pub use node::{Node, NodeBuilder, StartError, StartErrorKind};
 #[cfg(feature = "coordinator-core")]
-pub use quorate_node_core::config;
+pub use quorate_node::config;
 
 pub mod pools {
     //! Fair, fenced semaphores. Start with [`RawClient::pool`](crate::store::RawClient::pool).
 
-    pub use quorate_client::leases::{
+    pub use quorate_client::allocations::leases::{
         Acquire, AcquireError, PoolGrant, PoolHandle, RevocationNotice, Waiting,
     };
     pub use quorate_core::{
@@ -97,18 +97,23 @@ pub mod store {
         IntoRange, KeyPage, Leader, LeaderWatch, Leadership, Lock, LockError, LockLoss, Page,
         Position, Previous, Reason, Response, ResumeToken, Role, Session as RawSession,
         SessionLoss, SessionOptions, Start, TransactionBuilder, Watch, WatchEvent, WatchOptions,
-        WatchedChange, WriteOutcome, entries, network_file,
-        records::{Count, Delete, Get, Keys, Put, Range},
-        security::{Certificate, Certificates, Credentials, Files, Security, TlsError},
-        session::Clock,
-        transaction::Commit,
+        WatchedChange, WriteOutcome,
+        access::security::{Certificate, Certificates, Credentials, Files, Security, TlsError},
+        dataflow::network_file,
+        entries,
+        keys::{
+            records::{Count, Delete, Get, Keys, Put, Range},
+            transaction::Commit,
+        },
+        sessions::session::Clock,
     };
     pub use quorate_core::{
         Attribution, Change, ClusterId, Entry, Epoch, Filter, Guard, Key, KeyRange, KeyedRecord,
         Kind, LogIndex, MemberId, Name, Notice, NoticeKind, Operation, OperationReply, Origin,
         PartitionId, Precondition, Reason as RejectionReason, Record, RecordId, RecordValue,
         Rejection, RestoreEpoch, Revision, SessionId, Term, Test, Transaction, TransactionReply,
-        Versioned, key::UnknownKind, name::InvalidName,
+        Versioned,
+        base::{key::UnknownKind, name::InvalidName},
     };
 }
 

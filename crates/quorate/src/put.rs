@@ -4,7 +4,7 @@
 //! `&str` of any lifetime too, because `&'static str` is one of them and lifetimes do not select an implementation.
 
 use bytes::Bytes;
-use quorate_client::{Call, IntoKey, records::Put};
+use quorate_client::{Call, IntoKey, keys::records::Put};
 
 use crate::Client;
 

@@ -16,7 +16,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_client::internal::view_filter;
-pub use quorate_client::views::{
+pub use quorate_client::streams::views::{
     Endpoint, Grant, ListGrants, ListPaths, ListRoutes, Path, Route, RouteState,
 };
 use quorate_core::{Key, Name, RecordValue, Revision, internal::view::shard_of_key};

@@ -1,10 +1,10 @@
 //! The caller-facing types of reads and writes: read consistency, write results and errors.
 //!
-//! Plain values that all higher modules may use. Public as part of `quorate_node::coordinator`.
+//! Plain values that all higher modules may use. Public as part of `quorate_replica::outcome`.
 
 use std::time::Duration;
 
-use quorate_core::{Level, LogIndex, MemberId, Outcome, Revision, Term, level::too_low};
+use quorate_core::{Level, LogIndex, MemberId, Outcome, Revision, Term, base::level::too_low};
 use quorate_proto::{ErrorDetails, Reason, WriteOutcome};
 use tonic::Code;
 

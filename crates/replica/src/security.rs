@@ -15,7 +15,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::AccountName;
 use quorate_platform::{log, task};
 use quorate_storage::Published;
-use quorate_tls_core::{
+use quorate_tls::{
     Acceptor, Certificate, Connector, Mode, TlsError,
     internal::{Holder, Members, Naming},
 };

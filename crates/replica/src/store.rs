@@ -22,7 +22,7 @@ use futures::TryFutureExt as _;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use quorate_core::{
     ClusterId, Level, LogIndex, MemberId, Request, Revision, SessionId, Stamp, Term, apply_request,
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use quorate_platform::backoff::Backoff;
 use quorate_platform::task;
@@ -197,7 +197,7 @@ impl Store {
         let encoded = EncodedRequest::new(&request);
         let weight = proposer.weigh(&request.command, encoded.len());
         let flow = flow.unwrap_or_else(|| Flow::of(&self.parts.me));
-        let is_early = self.level_known() > Level::RELEASED
+        let is_early = self.level_known() > Level::OLDEST
             && is_before_first_raise(&self.view().state)
             && request.origin != initial_settings_origin();
         // Keep only the encoded copy while waiting.

@@ -30,7 +30,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_core::mutation::{Mutation, planted};
+use quorate_core::store::mutation::{Mutation, planted};
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::codec;
+use quorate_core::base::codec;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::raft_types::{LogId, MemberAddress, Membership, StoredMembership, Vote};

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_core::{Batch, Level, LogIndex, Outcome, Request, Term, codec};
+use quorate_core::{Batch, Level, LogIndex, Outcome, Request, Term, base::codec};
 
 openraft::declare_raft_types!(
     /// Quorate's choice of openraft types. One leader per term: `leader_id_std`.
@@ -215,7 +215,7 @@ mod tests {
     fn joined_commands_are_the_batch() {
         for (count, level) in [(0, 5), (1, 5), (2, 6), (300, 6)] {
             let mut requests: Vec<Request> = (0..count).map(put).collect();
-            if level > Level::RELEASED.get() {
+            if level > Level::OLDEST.get() {
                 requests[1] = Command::RaiseLevel { to: Level::new(level) }.into();
             }
             let encoded: Vec<_> = requests.iter().map(EncodedRequest::new).collect();
@@ -224,8 +224,8 @@ mod tests {
             assert_eq!(joined, Proposal::new(&batch));
             assert_eq!(joined.decode().unwrap(), batch);
             assert_eq!(joined.bytes()[0], level, "the highest that any of them needs");
-            let known = joined.decode_at(Level::RELEASED);
-            assert_eq!(known.is_ok(), level == Level::RELEASED.get());
+            let known = joined.decode_at(Level::OLDEST);
+            assert_eq!(known.is_ok(), level == Level::OLDEST.get());
         }
     }
 

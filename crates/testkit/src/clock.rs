@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicI64, Ordering},
 };
 
-use quorate_node::clock::Clock;
+use quorate_replica::clock::Clock;
 use tokio::time::Instant;
 
 /// The time of day at the start of every simulation.

@@ -12,8 +12,8 @@ use std::{sync::Arc, time::Duration};
 use futures::{StreamExt, future::ready, stream, stream::BoxStream};
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_node::transport::{PeerError, PeerErrorKind, PeerStream};
 use quorate_platform::task::{self, Process};
+use quorate_replica::transport::{PeerError, PeerErrorKind, PeerStream};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     task::JoinHandle,

@@ -35,7 +35,7 @@ fn seeded_runtime(seed: u64) -> io::Result<Runtime> {
             }
         },
     );
-    quorate_node::storage::runtime::seed_thread(seed);
+    quorate_storage::runtime::seed_thread(seed);
     builder.build()
 }
 

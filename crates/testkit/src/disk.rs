@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_node::storage::{
+use quorate_storage::{
     Database, Disk, OpenError,
     disk::{Batch, KeyValue, Slot},
 };

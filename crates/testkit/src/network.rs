@@ -16,11 +16,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_node::{
-    core::MemberId,
-    transport::{Peer, PeerError, PeerErrorKind, Transport},
-};
+use quorate_core::MemberId;
 use quorate_platform::task::Process;
+use quorate_replica::transport::{Peer, PeerError, PeerErrorKind, Transport};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom as _};
 use tokio::{
     sync::watch,

@@ -9,11 +9,9 @@ use async_trait::async_trait;
 use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_node::{
-    core::MemberId,
-    proto::v1,
-    transport::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport},
-};
+use quorate_core::MemberId;
+use quorate_proto::v1;
+use quorate_replica::transport::{Lane, Peer, PeerError, PeerErrorKind, PeerStream, Transport};
 
 use crate::{
     cluster::peer_at,

@@ -6,9 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use quorate_client::{
-    Client, ClientConfig, Endpoint, internal::Embedding, security::Security, session::Clock,
+    Client, ClientConfig, Endpoint, access::security::Security, internal::Embedding,
+    sessions::session::Clock,
 };
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use quorate_platform::task::{self, Process};
 use tokio::{task::JoinHandle, time::Instant};
 

@@ -25,10 +25,8 @@ use http_body::Frame;
 use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
 use quorate_client::{ClientConfig, internal::InProcess};
-use quorate_node::{
-    core::MemberId,
-    transport::{PeerError, PeerErrorKind},
-};
+use quorate_core::MemberId;
+use quorate_replica::transport::{PeerError, PeerErrorKind};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body, codegen::Service};

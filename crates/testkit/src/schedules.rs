@@ -7,12 +7,10 @@ mod replication;
 
 use std::time::Duration;
 
-use quorate_node::{
-    config::Raft,
-    coordinator::{Fate, Freshness},
-    core::{Key, MemberId},
-    service::is_serving,
-};
+use quorate_core::{Key, MemberId};
+use quorate_grpc::service::is_serving;
+use quorate_node::config::Raft;
+use quorate_replica::outcome::{Fate, Freshness};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{Conditions, SimCluster, SimOptions, network::Hold, put};
@@ -95,7 +93,7 @@ async fn delayed_acknowledgements_confirm_no_read_and_no_keep_alive() {
 async fn a_delayed_probe_confirms_no_later_read() {
     #[cfg(feature = "mutations")]
     if std::env::var_os("QUORATE_LATE_PROBES").is_some() {
-        quorate_core::mutation::InternalMutation::ProbeStampedLate.plant();
+        quorate_core::store::mutation::InternalMutation::ProbeStampedLate.plant();
     }
     let (cluster, old, others) = start(3, 1).await;
     let (network, began) = (cluster.network(), Instant::now());
@@ -118,7 +116,7 @@ async fn a_delayed_probe_confirms_no_later_read() {
 async fn a_follower_confirms_no_read_if_it_and_the_leader_are_no_quorum() {
     #[cfg(feature = "mutations")]
     if std::env::var_os("QUORATE_PAIR_CONFIRMS").is_some() {
-        quorate_core::mutation::InternalMutation::PairConfirmsRead.plant();
+        quorate_core::store::mutation::InternalMutation::PairConfirmsRead.plant();
     }
     let (cluster, old, others) = start(5, 1).await;
     let (follower, majority) = (others[3], &others[..3]);

@@ -10,12 +10,10 @@ use http_body::Frame;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use prost::Message;
-use quorate_node::{
-    Coordinator,
-    coordinator::Role,
-    core::{Change, MemberId, Record, Revision, SessionId, Term},
-    proto::v1::{self, pipelined_answer::Answer, pipelined_call::Request},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Change, MemberId, Record, Revision, SessionId, Term};
+use quorate_proto::v1::{self, pipelined_answer::Answer, pipelined_call::Request};
+use quorate_replica::outcome::Role;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;

@@ -1,13 +1,73 @@
-//! Certificates, TLS connections, a minimal certificate authority (CA) and tokens.
+//! Certificates and TLS connections. Internal: `quorate-tls` exports the public parts.
 //!
-//! [`Credentials`] are read from [`Files`], and [`Certificates`] reloads them when they change. An
-//! [`Acceptor`] identifies who connects, and a [`Connector`] verifies whom it connects to.
+//! ```text
+//! files --> Credentials --> Certificates (read again when they change)
+//!                             |                  |
+//!                          Acceptor           Connector
+//!                   who connects, by name     to whom, by name
+//! ```
 //!
-//! The implementation is in the internal crate `tls-core`, which embedders get without the CA.
+//! Owns certificate and key parsing, trust decisions, name resolution, TLS connections, a minimal certificate
+//! authority (CA; the feature `authority`), and tokens. All cryptography comes from rustls and ring.
+//!
+//! Invariants: credentials are replaced atomically, and only by valid ones. Every handshake has a
+//! timeout. A monitored connection is closed when its peer's certificate expires, unless that is
+//! renewed (see `renewal`). No message contains a key.
+//!
+//! Log events name their target, which stays `quorate_tls` for existing filters.
+//!
+//! Must not know what is sent, or which permissions a name has.
 
+mod accept;
+mod allowlist;
+#[cfg(feature = "authority")]
+mod authority;
+mod certificate;
+mod connect;
+mod credentials;
+mod error;
+mod handshake;
+mod incoming;
+mod members;
+mod monitored;
+mod names;
+mod naming;
+mod pacing;
+mod refusal;
+mod reload;
+mod renewal;
+mod secret;
+mod signature;
+mod stream;
+mod trust;
+
+/// For the other crates of Quorate. Not part of the released API.
 #[doc(hidden)]
-pub use quorate_tls_core::internal;
-pub use quorate_tls_core::{
-    Accepted, Acceptor, Authority, Certificate, Certificates, Connector, Credentials, Expected,
-    Files, Issued, Mode, Monitored, Purpose, Secret, Stream, TlsError,
-};
+pub mod internal {
+    #[cfg(feature = "authority")]
+    pub use crate::authority::{is_ca, renew, verify};
+    pub use crate::{
+        accept::HANDSHAKE_MAX,
+        connect::{Step, dial, rotating},
+        members::Members,
+        names::Name,
+        naming::{Holder, Naming},
+        refusal::utc,
+    };
+}
+
+pub use accept::{Accepted, Acceptor, Mode};
+#[cfg(feature = "authority")]
+pub use authority::{Authority, Issued, Purpose};
+pub use certificate::Certificate;
+pub use connect::{Connector, Expected};
+pub use credentials::{Credentials, Files};
+pub use error::TlsError;
+pub use monitored::Monitored;
+pub use reload::Certificates;
+pub use secret::Secret;
+pub use stream::Stream;
+
+#[cfg(test)]
+#[cfg(feature = "authority")]
+mod tests;

@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{Client, Error};
-use quorate_core::component::names_components;
 pub(crate) use quorate_core::internal::PROTOCOL_LABEL;
+use quorate_core::registry::component::names_components;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::message::{MessageId, Origin};

@@ -6,7 +6,7 @@ use std::{fs, io, path::Path, sync::OnceLock, time::Duration};
 
 use anyhow::Context as _;
 use hyper_util::client::legacy::connect::HttpConnector;
-use quorate_client::security::{Files, Security};
+use quorate_client::access::security::{Files, Security};
 use quorate_core::MemberId;
 use quorate_tls::{Authority, Connector, Expected, Purpose, Stream};
 use tonic::{

@@ -1,7 +1,7 @@
 //! The options of `run` that test the user's own program.
 
 use clap::Args;
-use quorate_core::duration;
+use quorate_core::base::duration;
 
 use crate::{nemesis::fault::FaultClass, net::NODES_MAX};
 

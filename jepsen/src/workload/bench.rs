@@ -11,7 +11,7 @@ use std::{
 
 use quorate_client::{
     ClientConfig, FirstEndpoint, Header, Session, SessionOptions,
-    session::{BootClock, Clock},
+    sessions::session::{BootClock, Clock},
 };
 use quorate_core::{MemberId, Revision};
 use rand::{RngExt, SeedableRng, rngs::StdRng};

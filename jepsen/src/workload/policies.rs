@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_client::{Client, definition::OwnershipOptions};
-use quorate_core::{Name, PartitionId, definition::Spread};
+use quorate_client::{Client, dataflow::definition::OwnershipOptions};
+use quorate_core::{Name, PartitionId, dataflow::definition::Spread};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -12,7 +12,7 @@ use std::{
 use clap::Parser;
 use quorate_client::{
     Client, ClientConfig, SessionOptions,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::Name;
 use quorate_worker::{

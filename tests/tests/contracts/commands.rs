@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, panic::Location};
 
+use quorate_control::{activity::ControllerName, coordinator::Coordinator};
 use quorate_core::{
     ApplyNetwork, Command, Key, NetworkSpec, Operation, Partition, PartitionId, PartitionPolicy,
     Process, Record, RegisterWorker, Rejection, Reply, Resources, SessionId, State, Transaction,
     fixtures::name,
 };
-use quorate_node::{Coordinator, controller::ControllerName, coordinator::Freshness};
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{SimCluster, internal::until};
 
 use crate::common::deadline;

@@ -5,10 +5,12 @@ use std::{future::ready, path::Path, sync::Arc};
 use futures::FutureExt as _;
 use quorate_client::{
     Client, Code, Reason,
-    definition::NetworkDefinition,
+    access::security::Security,
+    dataflow::{
+        definition::NetworkDefinition,
+        network_file::{Format, parse_definition, parse_with_options},
+    },
     internal::{Embedding, InProcess},
-    network_file::{Format, parse_definition, parse_with_options},
-    security::Security,
 };
 use quorate_core::{ApplyOutcome, Level, MemberId, fixtures::name};
 use quorate_testkit::{SimCluster, SimOptions, internal::simulated};

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_client::network_file;
+use quorate_client::dataflow::network_file;
 use quorate_core::{MemberId, Settings};
 use quorate_node::config::{Config, ServerConfig};
 use quorate_worker::Components;

@@ -1,7 +1,7 @@
 //! Role-based access control (RBAC): roles, accounts and tokens.
 
-pub(crate) mod quotas;
-pub(crate) mod security;
+pub mod quotas;
+pub mod security;
 pub(crate) mod token_file;
 pub(crate) mod tokens;
 

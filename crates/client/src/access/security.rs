@@ -3,8 +3,8 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use hyper_util::client::legacy::connect::HttpConnector;
-pub use quorate_tls_core::{Certificate, Certificates, Credentials, Files, TlsError};
-use quorate_tls_core::{Connector, Expected};
+pub use quorate_tls::{Certificate, Certificates, Credentials, Files, TlsError};
+use quorate_tls::{Connector, Expected};
 
 use crate::access::token_file::TokenFile;
 

@@ -10,7 +10,7 @@ use std::{
 use http::HeaderValue;
 use parking_lot::Mutex;
 use quorate_platform::log;
-use quorate_tls_core::{Secret, TlsError};
+use quorate_tls::{Secret, TlsError};
 
 /// How long a token is cached before the file is read again.
 const FRESH: Duration = Duration::from_secs(5);

@@ -26,9 +26,6 @@ use crate::{
     error::Error,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{ReleaseOne, RequestOne};
-
 impl Client {
     /// Creates or replaces a pool. Fails with reason `CAPACITY_EXCEEDED` if it lowers the capacity below
     /// what is granted. [`Client::pool`] has no such limit, and waits for grants.

@@ -16,7 +16,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_core::{Revision, mutation::InternalMutation};
+use quorate_core::{Revision, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError, Reason,

@@ -14,7 +14,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_tls_core::internal::HANDSHAKE_MAX;
+use quorate_tls::internal::HANDSHAKE_MAX;
 use tokio::time::Instant;
 
 use crate::{

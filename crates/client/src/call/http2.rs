@@ -25,7 +25,7 @@ use hyper_util::{
 };
 use parking_lot::Mutex;
 use quorate_platform::log;
-use quorate_tls_core::{
+use quorate_tls::{
     Connector, Stream,
     internal::{HANDSHAKE_MAX, Name, dial, rotating},
 };

@@ -1,9 +1,9 @@
 //! Coordinator status, membership and leadership.
 
-pub(crate) mod alerts;
-pub(crate) mod roster;
-pub(crate) mod snapshot;
-pub(crate) mod vitals;
+pub mod alerts;
+pub mod roster;
+pub mod snapshot;
+pub mod vitals;
 
 use std::time::Duration;
 

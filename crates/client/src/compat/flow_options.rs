@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-pub use quorate_core::network::options_key;
+pub use quorate_core::registry::network::options_key;
 use quorate_core::{
     Name, NetworkSpec,
     internal::{logical_id, validate_options},

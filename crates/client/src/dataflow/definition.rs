@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_core::{ApplyOutcome, Name, plan::NetworkPlan};
+use quorate_core::{ApplyOutcome, Name, registry::plan::NetworkPlan};
 pub use quorate_core::{
-    definition::{
+    dataflow::definition::{
         DeadLetterOverflow, EdgeOptions, EdgeShare, NetworkDefinition, NetworkOptions,
         OwnershipOptions, ProcessConfig, ProcessOptions, ShardCount, Spread,
     },
-    network::options_key,
+    registry::network::options_key,
 };
 use quorate_proto::{
     ConvertError,

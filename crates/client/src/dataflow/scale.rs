@@ -1,15 +1,12 @@
 //! Autoscaling: planning and triggering changes to the instance counts of processes.
 
-use quorate_core::{Name, plan::ProcessScaling};
+use quorate_core::{Name, registry::plan::ProcessScaling};
 use quorate_proto::{ConvertError, v1};
 
 use crate::{
     call::{Call, Carried, Operation, Read, Write, rpc},
     client::Client,
 };
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Scaled;
 
 impl Client {
     /// Returns what [`Client::scale_network`] would do now for each process whose parallelism

@@ -25,9 +25,6 @@ use crate::{
     error::Error,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Deleted;
-
 /// A record with its revisions, as returned by a read.
 pub type FoundRecord = Arc<Versioned<Record>>;
 

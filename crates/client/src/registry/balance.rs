@@ -1,6 +1,6 @@
 //! Rebalancing: planning and triggering partition moves between workers.
 
-use quorate_core::plan::Plan;
+use quorate_core::registry::plan::Plan;
 use quorate_proto::{ConvertError, v1};
 
 use crate::{
@@ -8,9 +8,6 @@ use crate::{
     client::Client,
     registry::plan::part,
 };
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Balanced;
 
 impl Client {
     /// Returns the plan that [`Client::balance`] would execute now (a dry run).

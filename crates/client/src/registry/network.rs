@@ -16,9 +16,6 @@ use crate::{
     client::Client,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Apply;
-
 /// A stored partition with its id.
 pub type FoundPartition = (PartitionId, Versioned<Arc<Partition>>);
 

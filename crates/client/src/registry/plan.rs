@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
     Name, NetworkSpec, PartitionId, Resources,
-    plan::{Explanation, NetworkPlan, Plan},
+    registry::plan::{Explanation, NetworkPlan, Plan},
 };
 use quorate_proto::{
     ConvertError,

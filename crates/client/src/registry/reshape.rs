@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::{PartitionId, plan::Reshaping};
+use quorate_core::{PartitionId, registry::plan::Reshaping};
 use quorate_proto::{ConvertError, v1};
 
 use crate::{

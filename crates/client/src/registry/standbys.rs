@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{Name, plan::Plan};
+use quorate_core::{Name, registry::plan::Plan};
 use quorate_proto::{ConvertError, v1};
 use tokio::time::{Instant, sleep};
 

@@ -19,9 +19,6 @@ use crate::{
     client::Client,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Register, Release};
-
 impl Client {
     /// Registers a worker under one of the caller's sessions, or updates its profile. Fails with
     /// reason `ALREADY_EXISTS` while another live session holds the name.

@@ -1,9 +1,9 @@
 //! Listing and ending the cluster's sessions. For a client's own sessions, see [`crate::session`].
 
-pub(crate) mod evictions;
+pub mod evictions;
 pub(crate) mod exactly_once;
-pub(crate) mod locks;
-pub(crate) mod session;
+pub mod locks;
+pub mod session;
 
 use std::time::Duration;
 

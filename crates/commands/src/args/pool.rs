@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, ffi::OsString, time::Duration};
 
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_core::{
-    AllocationId, Epoch, Name, PartitionId, PoolChange, Resources, SessionId, TenantChange, amount,
+    AllocationId, Epoch, Name, PartitionId, PoolChange, Resources, SessionId, TenantChange,
+    base::amount,
 };
 
 use super::{Follow, values};

@@ -3,7 +3,7 @@
 use std::num::NonZeroU64;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use quorate_core::{Name, amount, internal::network_key};
+use quorate_core::{Name, base::amount, internal::network_key};
 
 use super::values;
 

@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_client::Consistency;
 use quorate_core::{
     ClusterId, ConnectionId, Epoch, Kind, Name, PartitionId, Resources, RestoreEpoch, Revision,
-    SessionId, amount, duration,
+    SessionId,
+    base::{amount, duration},
     internal::{expiry::TTL_MS_MAX, parse_bytes},
 };
 

@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
-use quorate_client::{Client, ClientConfig, Error, SessionOptions, security::Security};
+use quorate_client::{Client, ClientConfig, Error, SessionOptions, access::security::Security};
 use quorate_core::{Name, PartitionId, internal::network_key};
 use quorate_worker::{
     Components, Failure, Message, Output, Process, Record, Source, Worker, WorkerOptions,

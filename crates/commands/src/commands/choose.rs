@@ -1,7 +1,7 @@
 //! `choose`: lets one of several rival clusters serve, and the others wait.
 
 use anyhow::Result;
-use quorate_node::restore::internal::{Prober, SilentRival, choose};
+use quorate_replica::restore::internal::{Prober, SilentRival, choose};
 use serde::Serialize;
 
 use super::{Context, config::load};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use quorate_client::WatchEvent;
-use quorate_core::{Filter, Key, KeyRange, Notice, notice};
+use quorate_core::{Filter, Key, KeyRange, Notice, streams::notice};
 use quorate_json::notices::NoticeRow;
 
 use super::{

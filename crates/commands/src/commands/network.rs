@@ -5,10 +5,12 @@ use std::path::Path;
 use anyhow::Result;
 use quorate_client::{
     Error, NetworkNumbers, SupposedWorker,
-    definition::{NetworkDefinition, NetworkOptions, options_key},
+    dataflow::{
+        definition::{NetworkDefinition, NetworkOptions, options_key},
+        network_file::{self, FileError},
+    },
     flow_options::NotApplied,
     internal::{STALLED_AFTER, Waited, await_switch, deployment_status, state_warnings, submit},
-    network_file::{self, FileError},
 };
 use quorate_core::{
     ApplyOutcome, Name, PartitionId, Record,

@@ -1,7 +1,7 @@
 //! The commands of the ownership policies: cordons, pins, holds and resizes.
 
 use anyhow::Result;
-use quorate_client::{Code, Error, Response, internal, policies::Hold};
+use quorate_client::{Code, Error, Response, internal, registry::policies::Hold};
 use quorate_core::{Name, PartitionId};
 use serde_json::json;
 

@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use quorate_node::{
-    config::ServerConfig,
+use quorate_node::config::ServerConfig;
+use quorate_replica::{
     rejoin,
     restore::internal::{Numbering, Options, Prober, Survivor, SurvivorError},
-    storage::OpenError,
 };
+use quorate_storage::OpenError;
 use serde::Serialize;
 
 use super::{Context, config::load, snapshot::RestoredRow};

@@ -1,7 +1,7 @@
 //! `partition split` and `partition merge`.
 
 use anyhow::Result;
-use quorate_core::{PartitionId, plan::Reshaping};
+use quorate_core::{PartitionId, registry::plan::Reshaping};
 use serde_json::json;
 
 use super::{Context, network};

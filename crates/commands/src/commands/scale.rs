@@ -1,7 +1,7 @@
 //! `network scale`: adjusts the parallelism of a network's processes.
 
 use anyhow::Result;
-use quorate_core::{Name, plan::ProcessScaling};
+use quorate_core::{Name, registry::plan::ProcessScaling};
 use serde_json::json;
 
 use super::Context;

@@ -1,7 +1,7 @@
 //! `session`: lists and evicts sessions (leases).
 
 use anyhow::Result;
-use quorate_client::{Error, Response, evictions::EvictedSession};
+use quorate_client::{Error, Response, sessions::evictions::EvictedSession};
 use serde::Serialize;
 
 use super::{Context, follow};

@@ -4,8 +4,8 @@ use anyhow::Result;
 use quorate_client::Consistency;
 use quorate_core::{
     Key, KeyRange, Kind, Name, Record,
+    cluster::setting::{SETTINGS, SettingDefinition, definition},
     internal::parse_named,
-    setting::{SETTINGS, SettingDefinition, definition},
 };
 
 use super::{Context, follow};

@@ -1,7 +1,7 @@
 //! `shards`: creates, inspects, changes and deletes shard sets.
 
 use anyhow::Result;
-use quorate_client::{Error, Response, shard_sets::ChangedShardSet};
+use quorate_client::{Error, Response, registry::shard_sets::ChangedShardSet};
 use quorate_core::{Name, ShardSetOptions};
 use serde::Serialize;
 

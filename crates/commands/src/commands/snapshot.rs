@@ -14,10 +14,8 @@ use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use quorate_client::SnapshotDownload;
 use quorate_json::time::rfc3339;
-use quorate_node::{
-    restore::{RestoreFailure, read_backup},
-    storage::{Backup, BackupPieces, backup},
-};
+use quorate_replica::restore::{RestoreFailure, read_backup};
+use quorate_storage::{Backup, BackupPieces, backup};
 
 pub(super) use self::restore::RestoredRow;
 use super::{Context, recover};

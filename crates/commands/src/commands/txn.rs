@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use quorate_client::{Client, TransactionBuilder};
 use quorate_core::{
-    KeyRange, Operation, OperationReply, Record, Transaction, TransactionReply, text_file,
+    KeyRange, Operation, OperationReply, Record, Transaction, TransactionReply, base::text_file,
 };
 use serde::Serialize;
 

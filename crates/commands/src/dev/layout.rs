@@ -132,7 +132,7 @@ impl Layout {
     ///
     /// # Errors
     /// Fails if the certificates are no longer valid.
-    pub(super) fn security(&self) -> Result<quorate_client::security::Security> {
+    pub(super) fn security(&self) -> Result<quorate_client::access::security::Security> {
         self.secured.as_ref().map_or_else(|| Ok(Default::default()), Certificates::client)
     }
 

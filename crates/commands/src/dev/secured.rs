@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use quorate_client::{
     Client, Error, Reason,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::{AccountName, Area, Name, Permission, Right, Role};
 use quorate_node::config::{self, SecurityMode};

@@ -6,7 +6,7 @@
 use std::{io, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, Result};
-use quorate_client::{Client, network_file};
+use quorate_client::{Client, dataflow::network_file};
 use quorate_core::{Name, Record, internal::network_key};
 use quorate_platform::log;
 use serde::Serialize;

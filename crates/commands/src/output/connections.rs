@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use quorate_client::FoundConnection;
 use quorate_core::{
     Connection,
-    view::{Endpoint, Path},
+    streams::view::{Endpoint, Path},
 };
 use quorate_json::values::{ConnectionRow, EdgeRow, StatusRow};
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{
     NetworkSpec, PartitionId, ProcessEdge,
-    plan::{
+    registry::plan::{
         Alternative, Explanation, GranularityLimit, Layout, Move, MoveReason, NetworkPlan,
         Obstacle, Plan, ProcessMove, Standing, Verdict,
     },
@@ -260,7 +260,7 @@ pub(crate) fn network_json(plan: &NetworkPlan) -> Value {
 }
 
 fn layout_json(layout: &Layout) -> Value {
-    let partition = |it: &quorate_core::plan::PartitionLayout| {
+    let partition = |it: &quorate_core::registry::plan::PartitionLayout| {
         json!({
             "id": it.id.to_string(),
             "processes": it.processes.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -293,7 +293,7 @@ pub(crate) fn plan_json(plan: &Plan) -> Value {
         let id = key.text();
         json!({ "kind": key.kind.to_string(), "key": id, "modified": modified.get() })
     };
-    let rejected = |it: &quorate_core::plan::RejectedPartition| json!({ "partition": it.partition.to_string(), "because": blocked_json(&it.blocked) });
+    let rejected = |it: &quorate_core::registry::plan::RejectedPartition| json!({ "partition": it.partition.to_string(), "because": blocked_json(&it.blocked) });
     json!({
         "basis": plan.basis.records.iter().map(record).collect::<Vec<_>>(),
         "before": standing_json(&plan.before),
@@ -336,7 +336,7 @@ fn blocked_json(blocked: &Obstacle) -> Value {
 }
 
 fn standing_json(standing: &Standing) -> Value {
-    let worker = |it: &quorate_core::plan::WorkerStanding| {
+    let worker = |it: &quorate_core::registry::plan::WorkerStanding| {
         json!({
             "worker": it.worker.to_string(), "partitions": it.partitions, "load_ppm": it.load_ppm,
         })
@@ -473,7 +473,7 @@ pub(crate) fn network_explained_json(
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::{Name, PartitionId, plan::MoveReason};
+    use quorate_core::{Name, PartitionId, registry::plan::MoveReason};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_client::policies::Hold;
+use quorate_client::registry::policies::Hold;
 use serde::Serialize;
 
 use super::{

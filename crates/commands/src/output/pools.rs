@@ -2,9 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{FoundPool, leases::Waiting};
+use quorate_client::{FoundPool, allocations::leases::Waiting};
 use quorate_core::{
-    Allocation, AllocationStatus, Job, Name, PoolUnits, internal::lease::Units, view::Grant,
+    Allocation, AllocationStatus, Job, Name, PoolUnits, internal::lease::Units,
+    streams::view::Grant,
 };
 use quorate_json::values::{AllocationRow, PoolRow, PoolUse, TenantUse, amounts};
 use serde::Serialize;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::quotas::{AccountUsage, Quota};
+use quorate_client::access::quotas::{AccountUsage, Quota};
 use quorate_core::MemberId;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use quorate_core::{
     Name,
-    plan::{PartitionChange, Reshaping},
+    registry::plan::{PartitionChange, Reshaping},
 };
 use serde_json::{Value, json};
 

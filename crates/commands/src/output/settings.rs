@@ -2,7 +2,7 @@
 //!
 //! The names of the JSON fields are an interface: fields are added, never renamed.
 
-use quorate_core::setting::SettingDefinition;
+use quorate_core::cluster::setting::SettingDefinition;
 use serde::Serialize;
 
 use super::{
@@ -64,7 +64,7 @@ impl Row for SettingRow {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::setting::SETTINGS;
+    use quorate_core::cluster::setting::SETTINGS;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Rows of shard sets and of their shards. Their JSON is that of the HTTP API.
 
-use quorate_client::shard_sets::ShardSetSummary;
-use quorate_core::{Key, Record, view::Route};
+use quorate_client::registry::shard_sets::ShardSetSummary;
+use quorate_core::{Key, Record, streams::view::Route};
 use quorate_json::values::record_value;
 use serde::{Serialize, Serializer};
 

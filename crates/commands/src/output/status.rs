@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Epoch, OwnerState, Partition, PartitionId, Replicas,
-    view::{Route, RouteState},
+    streams::view::{Route, RouteState},
 };
 use quorate_json::values::PartitionRow;
 use serde::Serialize;

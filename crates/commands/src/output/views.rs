@@ -1,6 +1,6 @@
 //! One-line summaries of the rows of views, for `quorate watch`.
 
-use quorate_core::view::{Endpoint, Grant, Path, Route};
+use quorate_core::streams::view::{Endpoint, Grant, Path, Route};
 
 use super::pools::{allocation_summary, units};
 

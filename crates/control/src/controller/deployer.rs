@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_core::{
     Command, KeyRange, Kind, Name, Network, Partition, Revision, Settings, State,
     internal::deployment::{find, has_deployments, lock_key},
-    rejection::Reason,
+    store::rejection::Reason,
 };
 use quorate_plan::Strategies;
 

@@ -18,7 +18,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use quorate_core::{
     Command, Event, Origin, Reply, Request, Revision, SessionId, Settings, State, Term,
-    internal::policy::PolicyCommand, rejection::Reason,
+    internal::policy::PolicyCommand, store::rejection::Reason,
 };
 use quorate_plan::Strategies;
 use quorate_platform::log;

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Alert, Event, Name, Notice, NoticeKind, RecordValue as _, Severity, notice};
+use quorate_core::{
+    Alert, Event, Name, Notice, NoticeKind, RecordValue as _, Severity, streams::notice,
+};
 
 /// How many of a line's subjects it names.
 const SUBJECTS_MAX: usize = 3;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     ApplyOutcome, Call, Command, Generation, Name, NetworkSpec, Rejection, Reply,
-    definition::NetworkOptions, rejection::Reason,
+    dataflow::definition::NetworkOptions, store::rejection::Reason,
 };
 use quorate_platform::log;
 use quorate_proto::convert::NetworkNumbers;

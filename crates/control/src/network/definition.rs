@@ -2,9 +2,9 @@
 
 use quorate_core::{
     ApplyNetwork, Command, Key, Name, NetworkSpec, Record, Rejection, State,
-    definition::NetworkOptions,
+    dataflow::definition::NetworkOptions,
     internal::{changes_options, define_network},
-    network::options_key,
+    registry::network::options_key,
 };
 use quorate_plan::Strategies;
 

@@ -8,11 +8,11 @@ use std::{
 use quorate_core::{
     ApplyOutcome, KeyRange, Kind, Name, NetworkSpec, PartitionId, PartitionState, Process,
     ProcessEdge, Record, Rejection, Reply, Resources, Stamp, State, apply,
-    definition::NetworkOptions,
-    plan::{
+    dataflow::definition::NetworkOptions,
+    registry::plan::{
         GranularityLimit, Layout, NetworkPlan, PartitionLayout, Plan, ProcessMove, ProcessReason,
     },
-    rejection::Reason,
+    store::rejection::Reason,
 };
 use quorate_plan::{
     COARSE_PPM, Strategies,

@@ -3,7 +3,7 @@
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge, Resources,
-    Settings, codec,
+    Settings, base::codec,
 };
 use quorate_fuzz::Target;
 use quorate_plan::{NetworkView, PartitionRequest, Seed, Strategies, partition};

@@ -6,9 +6,9 @@ use quorate_core::{
     ApplyNetwork, Command, DescribedPartitions, Generation, Key, KeyRange, Kind, Name, Network,
     NetworkSpec, PartitionId, PartitionPolicy, PartitionState, Record, Rejection, ReshapeNetwork,
     Revision, State,
-    definition::{NetworkOptions, ShardCount},
+    dataflow::definition::{NetworkOptions, ShardCount},
     internal::sharded_spec,
-    rejection::Reason,
+    store::rejection::Reason,
 };
 use quorate_plan::{
     Multilevel, NetworkView, PartitionPlan, PartitionRequest, PlanError, Seed, Strategies,

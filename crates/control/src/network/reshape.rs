@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     ApplyNetwork, Command, DescribedPartitions, Event, Name, NetworkSpec, Parallelism, Partition,
     PartitionId, PartitionPolicy, Rejection, ReshapeNetwork, Revision, Stamp, State, apply,
-    constraint, plan::Reshaping, rejection::Reason,
+    registry::{constraint, plan::Reshaping},
+    store::rejection::Reason,
 };
 use quorate_plan::{PartitionPlan, PlanError, Strategies};
 

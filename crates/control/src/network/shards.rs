@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Level, Name, NetworkSpec, Rejection, State, Worker,
-    component::component_label,
-    definition::{NetworkOptions, ProcessOptions, ShardCount},
+    base::level::too_low,
+    dataflow::definition::{NetworkOptions, ProcessOptions, ShardCount},
     internal::{
         PROTOCOL_LABEL, Shard, check_process_bytes, logical_name, logical_spec, process_bytes,
         shard_counts, validate_options,
     },
-    level::too_low,
-    rejection::Reason,
+    registry::component::component_label,
+    store::rejection::Reason,
 };
 
 use super::planned::{places, stored};

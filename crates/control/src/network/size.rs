@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Name, NetworkSpec, State,
-    definition::{NetworkOptions, ShardCount},
+    dataflow::definition::{NetworkOptions, ShardCount},
     internal::{SHARDS_MAX, process_bytes},
 };
 

@@ -11,7 +11,8 @@ use std::{
 use quorate_core::{
     ApplyOutcome, ClusterId, Command, Generation, Identity, Key, KeyRange, Kind, LogIndex, Name,
     NetworkSpec, PartitionPolicy, Process, ProcessEdge, Record, Rejection, Resources, RestoreEpoch,
-    Revision, Stamp, State, Term, apply, fixtures::name, plan::Layout, rejection::Reason,
+    Revision, Stamp, State, Term, apply, fixtures::name, registry::plan::Layout,
+    store::rejection::Reason,
 };
 use quorate_plan::{BalanceStrategy, PartitionRequest, Strategies, StrategyFailure};
 use quorate_replica::outcome::Committed;

@@ -107,11 +107,11 @@ pub enum InvalidAmount {
 /// Parses an amount of a resource, and returns the name and the number under which it is stored.
 ///
 /// ```
-/// use quorate_core::amount::read;
+/// use quorate_core::base::amount::read;
 ///
 /// let (name, amount) = read("memory", "1.5 GiB")?;
 /// assert_eq!((name.as_str(), amount), ("memory_bytes", 1_610_612_736));
-/// # Ok::<_, quorate_core::amount::InvalidAmount>(())
+/// # Ok::<_, quorate_core::base::amount::InvalidAmount>(())
 /// ```
 ///
 /// # Errors

@@ -16,7 +16,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::base::level::Level;
 
-/// The format version of the first release, equal to `Level::RELEASED`.
+/// The format version of the first release, equal to `Level::OLDEST`.
 pub const FORMAT: u8 = 5;
 
 /// Returns the lowest feature level that can decode `bytes`, or `None` if `bytes` is empty.
@@ -57,7 +57,7 @@ pub enum DecodeError {
 /// Encodes a value at the feature level of the first release.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_at(Level::RELEASED, value)
+    encode_at(Level::OLDEST, value)
 }
 
 /// Encodes a value that requires feature level `level`.
@@ -99,7 +99,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 /// [`DecodeError::Newer`] if it is above `known`.
 pub fn check_version(version: u8, known: Level) -> Result<Level, DecodeError> {
     match Level::new(version) {
-        level if level < Level::RELEASED => Err(DecodeError::Format(version)),
+        level if level < Level::OLDEST => Err(DecodeError::Format(version)),
         level if level > known => Err(DecodeError::Newer { level, known }),
         level => Ok(level),
     }

@@ -15,7 +15,7 @@ pub const RULE: &str = "must be a number and a unit, such as 500ms, 5s, 1m or 2h
 /// milliseconds. Several parts, as in `1h30m`, each need a unit, the largest first.
 ///
 /// ```
-/// use quorate_core::duration::millis;
+/// use quorate_core::base::duration::millis;
 ///
 /// assert_eq!(millis("1.5s", 1), Some(1_500));
 /// assert_eq!(millis("30", 1_000), Some(30_000));

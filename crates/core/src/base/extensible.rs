@@ -23,7 +23,7 @@ use crate::base::{level::Level, name::Name};
 pub(crate) trait Since {
     /// The lowest feature level that can decode this value.
     fn since(&self) -> Level {
-        Level::RELEASED
+        Level::OLDEST
     }
 }
 
@@ -35,13 +35,13 @@ impl Since for String {}
 
 impl<T: Since> Since for Option<T> {
     fn since(&self) -> Level {
-        self.as_ref().map_or(Level::RELEASED, T::since)
+        self.as_ref().map_or(Level::OLDEST, T::since)
     }
 }
 
 impl<T: Since> Since for BTreeMap<Name, T> {
     fn since(&self) -> Level {
-        self.values().map(T::since).fold(Level::RELEASED, Level::max)
+        self.values().map(T::since).fold(Level::OLDEST, Level::max)
     }
 }
 
@@ -117,7 +117,7 @@ macro_rules! extensible {
 
             impl ext::Since for $name {
                 fn since(&self) -> Level {
-                    let mut level = Level::RELEASED;
+                    let mut level = Level::OLDEST;
                     $(if ext::is_set(&self$(.$part)?.$field) {
                         level = level.max($level).max(ext::Since::since(&self$(.$part)?.$field));
                     })+

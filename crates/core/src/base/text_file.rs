@@ -21,7 +21,7 @@ const UNMARKED: &str = "looks like UTF-16 without a byte order mark; save the fi
 ///
 /// ```
 /// let saved = b"\xff\xfeh\0i\0".to_vec(); // UTF-16, as some editors call "Unicode"
-/// assert_eq!(quorate_core::text_file::decode(saved).as_deref(), Ok("hi"));
+/// assert_eq!(quorate_core::base::text_file::decode(saved).as_deref(), Ok("hi"));
 /// ```
 ///
 /// # Errors

@@ -9,9 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{base::name::Name, store::state::State};
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Raised;
-
 /// A problem that a health check has detected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {

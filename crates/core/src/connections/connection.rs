@@ -34,9 +34,6 @@ use crate::{
     },
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Due, Seen};
-
 /// Maximum length of a stored connection error, in bytes.
 pub const CONNECTION_ERROR_BYTES_MAX: usize = 128;
 

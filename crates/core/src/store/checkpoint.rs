@@ -75,7 +75,7 @@ impl Builder {
         Self { summary, state, last: None, events: Vec::new() }
     }
 
-    /// Sets the state's feature level. The default is `Level::RELEASED`.
+    /// Sets the state's feature level. The default is `Level::OLDEST`.
     #[must_use]
     pub fn at_level(mut self, level: Level) -> Self {
         self.state.level = level;

@@ -108,7 +108,7 @@ impl State {
     pub fn new(identity: Identity) -> Self {
         Self {
             identity,
-            level: Level::RELEASED,
+            level: Level::OLDEST,
             records: KeyMap::default(),
             revision: Revision(0),
             time_ms: 0,
@@ -194,7 +194,7 @@ impl State {
         );
         // Stay compatible with the first release's hash while such members may exist.
         StateHash(match self.level {
-            Level::RELEASED => released,
+            Level::OLDEST => released,
             level => hash::fold(released, [level.get().into()]),
         })
     }

@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn who_knows_less_is_sent_less() {
-        let (old, new) = (Level::RELEASED, Level::new(Level::RELEASED.get() + 1));
+        let (old, new) = (Level::OLDEST, Level::new(Level::OLDEST.get() + 1));
         let all = [(Kind::Entry, old), (Kind::Alert, new), (Kind::Worker, old)];
         assert_eq!(known_kinds(all, old), [Kind::Entry, Kind::Worker]);
         assert_eq!(known_kinds(all, new), []);

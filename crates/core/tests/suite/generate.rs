@@ -8,7 +8,7 @@ use quorate_core::{
     Applied, ApplyNetwork, Call, ClusterId, Command, ConnectionPolicy, Identity, Key, KeyRange,
     Kind, Level, Name, NetworkSpec, Operation, Origin, Parallelism, PartitionId, PartitionPolicy,
     Precondition, Process, ProcessEdge, Record, Request, Resources, RestoreEpoch, Revision, Serial,
-    Stamp, State, Test, Transaction, apply_request, constraint, digest,
+    Stamp, State, Test, Transaction, apply_request, digest, registry::constraint,
 };
 
 use crate::{
@@ -273,7 +273,7 @@ fn put() -> impl Strategy<Value = (Key, Record)> {
 
 pub(crate) fn range() -> impl Strategy<Value = KeyRange> {
     // Commands that any release knows.
-    let released = Kind::ALL.into_iter().filter(|kind| kind.since() == Level::RELEASED);
+    let released = Kind::ALL.into_iter().filter(|kind| kind.since() == Level::OLDEST);
     let kind = prop_oneof![6 => Just(Kind::Entry), 4 => select(released.collect::<Vec<_>>())];
     (kind, entry_key(), entry_key(), 0..3_u8).prop_map(|(kind, a, b, shape)| match shape {
         0 => KeyRange::Single(Key { kind, bytes: a }),

@@ -22,7 +22,7 @@ use quorate_replica::{
     security::AuthPolicy,
     unauthenticated::{Control, Guarded, PendingConnection, UnauthenticatedConnections},
 };
-use quorate_tls_core::{Acceptor, Stream as Secured};
+use quorate_tls::{Acceptor, Stream as Secured};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,

@@ -31,7 +31,7 @@ use quorate_platform::log;
 use quorate_proto::internal::wrong_port;
 use quorate_replica::security::AuthPolicy;
 use quorate_replica::transport::content_type;
-use quorate_tls_core::Acceptor;
+use quorate_tls::Acceptor;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};

@@ -5,7 +5,7 @@
 //! has very many records.
 
 use prost::Message as _;
-use quorate_core::{Notice, notice};
+use quorate_core::{Notice, streams::notice};
 use quorate_proto::{ConvertError, convert::WatchEvent, v1};
 use serde::Serialize;
 

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Epoch,
-    view::{Grant, Path, Route},
+    streams::view::{Grant, Path, Route},
 };
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Name, Worker, component::COMPONENT_LABEL};
+use quorate_core::{Name, Worker, registry::component::COMPONENT_LABEL};
 use serde::Serialize;
 use serde_json::{Value, json};
 

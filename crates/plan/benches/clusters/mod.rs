@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 pub(crate) use quorate_core::fixtures::name;
-use quorate_core::{PartitionId, Resources, Revision, WorkerState, plan::Plan};
+use quorate_core::{PartitionId, Resources, Revision, WorkerState, registry::plan::Plan};
 use quorate_plan::cluster::{ClusterView, PartitionSpec, Traffic, WorkerSpec};
 
 pub(crate) fn cpu(amount: u64) -> Resources {

@@ -16,7 +16,7 @@ const NEAR_PPM: u64 = 20_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failed {
     #[error(transparent)]
-    Name(#[from] quorate_core::name::InvalidName),
+    Name(#[from] quorate_core::base::name::InvalidName),
     #[error(transparent)]
     View(#[from] ViewError),
     #[error(transparent)]

@@ -7,7 +7,7 @@
 //! Invariant: whole numbers only, and remainders are carried, so nothing is lost in rounding.
 
 use quorate_core::{
-    Name, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge, name::InvalidName,
+    Name, NetworkSpec, Parallelism, PartitionPolicy, Process, ProcessEdge, base::name::InvalidName,
 };
 use quorate_plan::{FlowCounts, Observation, ObservedProcess};
 

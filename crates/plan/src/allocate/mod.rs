@@ -65,9 +65,6 @@ pub use outcome::{
 };
 pub use reclaim::{Reclaim, ReclaimReason, ReclaimedGrant, reclaim};
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Reclaimed, Waiting};
-
 /// Decides which of a pool's waiting requests to grant, and which grants to revoke for them.
 ///
 /// # Errors

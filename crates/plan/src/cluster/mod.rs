@@ -30,6 +30,3 @@ pub use policy::{BalancePolicy, MoveScope};
 pub use view::{
     ClusterError, ClusterView, DISTANCE_LABELS, PartitionSpec, Traffic, Wish, WorkerSpec,
 };
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Moves;

@@ -41,7 +41,7 @@
 
 use quorate_core::{
     Name,
-    constraint::{self, Conflict},
+    registry::constraint::{self, Conflict},
 };
 
 use crate::partitioning::{
@@ -218,7 +218,7 @@ pub enum PlanError {
     },
     /// The strategy's name is not a valid [`Name`]: a bug in the strategy.
     #[error("strategy name: {0}")]
-    Unnamed(#[from] quorate_core::name::InvalidName),
+    Unnamed(#[from] quorate_core::base::name::InvalidName),
 }
 
 /// Runs a strategy, validates its result and computes the metrics.

@@ -5,7 +5,7 @@
 
 use quorate_core::{
     ApplyOutcome, Connection, Generation, Name, Network, NetworkSpec, Parallelism, PartitionPolicy,
-    Process, ProcessEdge, definition::NetworkOptions,
+    Process, ProcessEdge, dataflow::definition::NetworkOptions,
 };
 
 use super::{

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Key, Name, PartitionId, Revision,
-    plan::{
+    registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
         MoveReason, Obstacle, Occupancy, PartitionLayout, Plan, ProcessMove, ProcessReason,
         RejectedPartition, Standing, Verdict, WorkerStanding,

@@ -1,6 +1,6 @@
 //! Conversions of the effects of splits and merges.
 
-use quorate_core::plan::{PartitionChange, Reshaping};
+use quorate_core::registry::plan::{PartitionChange, Reshaping};
 
 use super::{ConvertError, each, name, name_or_empty, optional_name, write::partition_id};
 use crate::v1;

@@ -1,6 +1,6 @@
 //! Conversions of autoscaling decisions.
 
-use quorate_core::plan::ProcessScaling;
+use quorate_core::registry::plan::ProcessScaling;
 
 use super::{ConvertError, name, name_or_empty, optional_name, write::partition_id};
 use crate::v1;

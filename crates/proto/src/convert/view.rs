@@ -3,7 +3,7 @@
 use quorate_core::{
     Epoch, Key,
     internal::view::{bare_grant, endpoint, pending_path, unowned_route},
-    view::{Endpoint, Grant, Path, Route, RouteState},
+    streams::view::{Endpoint, Grant, Path, Route, RouteState},
 };
 
 use super::{

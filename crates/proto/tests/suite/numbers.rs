@@ -2,7 +2,7 @@
 
 use quorate_core::{
     ApplyOutcome, ConnectionState, Kind, LinkState, OwnerState, PartitionState, Severity,
-    WorkerState, internal::KINDS, plan::ProcessReason,
+    WorkerState, internal::KINDS, registry::plan::ProcessReason,
 };
 use quorate_proto::{Reason, v1};
 

@@ -3,7 +3,7 @@
 use quorate_core::{
     Key, PartitionId, Resources, Revision,
     fixtures::name,
-    plan::{
+    registry::plan::{
         Alternative, Basis, EvacuationCause, Explanation, GranularityLimit, Layout, Move,
         MoveReason, Obstacle, Occupancy, PartitionLayout, Plan, ProcessMove, ProcessReason,
         RejectedPartition, Standing, Verdict, WorkerStanding,

@@ -3,9 +3,9 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
-use quorate_client::{ClientConfig, internal::Embedding, security::Security};
+use quorate_client::{ClientConfig, access::security::Security, internal::Embedding};
 use quorate_core::Name;
-use quorate_node_core::{
+use quorate_node::{
     config::{SecurityMode, ServerConfig},
     internal::{self, Sockets},
 };
@@ -196,7 +196,7 @@ impl NodeBuilder {
         self,
         services: Handle,
         waiting: watch::Sender<String>,
-    ) -> Result<(quorate_node_core::Node, Security), StartError> {
+    ) -> Result<(quorate_node::Node, Security), StartError> {
         let name = Name::new(&self.name).map_err(|error| invalid(error).context("cluster name"))?;
         let mut server = ServerConfig::seeded(name, self.data_dir, self.seeds);
         self.changes.into_iter().for_each(|change| change(&mut server));
@@ -248,7 +248,7 @@ async fn bind(address: &str) -> Result<TcpListener, StartError> {
 }
 
 fn assemble(
-    coordinator: quorate_node_core::Node,
+    coordinator: quorate_node::Node,
     security: Security,
     threads: Threads,
     consensus: Threads,

@@ -12,7 +12,7 @@ use quorate_client::{
     internal::{Direct, Responses},
 };
 use quorate_core::State;
-use quorate_node_core::internal::{DirectReads, DirectStore};
+use quorate_node::internal::{DirectReads, DirectStore};
 use quorate_proto::v1::PipelineRequest;
 use tokio::runtime::Handle;
 use tonic::Status;

@@ -14,7 +14,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, thread, time::Duration};
 use futures::FutureExt as _;
 use quorate_client::internal::close_sessions;
 use quorate_core::MemberId;
-use quorate_node_core::internal::announce_stop;
+use quorate_node::internal::announce_stop;
 use tokio::{sync::oneshot, time::timeout};
 use tonic::service::Routes;
 
@@ -42,7 +42,7 @@ pub struct Node {
 }
 
 struct Running {
-    coordinator: quorate_node_core::Node,
+    coordinator: quorate_node::Node,
     /// The gRPC routes. The client holds only a weak reference.
     routes: Arc<Routes>,
     direct: direct::Attachment,
@@ -111,7 +111,7 @@ impl Node {
         drop(wait.await);
     }
 
-    fn coordinator(&self) -> &quorate_node_core::Node {
+    fn coordinator(&self) -> &quorate_node::Node {
         &self.running.as_ref().expect("a node that can be borrowed is running").coordinator
     }
 

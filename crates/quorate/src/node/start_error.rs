@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, io, path::Path};
 
-use quorate_node_core::{internal::OpenError, replica::StartError as Cause};
+use quorate_node::{StartError as Cause, internal::OpenError};
 
 use crate::Error;
 

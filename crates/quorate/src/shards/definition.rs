@@ -2,7 +2,8 @@
 
 pub(super) use crc32fast::hash;
 use quorate_client::{
-    Code, ErrorKind, LockError, Reason, SessionOptions, WorkerProfile, definition::OwnershipOptions,
+    Code, ErrorKind, LockError, Reason, SessionOptions, WorkerProfile,
+    dataflow::definition::OwnershipOptions,
 };
 pub(super) use quorate_core::internal::shard_set::{
     ShardSet as Definition, WorkerOptions as CopyOptions,
@@ -14,7 +15,7 @@ use quorate_core::{
         shard_set::{SHARDS_MAX, shard_number},
         validate_options,
     },
-    view::Route,
+    streams::view::Route,
 };
 
 use crate::{Client, Error, background::RETRY_AFTER, mirror::LiveMirror};

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{WorkerProfile, definition::OwnershipOptions, internal::view_filter};
+use quorate_client::{
+    WorkerProfile, dataflow::definition::OwnershipOptions, internal::view_filter,
+};
 use quorate_core::{
-    Key, Kind, Name, PartitionId, PlacedProcess, RecordValue as _, Standby, view::Route,
+    Key, Kind, Name, PartitionId, PlacedProcess, RecordValue as _, Standby, streams::view::Route,
 };
 
 use super::{

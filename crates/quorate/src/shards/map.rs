@@ -8,7 +8,7 @@ use quorate_client::{
 };
 use quorate_core::{
     Filter, Key, Kind, Name, RecordValue as _, Worker, WorkerState,
-    view::{Endpoint, Route, RouteState},
+    streams::view::{Endpoint, Route, RouteState},
 };
 
 use super::{

@@ -37,7 +37,7 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
-use quorate_client::{definition::OwnershipOptions, internal::resize};
+use quorate_client::{dataflow::definition::OwnershipOptions, internal::resize};
 use quorate_platform::task::inherit;
 use tokio::{
     sync::{mpsc, oneshot},

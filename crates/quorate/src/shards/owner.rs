@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_client::{
     OwnedPartition, Reason, SessionOptions, WorkerProfile,
-    definition::OwnershipOptions,
+    dataflow::definition::OwnershipOptions,
     internal::{Holder, HolderOptions, RunLock, Successor, is_denial},
 };
 use quorate_core::Name;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use quorate_client::{
     Call, Client, Error, FoundRecord, IntoKey, IntoRange, OwnedPartition, TransactionBuilder,
     internal::{Loads, fenced_transaction, get_direct, has_ended, owner_read_revision},
-    transaction::Commit,
+    keys::transaction::Commit,
 };
 use quorate_core::Epoch;
 use tokio::{

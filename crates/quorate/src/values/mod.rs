@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_client::{
     Backoff, Consistency, FoundRecord, TransactionBuilder, entries, internal::delay,
 };
-use quorate_core::{Filter, Key, Kind, Record, Revision, Versioned, text_file};
+use quorate_core::{Filter, Key, Kind, Record, Revision, Versioned, base::text_file};
 use serde::{Serialize, de::DeserializeOwned};
 
 pub use self::{

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Command, Key, KeyRange, Name, Operation, Precondition, Record, SETTINGS, Test, Transaction,
+    cluster::setting::{SettingDefinition, definition, section_of},
     internal::SettingTable,
-    setting::{SettingDefinition, definition, section_of},
 };
 use serde::Deserialize;
 

@@ -28,7 +28,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_core::{MemberId, text_file};
+use quorate_core::{MemberId, base::text_file};
 
 pub use actions::{RecoveryAction, RecoveryActions};
 pub use http::Http;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_core::AccountName;
-use quorate_tls_core::{
+use quorate_tls::{
     Files, Mode, TlsError,
     internal::{Members, Naming},
 };

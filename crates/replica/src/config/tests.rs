@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_core::{SETTINGS, setting::section_of};
+use quorate_core::{SETTINGS, cluster::setting::section_of};
 
 use super::*;
 

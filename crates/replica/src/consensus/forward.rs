@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::StreamExt;
-use quorate_core::{ClusterId, LogIndex, MemberId, Outcome, Term, codec};
+use quorate_core::{ClusterId, LogIndex, MemberId, Outcome, Term, base::codec};
 use quorate_proto::v1::{self, forwarded_reply::Result as Wire};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;

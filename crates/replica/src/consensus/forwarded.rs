@@ -1,7 +1,7 @@
 //! The leader's side of a follower's link: proposes the commands that `forward` sends.
 
 use futures::{StreamExt, stream::BoxStream};
-use quorate_core::codec;
+use quorate_core::base::codec;
 use quorate_proto::v1::{self, forwarded_reply::Result as Wire};
 use quorate_storage::EncodedRequest;
 use tokio::sync::{mpsc, oneshot};

@@ -14,7 +14,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendError},
 };
 use parking_lot::Mutex;
-use quorate_core::{ClusterId, MemberId, Term, mutation::InternalMutation};
+use quorate_core::{ClusterId, MemberId, Term, store::mutation::InternalMutation};
 use quorate_proto::v1;
 use quorate_storage::Vote;
 use tokio::time::{Instant, timeout};

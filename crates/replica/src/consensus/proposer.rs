@@ -130,9 +130,9 @@ impl Proposer {
         flow: Flow,
         weight: Weight,
     ) -> Result<[oneshot::Receiver<Answer>; N], Unanswered> {
-        let needed = commands.iter().map(EncodedRequest::since).fold(Level::RELEASED, Level::max);
+        let needed = commands.iter().map(EncodedRequest::since).fold(Level::OLDEST, Level::max);
         // Most commands need no check against the state.
-        if needed > Level::RELEASED {
+        if needed > Level::OLDEST {
             let in_force = self.published.load().state.level();
             if needed > in_force {
                 return Err(Unanswered::LevelTooLow { needed, in_force });

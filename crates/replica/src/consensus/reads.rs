@@ -35,8 +35,8 @@ use openraft::{
 use parking_lot::Mutex;
 use quorate_core::{
     ClusterId, LogIndex, MemberId, Term,
-    level::WITH_READ_TERMS,
-    mutation::{InternalMutation, Mutation, planted},
+    base::level::WITH_READ_TERMS,
+    store::mutation::{InternalMutation, Mutation, planted},
 };
 use quorate_proto::v1::{self, read_index_response::Result as Wire};
 use quorate_storage::{Published, TypeConfig, Vote};

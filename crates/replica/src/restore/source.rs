@@ -9,7 +9,7 @@ use futures::future::join_all;
 use quorate_core::{ClusterId, MemberId, State, internal::restore::Waits};
 use quorate_proto::v1::{CompareRequest, Lineage};
 use quorate_storage::{Disk, internal::Contents};
-use quorate_tls_core::TlsError;
+use quorate_tls::TlsError;
 
 use super::{internal::Options, stated_address};
 use crate::{

@@ -14,7 +14,7 @@ use std::{
 
 use quorate_core::{
     SessionId, Term,
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use tokio::time::Instant;
 

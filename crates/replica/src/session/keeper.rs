@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use quorate_core::{
     Command, LogIndex, Origin, Request, SessionId, State, Term,
     internal::{authorize_renewal, is_evicted},
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use quorate_proto::v1;
 use quorate_storage::{EncodedRequest, View};

@@ -23,7 +23,7 @@ use std::{
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_platform::backoff::Backoff;
-use quorate_tls_core::{
+use quorate_tls::{
     Connector,
     internal::{self as tls, Name, Step},
 };

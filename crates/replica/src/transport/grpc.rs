@@ -22,7 +22,7 @@ use quorate_core::MemberId;
 use quorate_proto::v1::{
     self, forward_service_client::ForwardServiceClient, raft_service_client::RaftServiceClient,
 };
-use quorate_tls_core::{Connector, internal::HANDSHAKE_MAX};
+use quorate_tls::{Connector, internal::HANDSHAKE_MAX};
 use tonic::{
     Code, Request, Status,
     transport::{Channel, Endpoint},

@@ -14,7 +14,7 @@ use quorate_proto::v1::{
     raft_service_server::{RaftService, RaftServiceServer},
     readmission_service_server::{ReadmissionService, ReadmissionServiceServer},
 };
-use quorate_tls_core::{Acceptor, Stream as Secured};
+use quorate_tls::{Acceptor, Stream as Secured};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{

@@ -14,7 +14,7 @@ use futures::TryStreamExt as _;
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_core::MemberId;
 use quorate_proto::v1;
-use quorate_tls_core::{
+use quorate_tls::{
     Acceptor, Authority, Certificates, Connector, Expected, Files, Mode, Purpose,
     internal::HANDSHAKE_MAX,
 };

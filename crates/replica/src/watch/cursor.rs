@@ -18,7 +18,7 @@ use std::sync::Arc;
 use quorate_core::{
     AccountName, Revision, State,
     internal::watch::{Candidates, Projection, Topic},
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::EncodedEvent;
 use quorate_storage::View;

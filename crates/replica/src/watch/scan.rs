@@ -3,7 +3,7 @@
 use quorate_core::{
     Event, MemberId, Revision,
     internal::watch::{Candidates, Projection, Selection},
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use quorate_proto::encoded::{EncodedEvent, encode_change};
 use quorate_storage::View;

@@ -29,7 +29,7 @@ fn repair(bytes: &mut Vec<u8>) {
         bytes[at..from].copy_from_slice(&length.to_le_bytes());
         if block::kind(&bytes[from..to]) == Some(Kind::BackupEnd) {
             let checksum = xxh3_64(&bytes[..at]);
-            let mut encoder = Encoder::new(Kind::BackupEnd, Level::RELEASED);
+            let mut encoder = Encoder::new(Kind::BackupEnd, Level::OLDEST);
             encoder.push(&End { blocks, bytes: at as u64, checksum });
             let end = encoder.finish();
             bytes[at..from].copy_from_slice(&u32::try_from(end.len()).unwrap().to_le_bytes());

@@ -21,7 +21,7 @@ mod write;
 
 use std::io;
 
-use quorate_core::{Revision, checkpoint::Summary};
+use quorate_core::{Revision, store::checkpoint::Summary};
 use serde::{Deserialize, Serialize};
 
 pub use read::{Backup, read};

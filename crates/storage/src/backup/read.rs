@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use quorate_core::{Key, Level, State, checkpoint::Builder, codec};
+use quorate_core::{Key, Level, State, base::codec, store::checkpoint::Builder};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{BLOCK_BYTES_MAX, BackupError, End, Header, MAGIC, Origin, VERSION};

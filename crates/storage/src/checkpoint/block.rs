@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use quorate_core::{
     Event, Key, Level, Record, Versioned,
-    codec::{self, DecodeError},
+    base::codec::{self, DecodeError},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

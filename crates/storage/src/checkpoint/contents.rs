@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::{
     Event,
-    checkpoint::{Builder, Mismatch},
+    store::checkpoint::{Builder, Mismatch},
 };
 
 use super::{

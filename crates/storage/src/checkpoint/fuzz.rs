@@ -101,7 +101,7 @@ fn blocks_of_records() {
             read.map(|_| items).map_err(|error| error.to_string())
         };
         let found = items(Bytes::copy_from_slice(bytes))?;
-        let mut encoder = Encoder::new(Kind::Records, Level::RELEASED);
+        let mut encoder = Encoder::new(Kind::Records, Level::OLDEST);
         found.iter().for_each(|item| encoder.push(item));
         assert_eq!(items(encoder.finish()), Ok(found));
         Ok(())
@@ -122,7 +122,7 @@ fn blocks_of_events() {
             read.map(|_| items).map_err(|error| error.to_string())
         };
         let found = items(Bytes::copy_from_slice(bytes))?;
-        let mut encoder = Encoder::new(Kind::Events, Level::RELEASED);
+        let mut encoder = Encoder::new(Kind::Events, Level::OLDEST);
         found.iter().for_each(|item| encoder.push(item));
         assert_eq!(items(encoder.finish()), Ok(found));
         Ok(())

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_core::{
     Key, Level, Revision,
-    checkpoint::{Builder, Summary},
+    store::checkpoint::{Builder, Summary},
 };
 use serde::{Deserialize, Serialize};
 
@@ -136,13 +136,13 @@ mod tests {
     }
 
     fn records() -> Bytes {
-        let mut encoder = Encoder::new(Kind::Records, Level::RELEASED);
+        let mut encoder = Encoder::new(Kind::Records, Level::OLDEST);
         encoder.push(&(Key::entry("k"), versioned()));
         encoder.finish()
     }
 
     fn events() -> Bytes {
-        let mut encoder = Encoder::new(Kind::Events, Level::RELEASED);
+        let mut encoder = Encoder::new(Kind::Events, Level::OLDEST);
         let changes = vec![Change::new(Key::entry("k"), Some(versioned()), None)];
         encoder.push(&Event {
             revision: Revision(3),
@@ -157,7 +157,7 @@ mod tests {
         let identity = Identity { cluster_id: ClusterId(7), restore_epoch: RestoreEpoch(1) };
         let (first, last) = (Revision(3), Revision(3));
         Manifest {
-            level: Level::RELEASED,
+            level: Level::OLDEST,
             summary: Summary {
                 identity,
                 revision: Revision(3),
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn a_level_that_is_not_known_is_named() {
         let next = Level::new(Level::NEWEST.get() + 1);
-        for (level, known) in [(Level::NEWEST, Level::RELEASED), (next, Level::NEWEST)] {
+        for (level, known) in [(Level::NEWEST, Level::OLDEST), (next, Level::NEWEST)] {
             let encoded = Manifest { level, ..manifest() }.encode();
             let error = Manifest::decode(&encoded, known).unwrap_err();
             assert!(matches!(&error, CheckpointError::Newer(_)), "{error}");

@@ -124,7 +124,7 @@ impl Checkpoint {
 
     /// Returns the summary of the checkpoint's state.
     #[must_use]
-    pub fn summary(&self) -> &quorate_core::checkpoint::Summary {
+    pub fn summary(&self) -> &quorate_core::store::checkpoint::Summary {
         &self.generation.manifest.summary
     }
 

@@ -7,7 +7,7 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use quorate_core::checkpoint::Builder;
+use quorate_core::store::checkpoint::Builder;
 
 use super::{
     Checkpoint, Checkpoints,

@@ -24,7 +24,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_core::mutation::{Mutation, planted};
+use quorate_core::store::mutation::{Mutation, planted};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{

@@ -7,7 +7,7 @@ use openraft::EntryPayload;
 use quorate_core::{
     Batch, ClusterId, Command, ConnectionAction, ConnectionId, ConnectionObservation,
     ConnectionReport, ConnectionStep, Epoch, Identity, Key, MemberId, Operation, Record,
-    RestoreEpoch, Revision, SessionId, Stamp, State, Transaction, apply_request, codec,
+    RestoreEpoch, Revision, SessionId, Stamp, State, Transaction, apply_request, base::codec,
 };
 use quorate_fuzz::Target;
 

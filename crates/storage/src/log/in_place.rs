@@ -87,7 +87,7 @@ impl InPlace {
     /// the next open drops.
     pub(super) fn put(&self, block: &Block, level: Level) -> io::Result<u16> {
         // The first release cannot read values stored in small pieces.
-        let piece_bytes = if level == Level::RELEASED {
+        let piece_bytes = if level == Level::OLDEST {
             fragment::PIECE_BYTES
         } else {
             fragment::SMALL_PIECE_BYTES

@@ -167,7 +167,7 @@ impl Shared {
             wake_thread: Condvar::new(),
             wake_task: Notify::new(),
             taken: Notify::new(),
-            level: AtomicU8::new(Level::RELEASED.get()),
+            level: AtomicU8::new(Level::OLDEST.get()),
             databases,
             metrics,
             read_errors: Arc::default(),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use clap::Parser;
-use quorate_core::mutation::{InternalMutation, Mutation, plant};
+use quorate_core::store::mutation::{InternalMutation, Mutation, plant};
 use quorate_testkit::simulation::{Report, Simulation, run_apart};
 
 /// Plants known faults, and simulates until an invariant finds each.

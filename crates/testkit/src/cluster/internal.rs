@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use quorate_client::Client;
+use quorate_core::{Level, MemberId, Name};
 use quorate_node::{
     Node, StartError,
     config::{Cluster, Member, ServerConfig},
-    coordinator::Freshness,
-    core::{Level, MemberId, Name},
     health::{Checks, Findings, HealthCheck, HealthContext},
 };
+use quorate_replica::outcome::Freshness;
 use tokio::time::Instant;
 
 use super::{SimCluster, SimOptions, address};

@@ -6,18 +6,20 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
+use quorate_core::{Level, MemberId};
+use quorate_grpc::{
+    metrics::Metrics,
+    watch::{WatchServer, Watches},
+};
 use quorate_node::{
     Environment, Node, Replica, StartError,
     config::{Limits, Member, ServerConfig},
-    core::{Level, MemberId},
     health::Checks,
     internal,
-    metrics::Metrics,
-    plan,
-    storage::{Executor, MemoryDisk, SimulatedBarrier},
-    watch::{WatchServer, Watches},
 };
+use quorate_plan;
 use quorate_platform::task::Process;
+use quorate_storage::{Executor, MemoryDisk, SimulatedBarrier};
 use tokio_util::{
     sync::{CancellationToken, DropGuard},
     task::TaskTracker,

@@ -10,18 +10,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use quorate_node::{
-    Coordinator, StartError,
-    config::{Advertise, Cluster, Config, Member, Raft, ServerConfig},
-    coordinator::Role,
-    core::{
-        Command, Key, Level, LogIndex, MemberId, Operation, Record, Revision, StateHash,
-        Transaction,
-    },
-    health::Checks,
-    storage::runtime,
-    watch::WatchServer,
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{
+    Command, Key, Level, LogIndex, MemberId, Operation, Record, Revision, StateHash, Transaction,
 };
+use quorate_grpc::watch::WatchServer;
+use quorate_node::{
+    StartError,
+    config::{Advertise, Cluster, Config, Member, Raft, ServerConfig},
+    health::Checks,
+};
+use quorate_replica::outcome::Role;
+use quorate_storage::runtime;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{task::JoinHandle, time::Instant};
 
@@ -364,7 +364,7 @@ impl SimCluster {
 
     /// A running member's storage metrics.
     #[cfg(test)]
-    pub(crate) fn storage_metrics(&self, id: MemberId) -> Arc<quorate_node::storage::Metrics> {
+    pub(crate) fn storage_metrics(&self, id: MemberId) -> Arc<quorate_storage::Metrics> {
         self.life(id).expect("the member is running").replica().storage_metrics()
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_client::SessionOptions;
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{MS, SECOND, is_ready, serves_within, start, term, write};

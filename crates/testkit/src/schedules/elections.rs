@@ -1,6 +1,6 @@
 //! An election happens only if it helps, and takes one term.
 
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use tokio::time::sleep;
 
 use super::{MS, SECOND, is_ready, serves_within, start, term, write};

@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use quorate_client::{Start, WatchEvent, WatchOptions, internal::replication_stall};
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::{MS, SECOND, is_ready, read, serves_within, start, term, write};

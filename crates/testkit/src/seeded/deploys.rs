@@ -14,12 +14,9 @@
 
 use std::time::Duration;
 
-use quorate_core::internal::exclude;
-use quorate_node::{
-    core::Origin,
-    members::{self, MemberChange, Standing},
-    service::is_serving,
-};
+use quorate_core::{Origin, internal::exclude};
+use quorate_grpc::service::is_serving;
+use quorate_replica::members::{self, MemberChange, Standing};
 use tokio::time::Instant;
 
 use super::{

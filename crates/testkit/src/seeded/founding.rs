@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::core::{MemberId, Name, Settings};
+use quorate_core::{MemberId, Name, Settings};
 
 use super::{
     transport::address,

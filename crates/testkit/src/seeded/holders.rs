@@ -9,16 +9,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate_core::fixtures::{chain, name, partition, resources};
-use quorate_node::{
-    Coordinator,
-    coordinator::Freshness,
-    core::{
-        ClusterId, Command, Entry, Epoch, Holder as AllocationHolder, Key, KeyRange, Operation,
-        Pool, PoolPolicy, Precondition, Record, RegisterWorker, Reply, RequestAllocation,
-        Resources, SessionId, State, Tenant, Test, Transaction,
-    },
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{
+    ClusterId, Command, Entry, Epoch, Holder as AllocationHolder, Key, KeyRange, Operation, Pool,
+    PoolPolicy, Precondition, Record, RegisterWorker, Reply, RequestAllocation, Resources,
+    SessionId, State, Tenant, Test, Transaction,
+    fixtures::{chain, name, partition, resources},
 };
+use quorate_replica::outcome::Freshness;
 use tokio::time::Instant;
 
 use super::world::{SECOND, draw};

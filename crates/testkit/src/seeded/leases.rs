@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::core::{Command, Entry, Key, Operation, Record, Reply, SessionId, Transaction};
+use quorate_core::{Command, Entry, Key, Operation, Record, Reply, SessionId, Transaction};
 use tokio::time::Instant;
 
 use super::{

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_node::{
-    Coordinator,
-    coordinator::Role,
-    core::{Command, Key, MemberId, Origin},
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Command, Key, MemberId, Origin};
+use quorate_replica::{
     members::{
         self, MemberChange,
         Standing::{Joining, Learner, Voter},
     },
+    outcome::Role,
 };
 use tokio::time::Instant;
 

@@ -23,14 +23,12 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::restore::internal::{Numbering, SilentRival};
-use quorate_node::{
-    Coordinator,
-    coordinator::{Freshness, Role},
-    core::{ClusterId, Kind, State},
-    service::is_serving,
-    storage::MemoryDisk,
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{ClusterId, Kind, State};
+use quorate_grpc::service::is_serving;
+use quorate_replica::outcome::{Freshness, Role};
+use quorate_replica::restore::internal::{Numbering, SilentRival};
+use quorate_storage::MemoryDisk;
 use tokio::time::Instant;
 
 use super::{

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_node::{
+use quorate_core::{ClusterId, Identity, MemberId, RestoreEpoch, State};
+use quorate_replica::{
     clock::Clock as _,
-    core::{ClusterId, Identity, MemberId, RestoreEpoch, State},
     restore::internal::{self as restore, Options, Prober, read_disk, write_simulated},
-    storage::{Executor, MemberAddress, MemoryDisk},
 };
+use quorate_storage::{Executor, MemberAddress, MemoryDisk};
 
 use super::{
     transport::address,

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::{
-    core::{ClusterId, Epoch},
-    service::is_serving,
-};
+use quorate_core::{ClusterId, Epoch};
+use quorate_grpc::service::is_serving;
 use tokio::time::Instant;
 
-use quorate_node::restore::internal::{
+use quorate_replica::restore::internal::{
     Numbering,
     SilentRival::{IsStopped, MayServe},
 };

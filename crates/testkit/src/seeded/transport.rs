@@ -5,12 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use quorate_node::{
-    core::MemberId,
-    internal::Seed,
-    proto::v1,
-    transport::{Lane, Peer, PeerError, PeerErrorKind, Transport},
-};
+use quorate_core::MemberId;
+use quorate_node::internal::Seed;
+use quorate_proto::v1;
+use quorate_replica::transport::{Lane, Peer, PeerError, PeerErrorKind, Transport};
 
 use crate::{
     connection::Channel,

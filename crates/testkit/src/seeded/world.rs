@@ -12,19 +12,23 @@ use std::{
 };
 
 use futures::FutureExt as _;
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{ClusterId, Key, MemberId, Name};
 use quorate_node::{
-    BootstrapError, Coordinator, Environment, StartError,
+    Environment, StartError,
     config::ServerConfig,
-    coordinator::Freshness,
-    core::{ClusterId, Key, MemberId, Name},
     health::Checks,
     internal::{self, Applicant},
-    members::{self, Standing},
-    plan::Strategies,
-    proto::v1,
-    restore::internal::Numbering,
-    storage::{Disk as _, Executor, MemoryDisk, SimulatedBarrier},
 };
+use quorate_plan::Strategies;
+use quorate_proto::v1;
+use quorate_replica::{
+    bootstrap::BootstrapError,
+    members::{self, Standing},
+    outcome::Freshness,
+    restore::internal::Numbering,
+};
+use quorate_storage::{Disk as _, Executor, MemoryDisk, SimulatedBarrier};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;

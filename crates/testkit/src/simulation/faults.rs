@@ -5,10 +5,8 @@
 
 use std::time::Duration;
 
-use quorate_node::{
-    Coordinator,
-    core::{Level, MemberId},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Level, MemberId};
 use rand::{
     RngExt, SeedableRng,
     rngs::StdRng,
@@ -339,7 +337,7 @@ impl Faults {
         let all: Vec<_> = self.coordinators().map(known).collect();
         let old = all.iter().filter(|(_, known, _)| *known < Level::NEWEST);
         let old: Vec<MemberId> = old.map(|(id, ..)| *id).collect();
-        if let Some((id, _, level)) = all.iter().find(|(.., level)| *level > Level::RELEASED)
+        if let Some((id, _, level)) = all.iter().find(|(.., level)| *level > Level::OLDEST)
             && !old.is_empty()
         {
             return Err(format!("member {id} is at level {level}, and {old:?} do not know it"));

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::{Instant, sleep_until};
 

@@ -12,12 +12,10 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_node::{
-    Coordinator,
-    coordinator::{Freshness, Unanswered},
-    core::MemberId,
-    service::is_serving,
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::MemberId;
+use quorate_grpc::service::is_serving;
+use quorate_replica::outcome::{Freshness, Unanswered};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{SimCluster, put};

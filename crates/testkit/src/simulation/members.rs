@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
-use quorate_node::core::MemberId;
+use quorate_core::MemberId;
 use rand::{rngs::StdRng, seq::IteratorRandom as _};
 
 /// The members that run. A clone is the same list.

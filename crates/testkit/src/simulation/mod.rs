@@ -29,7 +29,9 @@ mod story;
 
 use std::{io, time::Duration};
 
-use quorate_node::{config::Raft, core::Level, transport::grpc::Timing};
+use quorate_core::Level;
+use quorate_node::config::Raft;
+use quorate_replica::transport::grpc::Timing;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     task::JoinSet,
@@ -86,7 +88,7 @@ pub(crate) async fn course(simulation: Simulation, variation: Variation) -> Repo
     let mut random = StdRng::seed_from_u64(simulation.seed);
     let story = Story::begin();
     let options = options(simulation, &mut random);
-    let started = SimCluster::start_checked(Level::RELEASED, options, |server| server.etcd = true);
+    let started = SimCluster::start_checked(Level::OLDEST, options, |server| server.etcd = true);
     let mut faults = match started.await {
         Ok(cluster) => Faults::new(cluster, story.clone(), random.random()),
         Err(error) => return Report::failed(simulation, format!("no cluster: {error}")),

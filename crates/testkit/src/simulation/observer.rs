@@ -6,12 +6,10 @@
 use std::collections::btree_map::Entry;
 
 use quorate_check::agreement::contradicted;
-use quorate_node::{
-    Coordinator,
-    coordinator::Role,
-    core::{Event, Revision, Term},
-    storage::View,
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Event, Revision, Term};
+use quorate_replica::outcome::Role;
+use quorate_storage::View;
 use std::sync::Arc;
 
 use super::story::{Applied, At, Story, Told};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_node::core::Revision;
+use quorate_core::Revision;
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -8,13 +8,11 @@ use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
-use quorate_node::{
-    core::{
-        Epoch, Event, Filter, Key, Kind, LogIndex, MemberId, PartitionId, Record, Revision,
-        SessionId, StateHash, Term,
-    },
-    proto::convert::{ResumeToken, WatchEvent},
+use quorate_core::{
+    Epoch, Event, Filter, Key, Kind, LogIndex, MemberId, PartitionId, Record, Revision, SessionId,
+    StateHash, Term,
 };
+use quorate_proto::convert::{ResumeToken, WatchEvent};
 use tokio::time::Instant;
 
 /// Time since the simulation began.

@@ -2,7 +2,8 @@
 
 use std::{io, time::Duration};
 
-use quorate_node::{StartError, core::MemberId};
+use quorate_core::MemberId;
+use quorate_node::StartError;
 
 use crate::cluster::{NotConverged, NotRunning};
 

@@ -1,10 +1,10 @@
 //! What the project's own tests need beyond the documented API: whole nodes, TLS and new members.
 //! Not part of the released API. Ids are plain numbers, and an id that does not fit is a panic.
 
+use quorate_core::MemberId;
 use quorate_node::{
     Node,
     config::{Config, Member, Security},
-    core::MemberId,
 };
 
 use super::{Life, Mode, TestCluster, TestClusterError};

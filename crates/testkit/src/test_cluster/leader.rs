@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use quorate_node::{
-    Coordinator,
-    coordinator::{Freshness, Role},
-    core::{MemberId, Term},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{MemberId, Term};
+use quorate_replica::outcome::{Freshness, Role};
 use tokio::time::{Instant, sleep};
 
 use super::error::TestClusterError;

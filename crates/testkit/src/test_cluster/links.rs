@@ -6,11 +6,9 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use quorate_node::{
-    core::MemberId,
-    internal::Seed,
-    transport::{Lane, Peer, Transport},
-};
+use quorate_core::MemberId;
+use quorate_node::internal::Seed;
+use quorate_replica::transport::{Lane, Peer, Transport};
 
 use crate::proxy::{Faults, Proxy};
 

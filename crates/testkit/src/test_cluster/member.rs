@@ -12,12 +12,13 @@ use std::{
 };
 
 use futures::future::join_all;
+use quorate_control::coordinator::Coordinator;
+use quorate_core::MemberId;
 use quorate_node::{
-    Coordinator, Environment, Node, StartError,
+    Environment, Node, StartError,
     config::{Config, Listen, Listeners, Member, ReservedPort, Security, ServerConfig},
-    core::MemberId,
-    storage::check_unused,
 };
+use quorate_storage::check_unused;
 use tokio::{
     runtime::Builder,
     sync::{mpsc, oneshot},

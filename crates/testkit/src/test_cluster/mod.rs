@@ -24,11 +24,9 @@ use std::{
 };
 
 use quorate_client::{Client, ClientConfig};
-use quorate_node::{
-    Coordinator,
-    config::{Config, Member, ServerConfig},
-    core::MemberId,
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::MemberId;
+use quorate_node::config::{Config, Member, ServerConfig};
 
 pub use error::TestClusterError;
 pub use service::TestService;

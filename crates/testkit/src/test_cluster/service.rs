@@ -11,7 +11,8 @@ use std::{
 
 use futures::future::{BoxFuture, FutureExt as _, try_join_all};
 use quorate::{Client, Node, NodeBuilder};
-use quorate_node::{config::ReservedPort, core::MemberId};
+use quorate_core::MemberId;
+use quorate_node::config::ReservedPort;
 use tokio::runtime::{Builder, Runtime};
 
 use super::{

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use quorate_node::core::Name;
+use quorate_core::Name;
 use quorate_worker::{
     flow::{Outgoing, WindowLimits},
     message::{Cause, Message, MessageId, Origin},

@@ -5,7 +5,7 @@ use std::{
     sync::PoisonError,
 };
 
-use quorate_node::core::mutation::{Mutation, plant};
+use quorate_core::store::mutation::{Mutation, plant};
 
 use crate::{
     ALL, PLANTED,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_node::core::{Epoch, RestoreEpoch, Revision, SessionId};
+use quorate_core::{Epoch, RestoreEpoch, Revision, SessionId};
 use quorate_worker::{
     flow::{
         DoneNumbers, Flow, FlowLimits, Frame, InletWiring, LinkId, OutletWiring, PeerId, ProcessId,

@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use quorate_core::MemberId;
-use quorate_node::proto::v1::{
+use quorate_proto::v1::{
     HeartbeatRequest, HeartbeatResponse, partition_service_client::PartitionServiceClient,
 };
 use quorate_testkit::{SimProgram, internal::Channel};

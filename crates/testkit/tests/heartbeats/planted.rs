@@ -1,6 +1,6 @@
 //! The oracle finds planted bugs. They affect the whole process, so run this test alone.
 
-use quorate_core::mutation::{InternalMutation, Mutation, plant};
+use quorate_core::store::mutation::{InternalMutation, Mutation, plant};
 
 use crate::world::TAKEN;
 

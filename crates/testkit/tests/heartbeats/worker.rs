@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_node::proto::v1::{HeartbeatRequest, HeartbeatResponse, ShardReport, ShardReportType};
+use quorate_proto::v1::{HeartbeatRequest, HeartbeatResponse, ShardReport, ShardReportType};
 use quorate_testkit::SimProgram;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;

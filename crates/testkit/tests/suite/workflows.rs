@@ -7,13 +7,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use quorate_client::network_file;
-use quorate_node::{
-    core::{
-        ClusterId, Command, ConnectionId, Identity, Key, KeyRange, Kind, Name, NetworkSpec,
-        PartitionPolicy, Pool, Record, RestoreEpoch, Settings, Stamp, State, Tenant, apply,
-    },
-    network::{Planned, plan_apply, summary},
+use quorate_client::dataflow::network_file;
+use quorate_control::network::{Planned, plan_apply, summary};
+use quorate_core::{
+    ClusterId, Command, ConnectionId, Identity, Key, KeyRange, Kind, Name, NetworkSpec,
+    PartitionPolicy, Pool, Record, RestoreEpoch, Settings, Stamp, State, Tenant, apply,
 };
 use quorate_plan::Strategies;
 

@@ -1,6 +1,6 @@
 //! The oracle finds planted bugs of suspension and of the gate. They affect the whole process, so run this test alone.
 
-use quorate_core::mutation::{InternalMutation, plant};
+use quorate_core::store::mutation::{InternalMutation, plant};
 
 #[test]
 #[ignore = "slow"]

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorate_client::{Client, Code, Error, internal::Successor, senders};
+use quorate_client::{Client, Code, Error, dataflow::senders, internal::Successor};
 use quorate_core::Name;
 use tokio::{sync::watch, time::sleep};
 

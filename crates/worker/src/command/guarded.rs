@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::FutureExt as _;
-use quorate_client::session::{BootClock, Clock as _};
+use quorate_client::sessions::session::{BootClock, Clock as _};
 use rustix::{io::ioctl_fionread, process::Signal};
 use serde_json::Value;
 use tokio::{

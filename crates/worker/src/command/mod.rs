@@ -16,7 +16,7 @@ mod timer_field;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use quorate_core::{internal::invisible_character, text_file};
+use quorate_core::{base::text_file, internal::invisible_character};
 use quorate_http::RequestOptions;
 use serde::Deserialize;
 

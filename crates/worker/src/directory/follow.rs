@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Error, Start, WatchEvent, WatchOptions, definition::options_key};
+use quorate_client::{
+    Client, Error, Start, WatchEvent, WatchOptions, dataflow::definition::options_key,
+};
 use quorate_core::{Filter, Key, Kind, Name, Revision};
 use tokio::{sync::mpsc, time::sleep};
 use tokio_util::task::AbortOnDropHandle;

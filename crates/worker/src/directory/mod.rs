@@ -18,14 +18,14 @@ use std::{
 };
 
 use quorate_client::{
-    definition::{EdgeOptions, EdgeShare, NetworkOptions, options_key},
+    dataflow::definition::{EdgeOptions, EdgeShare, NetworkOptions, options_key},
     internal::Mirror,
 };
 use quorate_core::{
     Connection, ConnectionId, ConnectionStatus, Epoch, Filter, Key, Kind, Name, Network, Partition,
     PartitionId, PartitionState, ProcessEdge, Record, Resources, Settings, Worker,
-    component::names_components,
     internal::{Shard, logical_id, logical_name},
+    registry::component::names_components,
 };
 use quorate_proto::convert::WatchEvent;
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::definition::{DeadLetterOverflow, EdgeShare};
+use quorate_client::dataflow::definition::{DeadLetterOverflow, EdgeShare};
 use quorate_core::{
     Name, ProcessEdge,
     internal::{Shard, logical_id, logical_name},

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::mutation::{Mutation, planted};
+use quorate_core::store::mutation::{Mutation, planted};
 
 /// A set of completed sequence numbers. They start at 1, and each completes once, in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 
 use quorate_core::{
     Epoch, Name,
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 
 use super::{frame::Handle, link::PeerId, process::Ticket, window::Window};

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use quorate_core::{
     Epoch, Name,
     internal::{Shard, logical_name},
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 use slab::Slab;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};

@@ -12,7 +12,7 @@ use std::{
 use quorate_core::{
     Epoch, Name,
     internal::logical_id,
-    mutation::{Mutation, planted},
+    store::mutation::{Mutation, planted},
 };
 
 use super::{

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::session::{BootClock, Clock as _};
+use quorate_client::sessions::session::{BootClock, Clock as _};
 use quorate_platform::supervision::{clock_variable, own_program};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, ChildStdout, Command};

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::session::{BootClock, Clock as _};
+use quorate_client::sessions::session::{BootClock, Clock as _};
 use quorate_platform::supervision::LeaseTimer;
 use tokio::{
     runtime::Builder,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::{amount, duration};
+use quorate_core::base::{amount, duration};
 
 use crate::flow::{FlowLimits, WindowLimits};
 

@@ -32,14 +32,14 @@ use std::{
 use futures::future::BoxFuture;
 use quorate_client::{
     Client, Error, Reason, SessionOptions, WorkerProfile,
+    access::security::Security,
     internal::{Holder, HolderOptions, RunLock, Successor},
-    security::Security,
 };
 use quorate_core::{
     Name, PartitionId, Resources,
-    component::{COMPONENT_VALUE, component_label},
+    registry::component::{COMPONENT_VALUE, component_label},
 };
-use quorate_tls_core::{Acceptor, Mode, TlsError};
+use quorate_tls::{Acceptor, Mode, TlsError};
 use tokio::{net::TcpListener, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -347,7 +347,7 @@ fn profile(
 /// Returns the configured labels, plus those that advertise the protocol and the components.
 fn labels(options: &WorkerOptions, components: &Components) -> BTreeMap<String, String> {
     let mut labels = options.labels.clone();
-    if labels.len() < quorate_core::label::LABELS_MAX {
+    if labels.len() < quorate_core::base::label::LABELS_MAX {
         labels.insert(PROTOCOL_LABEL.0.to_owned(), PROTOCOL_LABEL.1.to_owned());
     }
     let known = components.names().map(component_label);

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_client::{Client, Code, Error, senders};
+use quorate_client::{Client, Code, Error, dataflow::senders};
 use quorate_core::SessionId;
 use quorate_proto::v1;
 use tokio::time::sleep;

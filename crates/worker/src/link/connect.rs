@@ -5,9 +5,9 @@ use std::{error::Error as _, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::stream;
 use hyper_util::client::legacy::connect::HttpConnector;
-use quorate_client::senders;
+use quorate_client::dataflow::senders;
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
-use quorate_tls_core::{Connector, Expected, internal::HANDSHAKE_MAX};
+use quorate_tls::{Connector, Expected, internal::HANDSHAKE_MAX};
 use tokio::{sync::oneshot, time::timeout};
 use tonic::{Code, Request, Status, Streaming, metadata::MetadataValue, transport::Endpoint};
 

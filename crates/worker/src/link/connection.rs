@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use quorate_tls_core::Stream;
+use quorate_tls::Stream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Sleep, sleep},

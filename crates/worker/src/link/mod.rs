@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_proto::v1;
-use quorate_tls_core::Certificates;
+use quorate_tls::Certificates;
 
 pub(crate) use self::{
     authorize::Authorizer,

@@ -11,7 +11,7 @@ use quorate_proto::v1::{
     self,
     link_service_server::{LinkService, LinkServiceServer},
 };
-use quorate_tls_core::Acceptor;
+use quorate_tls::Acceptor;
 use tokio::{net::TcpListener, time::timeout};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status, Streaming, async_trait, transport::Server};

@@ -1,6 +1,6 @@
 //! Converts frames to and from protobuf.
 
-use quorate_core::{Name, name::InvalidName};
+use quorate_core::{Name, base::name::InvalidName};
 use quorate_proto::v1;
 
 use crate::{

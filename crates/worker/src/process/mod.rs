@@ -245,7 +245,7 @@ pub(crate) struct ProcessContext {
     pub(crate) problems: ProcessProblems,
     pub(crate) startup: Arc<Startup>,
     /// The worker's credentials.
-    pub(crate) security: quorate_client::security::Security,
+    pub(crate) security: quorate_client::access::security::Security,
 }
 
 impl<P: Process> AnyProcess for P {

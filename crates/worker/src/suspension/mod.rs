@@ -24,7 +24,7 @@ mod follow;
 use std::collections::BTreeSet;
 
 use quorate_client::{Client, Error};
-use quorate_core::{Name, NetworkSpec, component::component_label};
+use quorate_core::{Name, NetworkSpec, registry::component::component_label};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::follow::Suspensions;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use hyper_util::client::legacy::connect::HttpConnector;
-use quorate_client::{Client, Code, security::Security, senders};
+use quorate_client::{Client, Code, access::security::Security, dataflow::senders};
 use quorate_core::{Epoch, SessionId};
 use quorate_proto::v1::{self, link_service_client::LinkServiceClient};
 use quorate_testkit::internal::{DEADLINE, soon, until};
-use quorate_tls_core::{Connector, Expected};
+use quorate_tls::{Connector, Expected};
 use quorate_worker::{
     Caller, CallerError, CallerOptions, RequestError, WorkerError, WorkerEvent,
     flow::{RunId, Sender},

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::{SessionOptions, WorkerProfile};
 use quorate_core::{
     Resources,
-    component::{COMPONENT_VALUE, component_label},
+    registry::component::{COMPONENT_VALUE, component_label},
 };
 use quorate_testkit::internal::until;
 

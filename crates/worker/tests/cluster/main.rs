@@ -34,7 +34,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use quorate_client::{Client, ClientConfig, SessionOptions, security::Security};
+use quorate_client::{Client, ClientConfig, SessionOptions, access::security::Security};
 use quorate_core::{MemberId, Name, NetworkSpec, PartitionPolicy, Process, ProcessEdge};
 use quorate_node::{
     Node,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use quorate_client::network_file::{Format, parse_with_options};
+use quorate_client::dataflow::network_file::{Format, parse_with_options};
 use quorate_testkit::internal::{DEADLINE, until};
 use quorate_worker::{Caller, CallerOptions, Components, Failure, Message, Output, Process};
 

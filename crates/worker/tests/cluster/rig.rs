@@ -12,14 +12,14 @@ use std::{
 
 use parking_lot::Mutex;
 use quorate_client::{
-    definition::NetworkDefinition,
+    dataflow::{
+        definition::NetworkDefinition,
+        network_file::{Format, parse_definition},
+    },
     internal::submit,
-    network_file::{Format, parse_definition},
 };
-use quorate_node::{
-    network::{Planned, plan_apply},
-    plan::Strategies,
-};
+use quorate_control::network::{Planned, plan_apply};
+use quorate_plan::Strategies;
 use quorate_testkit::internal::until;
 use quorate_worker::{
     BatchOptions, BatchProcess, Caller, CallerOptions, Components, Failure, Message, Output,

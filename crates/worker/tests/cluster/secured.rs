@@ -8,12 +8,12 @@ use std::{
 
 use quorate_client::{
     Client, ClientConfig, Reason,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::{AccountName, Role, Token};
 use quorate_node::config::{self, SecurityMode};
 use quorate_testkit::internal::until;
-use quorate_tls_core::{Authority, Purpose, Secret};
+use quorate_tls::{Authority, Purpose, Secret};
 
 use crate::{Cluster, name};
 

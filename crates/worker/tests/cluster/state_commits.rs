@@ -3,7 +3,7 @@
 use std::{num::NonZeroU64, time::Duration};
 
 use quorate_client::{SessionOptions, WorkerProfile, entries};
-use quorate_core::component::COMPONENT_LABEL;
+use quorate_core::registry::component::COMPONENT_LABEL;
 use quorate_testkit::internal::until;
 
 use crate::{name, rig::Rig};

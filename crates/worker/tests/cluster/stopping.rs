@@ -11,7 +11,7 @@ use std::{
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use quorate_client::network_file::{Format, parse_definition};
+use quorate_client::dataflow::network_file::{Format, parse_definition};
 use quorate_core::PartitionId;
 use quorate_testkit::internal::{soon, until};
 use quorate_worker::{

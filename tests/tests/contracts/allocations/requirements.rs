@@ -2,22 +2,22 @@
 
 use std::collections::BTreeMap;
 
+use quorate_control::{
+    activity::ControllerName,
+    coordinator::Coordinator,
+    network::{Planned, plan_apply},
+};
 use quorate_core::{
     AccessChange, AccountName, AllocationId, Command, Holder, Key, Kind, MemberId, Name,
     NetworkSpec, PartitionId, Pool, PoolPolicy, Reason, Record, RegisterWorker, Reply,
     RequestAllocation, Resources, Role, State, Tenant, fixtures::name, internal::Visible,
-};
-use quorate_node::{
-    Coordinator,
-    controller::ControllerName,
-    coordinator::Freshness,
-    network::{Planned, plan_apply},
 };
 use quorate_plan::Strategies;
 use quorate_proto::v1::{
     self, network_service_client::NetworkServiceClient,
     resource_service_client::ResourceServiceClient,
 };
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{SimCluster, internal::simulated};
 use tonic::Code;
 

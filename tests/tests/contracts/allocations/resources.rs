@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     AllocationId, AllocationState, Command, Holder, Key, Kind, Load, LoadId, MemberId, Pool,
     PoolPolicy, Record, Reply, RequestAllocation, Resources, SessionId, State, Tenant,
     fixtures::name,
 };
-use quorate_node::{Coordinator, Node, coordinator::Freshness};
+use quorate_node::Node;
 use quorate_proto::{
     Reason,
     v1::{self, resource_service_client::ResourceServiceClient},
 };
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{SimCluster, internal::simulated};
 use tonic::Code;
 

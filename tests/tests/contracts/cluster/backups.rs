@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::MemberId;
-use quorate_node::storage::backup;
 use quorate_proto::{
     Reason,
     v1::{self, snapshot_service_client::SnapshotServiceClient},
 };
+use quorate_storage::backup;
 use quorate_testkit::{SimCluster, internal::simulated};
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;

@@ -9,11 +9,13 @@ use std::{
     time::Duration,
 };
 
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{Key, Kind, MemberId, Origin, Reason, Rejection};
-use quorate_node::{
-    BootstrapError, Coordinator, Node, StartError,
-    coordinator::{Freshness, Role},
+use quorate_node::{Node, StartError};
+use quorate_replica::{
+    bootstrap::BootstrapError,
     members::{self, MemberChange, MemberInfo, Standing},
+    outcome::{Freshness, Role},
 };
 use quorate_testkit::{
     SimCluster,

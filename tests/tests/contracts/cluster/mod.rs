@@ -7,7 +7,7 @@ mod monitor;
 use std::time::Duration;
 
 use quorate_core::{Key, Kind, MemberId, Record};
-use quorate_node::coordinator::{Fate, Freshness, Unanswered};
+use quorate_replica::outcome::{Fate, Freshness, Unanswered};
 use quorate_testkit::{SimCluster, internal::simulated, put};
 use tokio::time::{Instant, sleep};
 

@@ -8,10 +8,11 @@ use std::{
     time::Duration,
 };
 
+use quorate_control::activity::CheckCounts;
 use quorate_core::{Kind, Name, Settings, Severity};
 use quorate_node::{
     Node,
-    health::{CheckCounts, Checks, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery},
+    health::{Checks, Finding, Findings, HealthCheck, HealthContext, Pace, Recovery},
 };
 use quorate_testkit::{
     SimCluster, SimOptions,

@@ -4,20 +4,17 @@ mod links;
 
 use std::collections::BTreeMap;
 
+use quorate_control::{activity::ControllerName, coordinator::Coordinator};
 use quorate_core::{
     ApplyNetwork, Command, ConnectionId, ConnectionObservation, ConnectionPolicy, ConnectionReport,
     ConnectionState, ConnectionStatus, Epoch, Key, Kind, NetworkSpec, PartitionPolicy, Process,
     ProcessEdge, Record, Reply, Revision, SessionId, State, fixtures::name,
 };
-use quorate_node::{
-    Coordinator,
-    controller::ControllerName,
-    coordinator::{Freshness, Role},
-};
 use quorate_proto::{
     Reason,
     v1::{self, connection_service_client::ConnectionServiceClient},
 };
+use quorate_replica::outcome::{Freshness, Role};
 use quorate_testkit::{
     SimCluster,
     internal::{Channel, simulated},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Client, Reason, shard_sets::ShardSetOptions};
+use quorate_client::{Client, Reason, registry::shard_sets::ShardSetOptions};
 use quorate_core::{
     Level, MemberId,
     fixtures::{name, partition},

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_control::{activity::ControllerName, coordinator::Coordinator};
 use quorate_core::{
     Command, Entry, Epoch, Guard, Key, KeyRange, Kind, MemberId, Operation, PartitionState, Reason,
     Record, Reply, State, Transaction, WorkerState, fixtures::name,
 };
-use quorate_node::{Coordinator, controller::ControllerName, coordinator::Freshness};
 use quorate_proto::v1::{self, partition_service_client::PartitionServiceClient};
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{SimCluster, internal::simulated};
 
 use crate::{

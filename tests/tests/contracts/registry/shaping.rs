@@ -5,16 +5,17 @@ use std::{
     time::Duration,
 };
 
+use quorate_control::{activity::ControllerName, coordinator::Coordinator};
 use quorate_core::{
     ApplyNetwork, Command, Epoch, Guard, Key, Load, LoadId, Name, NetworkSpec, Parallelism,
     Partition, PartitionId, PartitionPolicy, PartitionState, Process, ProcessEdge, Record, Reply,
     Revision, State, Transaction, fixtures::name,
 };
-use quorate_node::{Coordinator, controller::ControllerName, coordinator::Freshness};
 use quorate_proto::{
     Reason,
     v1::{self, partition_service_client::PartitionServiceClient},
 };
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{SimCluster, internal::simulated};
 use tonic::Code;
 

@@ -11,12 +11,12 @@ use std::{
 };
 
 use quorate_core::{Command, MemberId, Name, Origin, Revision, SessionId, Settings};
-use quorate_node::coordinator::Role;
 use quorate_proto::{
     Reason,
     convert::{Start, WatchEvent, WatchSpec},
     v1,
 };
+use quorate_replica::outcome::Role;
 use quorate_testkit::{
     SimCluster,
     internal::{simulated, soon, until},

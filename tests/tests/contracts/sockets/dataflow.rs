@@ -1,6 +1,6 @@
 //! Network definitions through the HTTP API.
 
-use quorate_client::security::Security;
+use quorate_client::access::security::Security;
 use quorate_core::{Level, fixtures::name};
 use quorate_testkit::internal::until;
 use serde_json::{Value, json};

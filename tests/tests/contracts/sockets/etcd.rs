@@ -1,7 +1,7 @@
 //! Calls of etcd's API with requests in JSON, over gRPC and through the gateway.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use quorate_client::security::Security;
+use quorate_client::access::security::Security;
 use quorate_etcd_api::json::{Method, PATHS};
 use quorate_node::Node;
 use quorate_testkit::{TestCluster, internal::Channel};

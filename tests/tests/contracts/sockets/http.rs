@@ -1,6 +1,6 @@
 //! Metrics, health and calls over HTTP.
 
-use quorate_client::security::{Files, Security};
+use quorate_client::access::security::{Files, Security};
 use quorate_core::{AccountName, MemberId, Name, Role, Token};
 use quorate_node::{Node, config::SecurityMode};
 use quorate_testkit::internal::soon;

@@ -9,8 +9,8 @@ use quorate_core::MemberId;
 use quorate_node::{
     Environment, Node,
     config::{Config, Listeners},
-    plan::{BalanceStrategy, PartitionRequest, StrategyFailure},
 };
+use quorate_plan::{BalanceStrategy, PartitionRequest, StrategyFailure};
 use quorate_proto::{Reason, WriteOutcome, v1};
 use tonic::{Code, Request};
 

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use hyper_util::client::legacy::connect::HttpConnector;
 use quorate_client::{
     Client, ClientConfig,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::{AccountName, MemberId, Name, Role};
 use quorate_node::{

@@ -1,6 +1,6 @@
 //! Paginated lists through the HTTP API, and for accounts with limited permissions.
 
-use quorate_client::{entries, security::Security};
+use quorate_client::{access::security::Security, entries};
 use quorate_core::{KeyRange, Kind, Name};
 use quorate_node::config::SecurityMode;
 use serde_json::{Value, json};

@@ -13,9 +13,9 @@ use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use quorate_client::{
     Client, ClientConfig, ErrorKind,
+    access::security::Security,
     internal::{Embedding, InProcess, Mirror, ViewWatch, view_filter},
-    security::Security,
-    views::{Route, RouteState},
+    streams::views::{Route, RouteState},
 };
 use quorate_core::{
     Kind, MemberId, NetworkSpec, Revision,

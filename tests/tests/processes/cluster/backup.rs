@@ -18,7 +18,6 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use quorate_core::MemberId;
-use quorate_node::restore::read_backup;
 use quorate_proto::{
     convert::record::record as message,
     v1::{
@@ -27,6 +26,7 @@ use quorate_proto::{
         store_service_client::StoreServiceClient, watch_request::Start,
     },
 };
+use quorate_replica::restore::read_backup;
 use quorate_testkit::internal::{DEADLINE, until};
 use quorate_tests::{
     calls::{Coordinator, Failure, timed},

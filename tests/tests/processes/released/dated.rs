@@ -12,9 +12,9 @@ use std::{
 use anyhow::{Context as _, Result};
 use quorate_node::{
     Environment, Node,
-    clock::Clock,
     config::{Listeners, ServerConfig},
 };
+use quorate_replica::clock::Clock;
 use tokio::{runtime::Runtime, sync::oneshot};
 
 /// A clock that runs on from a time in milliseconds since 1970.

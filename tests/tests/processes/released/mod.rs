@@ -19,8 +19,6 @@ mod metrics;
 mod migration;
 mod moves;
 mod policies;
-#[expect(deprecated, reason = "written before anything was")]
-mod program;
 mod record;
 mod rivals;
 mod seeded;

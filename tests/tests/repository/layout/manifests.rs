@@ -79,7 +79,7 @@ const MAY_PLANT: &[&str] = &[
     "quorate-core",
     "quorate-storage",
     "quorate-replica",
-    "quorate-node-core",
+    "quorate-node",
     "quorate-node",
     "quorate-worker",
     "quorate-testkit",

@@ -16,7 +16,7 @@ const PARENTS: [&str; 5] = [
     "crates/replica/src/consensus/mod.rs",
     "crates/control/src/lib.rs",
     "crates/grpc/src/lib.rs",
-    "crates/node-core/src/lib.rs",
+    "crates/node/src/lib.rs",
 ];
 
 pub(crate) fn violations(root: &Path) -> Vec<String> {

@@ -24,14 +24,14 @@ const PORTABLE: &[&str] = &[
     "http",
     "json",
     "node",
-    "node-core",
+    "node",
     "plan",
     "proto",
     "quorate",
     "replica",
     "storage",
     "tls",
-    "tls-core",
+    "tls",
     "web",
 ];
 /// Crates and modules that lead to Linux-only calls.

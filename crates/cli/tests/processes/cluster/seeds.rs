@@ -261,7 +261,7 @@ fn a_start_can_be_cancelled_at_any_moment() {
         std::thread::sleep(Duration::from_millis(delay_ms));
         starting.cancel(&runtime);
         let dir = site.data(1);
-        until_blocking("a free data directory", || quorate_node::storage::check_unused(&dir).ok());
+        until_blocking("a free data directory", || quorate_storage::check_unused(&dir).ok());
     }
     let node = site.embed(&runtime, 1, alone).finish(&runtime).unwrap();
     until_blocking("a leader", || node.coordinator().status().leader);
@@ -305,7 +305,7 @@ fn with_tls_only_a_member_certificate_can_join() {
     let plain = site.embed(&runtime, 3, site.embedded(3));
     plain.await_reason("TLS");
     plain.cancel(&runtime);
-    assert_eq!(quorate_node::members::list(&seed.coordinator().view()).len(), 1);
+    assert_eq!(quorate_replica::members::list(&seed.coordinator().view()).len(), 1);
 
     let member = site.embed(&runtime, 3, secured(3, "node", &["node"])).finish(&runtime).unwrap();
     assert_eq!(member.coordinator().member_id().get(), 2);

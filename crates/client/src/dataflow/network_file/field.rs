@@ -10,10 +10,12 @@ use std::{
 
 use quorate_core::{
     Name, Resources,
-    amount::{self, InvalidAmount},
-    duration,
+    base::{
+        amount::{self, InvalidAmount},
+        duration,
+    },
     internal::parse_bytes,
-    network::RESOURCES_MAX,
+    registry::network::RESOURCES_MAX,
 };
 
 use super::document::{Node, Value};

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     ConnectionPolicy, Name, NetworkSpec, Parallelism, PartitionPolicy, Process, Resources,
-    internal::replicas::STANDBYS_MAX,
+    base::label::{LABEL_BYTES_MAX, LABELS_MAX},
     internal::{
         ATTEMPTS_MAX, SCALE_TARGET_PPM_MAX, SHARDS_MAX, STATE_TTL_MS_MAX, TIMEOUT_MS_MAX,
-        policy::HOLD_MS_MAX, validate_config,
+        policy::HOLD_MS_MAX, replicas::STANDBYS_MAX, validate_config,
     },
-    label::{LABEL_BYTES_MAX, LABELS_MAX},
-    network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
+    registry::network::{COMPONENT_BYTES_MAX, PARALLELISM_MAX},
 };
 
 use super::{

@@ -27,7 +27,7 @@ mod workers;
 
 use std::{fs::File, io::Read, path::Path};
 
-use quorate_core::{NetworkSpec, text_file};
+use quorate_core::{NetworkSpec, base::text_file};
 
 pub use error::{FileError, Position};
 pub use to_toml::{definition_to_toml, to_toml};

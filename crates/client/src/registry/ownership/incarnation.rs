@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, convert::Infallible, time::Duration};
 
 use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use quorate_core::{Filter, Kind, Name, PartitionId, mutation::InternalMutation};
+use quorate_core::{Filter, Kind, Name, PartitionId, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::convert::{Start, WatchEvent};
 

@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use quorate_core::{SessionId, mutation::InternalMutation};
+use quorate_core::{SessionId, store::mutation::InternalMutation};
 use quorate_platform::{log, task::inherit};
 use quorate_proto::{Reason, v1};
 use tokio::{

@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_core::{SessionId, mutation::InternalMutation};
+use quorate_core::{SessionId, store::mutation::InternalMutation};
 use tokio::{sync::watch, time::sleep};
 
 use super::clock::Clock;

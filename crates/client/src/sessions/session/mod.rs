@@ -49,9 +49,6 @@ use crate::{
     internal::Embedding,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::Lost;
-
 /// The lower bound of the default safety margin.
 const MARGIN_MIN: Duration = Duration::from_millis(50);
 

@@ -16,7 +16,9 @@ use std::{
 };
 
 use http::HeaderMap;
-use quorate_core::{SessionId, internal::provisional::provisional_id, level::WITH_PROVISIONAL_IDS};
+use quorate_core::{
+    SessionId, base::level::WITH_PROVISIONAL_IDS, internal::provisional::provisional_id,
+};
 use quorate_platform::{log, random, task::inherit};
 use quorate_proto::{internal::InHeader as _, v1};
 use rand::RngExt as _;

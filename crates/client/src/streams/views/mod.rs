@@ -1,4 +1,4 @@
-//! The lists of the [views](quorate_core::view): routes, grants and paths.
+//! The lists of the [views](quorate_core::streams::view): routes, grants and paths.
 //!
 //! A list has the rows of one revision, sorted by id. Against a cluster without views, the client computes them from a
 //! snapshot of the stored records.
@@ -8,7 +8,7 @@ pub(crate) mod watch;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-pub use quorate_core::view::{Endpoint, Grant, Path, Route, RouteState};
+pub use quorate_core::streams::view::{Endpoint, Grant, Path, Route, RouteState};
 use quorate_core::{Name, PartitionId, Revision};
 use quorate_proto::{ConvertError, v1};
 

@@ -4,7 +4,7 @@
 //! records of two snapshots without a [`WatchEvent::Resync`] between them. A connection that starts
 //! at [`Cursor::start`] skips nothing.
 
-use quorate_core::{Revision, mutation::InternalMutation};
+use quorate_core::{Revision, store::mutation::InternalMutation};
 use quorate_platform::log;
 use quorate_proto::{
     ConvertError,

@@ -14,9 +14,9 @@ use futures::FutureExt as _;
 use http_body::Body as _;
 use quorate_client::{
     Client, ClientConfig,
+    access::security::Security,
     internal::{Embedding, InProcess},
-    security::Security,
-    session::Clock,
+    sessions::session::Clock,
 };
 use tokio::time::{Instant, sleep};
 use tonic::{Status, codegen::Service as _, service::Routes};

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use quorate_client::{
     Client, Error, Ownership, OwnershipEvent, Reason, SessionLoss, SessionOptions, WorkerProfile,
-    session::Clock,
+    sessions::session::Clock,
 };
 use quorate_core::{Epoch, Name, PartitionId, RestoreEpoch, Revision};
 use quorate_proto::{ErrorDetails, v1, v1::watch_request::Start as Sent};

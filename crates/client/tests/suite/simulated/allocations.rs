@@ -30,7 +30,7 @@ async fn create(client: &Client, units: u64) {
     client.pool("gpus").create(&pool).await.unwrap();
 }
 
-fn gpu(client: &Client, tenant: &str) -> quorate_client::leases::Acquire {
+fn gpu(client: &Client, tenant: &str) -> quorate_client::allocations::leases::Acquire {
     client.pool("gpus").acquire([("gpu", 1)]).tenant(tenant)
 }
 

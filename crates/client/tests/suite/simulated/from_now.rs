@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
 use quorate_client::{
-    Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, session::Clock,
+    Client, ErrorKind, Reason, Start, Watch, WatchEvent, WatchOptions, sessions::session::Clock,
 };
 use quorate_core::{Revision, fixtures::name};
 use quorate_testkit::{

@@ -7,8 +7,8 @@ use quorate_client::{NetworkNumbers, internal::view_filter, sessions::FoundSessi
 use quorate_core::{
     AllocationId, Connection, ConnectionId, ConnectionState, Filter, Key, KeyRange, Kind, Load,
     LoadId, Name, Network, Partition, PartitionId, Pool, Record, RecordValue, SessionId, Worker,
-    setting::{SETTINGS, definition},
-    view::{Grant, Path, Route},
+    cluster::setting::{SETTINGS, definition},
+    streams::view::{Grant, Path, Route},
 };
 use quorate_json::values::{PoolRow, PoolUse, WorkerRow};
 

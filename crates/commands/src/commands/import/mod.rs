@@ -25,7 +25,7 @@ use quorate_core::{
     internal::etcd::{KeyValue, imported, key_value},
 };
 use quorate_etcd_api::mvccpb;
-use quorate_node::storage::{BackupPieces, backup::Origin};
+use quorate_storage::{BackupPieces, backup::Origin};
 
 use self::{
     report::Report,

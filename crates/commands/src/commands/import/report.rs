@@ -8,7 +8,7 @@ use quorate_core::{
     internal::{etcd::key_value, store_quota},
 };
 use quorate_etcd_api::request::WRITE_BYTES_DEFAULT;
-use quorate_node::storage::Backup;
+use quorate_storage::Backup;
 use serde::Serialize;
 
 use super::source::Head;

@@ -29,7 +29,7 @@ use anyhow::{Context as _, Result};
 use quorate_client::{
     LockLoss, PoolGrant, RevocationNotice, Session, SessionLoss,
     internal::when_some,
-    session::{BootClock, Clock as _},
+    sessions::session::{BootClock, Clock as _},
 };
 use quorate_core::PoolPolicy;
 use quorate_worker::{

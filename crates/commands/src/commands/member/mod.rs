@@ -7,7 +7,7 @@ mod replace;
 mod wait;
 
 use anyhow::Result;
-use quorate_client::{Member, MemberState, Removal, roster};
+use quorate_client::{Member, MemberState, Removal, cluster::roster};
 use quorate_core::MemberId;
 use serde::Serialize;
 

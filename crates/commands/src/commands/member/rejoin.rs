@@ -9,12 +9,12 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context as _, Result};
 use quorate_client::{Client, ClientConfig, ErrorKind, Member, MemberState, Reason};
 use quorate_core::{MemberId, RestoreEpoch};
-use quorate_node::{
-    config::Config,
+use quorate_node::config::Config;
+use quorate_replica::{
     rejoin::{self, Rejoin as Note},
     restore::internal::DataDir,
-    storage,
 };
+use quorate_storage;
 use serde::Serialize;
 
 use super::{removal, wait::until_promoted};

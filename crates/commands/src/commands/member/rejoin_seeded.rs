@@ -5,10 +5,8 @@
 use std::{path::PathBuf, slice};
 
 use anyhow::{Context as _, Result};
-use quorate_node::{
-    config::ServerConfig,
-    restore::internal::{DataDir, FOUNDING_FILE, Prober},
-};
+use quorate_node::config::ServerConfig;
+use quorate_replica::restore::internal::{DataDir, FOUNDING_FILE, Prober};
 use serde::Serialize;
 
 use crate::{

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
 use quorate_client::{
     AcquireError, LockLoss, SessionOptions,
+    allocations::leases::Waiting,
     internal::{close_sessions, for_job},
-    leases::Waiting,
 };
 use quorate_core::{
     Job,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use quorate_client::internal::witness;
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{Command, Origin, Reason, Request, SessionId, internal::policy::PolicyCommand};
-use quorate_node::coordinator::Coordinator;
 use quorate_platform::{log, private};
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Error, Result};
-use quorate_core::{setting::section_of, text_file};
+use quorate_core::{base::text_file, cluster::setting::section_of};
 use quorate_node::{Node, internal};
 use quorate_platform::log;
 use tokio::{

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, ffi::OsString, io, os::fd::AsFd as _, time::Dur
 use anyhow::{Context as _, Result, anyhow, bail};
 use quorate_client::{
     internal::when_some,
-    session::{BootClock, Clock as _},
+    sessions::session::{BootClock, Clock as _},
 };
 use quorate_worker::guard::{Guard, Guarded, How, News};
 use rustix::process::Signal;

@@ -19,7 +19,7 @@ use std::{
 use quorate_client::{
     Client, Error, ErrorKind, OwnedPartition, Reason, SessionOptions, WorkerProfile,
     internal::{Directive, Holder, HolderOptions, Loads, LogLimit, Step, shard_counts},
-    session::{BootClock, Clock as _},
+    sessions::session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId, internal::status::error_text};
 use quorate_platform::log;

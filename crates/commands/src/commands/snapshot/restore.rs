@@ -4,12 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use quorate_core::MemberId;
-use quorate_node::{
-    config::ServerConfig,
-    restore::{
-        Choice, RestoreFailure,
-        internal::{Created, Numbering, Options, Prober, restore_alone, restore_members},
-    },
+use quorate_node::config::ServerConfig;
+use quorate_replica::restore::{
+    Choice, RestoreFailure,
+    internal::{Created, Numbering, Options, Prober, restore_alone, restore_members},
 };
 use serde::Serialize;
 

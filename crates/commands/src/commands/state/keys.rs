@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
-use quorate_client::{Client, Error, IntoRange as _, definition::options_key, entries};
+use quorate_client::{Client, Error, IntoRange as _, dataflow::definition::options_key, entries};
 use quorate_core::{KeyRange, Name, internal::network_key};
 
 use crate::{

@@ -10,7 +10,7 @@ mod reset;
 mod suspend;
 
 use anyhow::Result;
-use quorate_client::{Client, Error, ErrorKind, definition::NetworkDefinition};
+use quorate_client::{Client, Error, ErrorKind, dataflow::definition::NetworkDefinition};
 use quorate_core::{Name, internal::logical_id};
 
 use self::{keys::Stored, suspend::Job};

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, slice, sync::atomic::Ordering};
 use anyhow::Result;
 use quorate_client::{
     Client, Error, IntoRange as _,
-    definition::{EdgeShare, NetworkDefinition},
+    dataflow::definition::{EdgeShare, NetworkDefinition},
 };
 use quorate_core::{
     Name,
@@ -237,7 +237,7 @@ fn overtaken_target<'a>(
 
 #[cfg(test)]
 mod tests {
-    use quorate_client::network_file::{Format, parse_definition};
+    use quorate_client::dataflow::network_file::{Format, parse_definition};
 
     use super::*;
 

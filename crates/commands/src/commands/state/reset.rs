@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use bytes::Bytes;
-use quorate_client::{Client, Error, definition::NetworkDefinition, entries};
+use quorate_client::{Client, Error, dataflow::definition::NetworkDefinition, entries};
 use quorate_core::Name;
 use quorate_core::internal::network_key;
 use quorate_worker::internal::Rewind;

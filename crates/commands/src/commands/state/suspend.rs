@@ -5,14 +5,14 @@ use std::{cell::Cell, collections::BTreeSet, time::Duration};
 use anyhow::{Context as _, Result};
 use quorate_client::{
     Client, Error, SessionOptions, TransactionBuilder, WriteOutcome,
-    definition::NetworkDefinition,
+    dataflow::definition::NetworkDefinition,
     entries,
     internal::{STALLED_AFTER, deployment_status},
 };
 use quorate_core::{
     KeyRange, Kind, Name, Record, Revision, SessionId,
-    component::names_components,
     internal::deployment::{DRAIN, STOP, confirmations_prefix, journal_key, lock_key},
+    registry::component::names_components,
 };
 use quorate_worker::internal::{Journal, outdated_workers};
 use tokio::time::{Instant, sleep};

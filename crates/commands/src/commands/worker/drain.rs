@@ -6,9 +6,9 @@ use anyhow::Result;
 use quorate_client::{
     Client, Error, ErrorKind,
     internal::{drain_serving, preview_loss},
-    views::RouteState,
+    streams::views::RouteState,
 };
-use quorate_core::{Name, PartitionId, WorkerState, plan::RejectedPartition};
+use quorate_core::{Name, PartitionId, WorkerState, registry::plan::RejectedPartition};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result};
 use quorate_client::{
     Error, OwnedPartition, Ownership, OwnershipEvent, Reason, Session, SessionLoss, SessionOptions,
     WorkerProfile,
-    session::{BootClock, Clock as _},
+    sessions::session::{BootClock, Clock as _},
 };
 use quorate_core::{Epoch, Name, PartitionId};
 use quorate_platform::log;

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt::Write as _};
 
 use quorate_core::{Name, NetworkSpec};
-use quorate_node::plan::drawing::{
+use quorate_plan::drawing::{
     Drawing, PADDING, Point, ProcessBox, box_width, draw, label, text_width,
 };
 

@@ -13,8 +13,8 @@ use quorate_core::{
         status::WITH_BREAKERS,
         unsettled,
     },
-    plan::{Basis, Move},
-    rejection::Reason,
+    registry::plan::{Basis, Move},
+    store::rejection::Reason,
 };
 use quorate_plan::internal::{FleetViews, Gate, Holds, Joiners, SharePlan};
 

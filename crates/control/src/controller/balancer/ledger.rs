@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Kind, Name, Partition, PartitionId, PartitionState, Revision, State,
     internal::{policy, replicas::standbys_of, timing::PATIENCE_MS},
-    plan::counts_on,
+    registry::plan::counts_on,
 };
 use quorate_plan::{
     cluster::{ClusterError, ClusterView},

@@ -28,8 +28,8 @@ use quorate_core::{
         timing::{PLAN_MS, REPORT_MS, RETRY_MS},
         unsettled,
     },
-    plan::Basis,
-    rejection::Reason,
+    registry::plan::Basis,
+    store::rejection::Reason,
 };
 use quorate_plan::{Strategies, internal::Joiners};
 

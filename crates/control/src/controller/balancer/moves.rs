@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Name, PartitionId, State,
-    plan::{Basis, Move, MoveReason, Plan},
+    registry::plan::{Basis, Move, MoveReason, Plan},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, rebalance},

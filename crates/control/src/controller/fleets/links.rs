@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Command, ConnectionObservation, ConnectionReport, ConnectionState, ConnectionStatus, Key, Link,
     LinkId, LinkReport, LinkState, Name, PartitionId, ProcessEdge, Record,
-    definition::NetworkOptions,
+    dataflow::definition::NetworkOptions,
     fixtures::{chain, name, partition, put},
     internal::{define_network, link::LinkCommand, policy::PolicyCommand, replicas::promotable},
 };

@@ -17,14 +17,14 @@ use std::{collections::BTreeMap, panic};
 
 use quorate_core::{
     Command, Name, Partition, PartitionId, PartitionState,
-    definition::{OwnershipOptions, Spread},
+    dataflow::definition::{OwnershipOptions, Spread},
     fixtures::name,
     internal::{
         is_evicted,
         policy::{NETWORK_VALUE, PolicyCommand, network_label, of_partitions},
         timing::MEMORY_MS,
     },
-    plan::Basis,
+    registry::plan::Basis,
 };
 
 use self::{agent::agent, world::World};

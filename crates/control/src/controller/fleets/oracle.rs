@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Command, Epoch, Event, Guard, Name, OwnerState, Partition, PartitionId, PartitionState, Reason,
     RecordValue as _, Replicas, Revision, SessionId, Stamp, State, Transaction, WorkerState, apply,
-    definition::{OwnershipOptions, Spread},
+    dataflow::definition::{OwnershipOptions, Spread},
     internal::{
         is_evicted,
         policy::{PolicyCommand, is_served, serves},

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use quorate_core::{
     Command, Name, PartitionId, PartitionState, Reason, WorkerState,
-    definition::{OwnershipOptions, Spread},
+    dataflow::definition::{OwnershipOptions, Spread},
     fixtures::{name, partition},
     internal::{
         is_evicted,
         policy::{NETWORK_VALUE, PolicyCommand, network_label},
     },
-    plan::Basis,
+    registry::plan::Basis,
 };
 use quorate_plan::internal::{Holds, describe_holds};
 

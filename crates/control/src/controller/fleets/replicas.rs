@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Command, Event, Name, Partition, PartitionId, PartitionState, RecordValue as _, Replicas,
     State, WorkerState,
-    definition::{NetworkOptions, OwnershipOptions},
+    dataflow::definition::{NetworkOptions, OwnershipOptions},
     fixtures::{chain, name},
     internal::{
         define_network,
@@ -14,7 +14,7 @@ use quorate_core::{
         shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
         status::Report,
     },
-    plan::Basis,
+    registry::plan::Basis,
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterView},

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Command, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId, Rejection, Reply,
     Request, SessionId, Stamp, State, Term, apply_request,
-    definition::{NetworkOptions, OwnershipOptions},
+    dataflow::definition::{NetworkOptions, OwnershipOptions},
     fixtures::{chain, empty_state, name},
     internal::{define_network, policy::PolicyCommand},
 };

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Command, Key, Kind, Name, PartitionId, PartitionState, Record, Revision, Settings, State,
-    Worker, WorkerState, plan::Basis,
+    Worker, WorkerState, registry::plan::Basis,
 };
 use quorate_plan::Strategies;
 

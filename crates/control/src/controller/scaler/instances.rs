@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::{
     Command, Key, Name, NetworkSpec, PartitionId, Process, Record, Resources, ScaleProcesses,
     ScaledProcess, Settings, State,
-    plan::{Basis, ProcessScaling},
+    registry::plan::{Basis, ProcessScaling},
 };
 use quorate_plan::{
     Cycles, NetworkView, ScaleDecision, ScaleHistory, ScalePolicy, ScaleRequest, ScaleRule,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use quorate_core::{
     AllocationState, Key, Kind, Name, PartitionId, Pool, Record, RecordValue as _, Resources,
-    State, Worker, internal::lease::units_of, level::WITH_RESIZED_GRANTS,
+    State, Worker, base::level::WITH_RESIZED_GRANTS, internal::lease::units_of,
 };
 
 /// A provider of the resources that additional instances need.

@@ -49,7 +49,7 @@ mod tests {
     use quorate_core::{
         Command, Record,
         fixtures::{accept, chain, empty_state, name, put},
-        network::options_key,
+        registry::network::options_key,
     };
 
     use super::*;

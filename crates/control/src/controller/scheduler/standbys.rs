@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Command, Key, Name, Network, PartitionId, Replicas, State,
-    definition::OwnershipOptions,
+    dataflow::definition::OwnershipOptions,
     internal::{
         policy::{PolicyCommand, ownership_options},
         replicas::ReplicaStep,
         timing::{PLAN_MS, TICK_MS},
     },
-    plan::Basis,
+    registry::plan::Basis,
 };
 use quorate_plan::{
     cluster::ClusterView,

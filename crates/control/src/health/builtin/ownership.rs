@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use quorate_core::{
     Key, Kind, LoadId, Name, Network, Partition, PartitionState, RecordValue as _, Severity,
     Worker,
-    component::{lacked_component, names_components},
     internal::policy::names_networks,
+    registry::component::{lacked_component, names_components},
 };
 use quorate_plan::internal::{Holds, MassLoss};
 

@@ -4,14 +4,14 @@ use std::{borrow::Cow, iter, sync::Arc};
 
 use quorate_core::{
     Key, Kind, Partition, PartitionState, Record, Severity, State, Worker, WorkerState,
-    component::lacked_component,
-    definition::Spread,
+    dataflow::definition::Spread,
     internal::{
         policy::{ownership_options, serves},
         replicas,
         shard_set::ShardSet,
         unsettled,
     },
+    registry::component::lacked_component,
 };
 use quorate_plan::internal::Holds;
 

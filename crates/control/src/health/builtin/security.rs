@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use quorate_core::{Name, Severity};
 use quorate_replica::security::{Expiry, Security};
-use quorate_tls_core::internal::utc;
+use quorate_tls::internal::utc;
 
 use crate::health::check::{Finding, Findings, HealthCheck, HealthContext, Scope};
 

@@ -6,7 +6,7 @@ use quorate_core::{
         policy::{self, PartitionFacts, SUSPECT_CRASHES, is_served},
         replicas::{of_partition, promotable, wanted_standbys},
     },
-    network::options_key,
+    registry::network::options_key,
 };
 
 use super::age::Ages;

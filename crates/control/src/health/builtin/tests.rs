@@ -6,13 +6,14 @@ use quorate_core::{
     AlertContent, ApplyNetwork, Command, Grant, Holder, Level, Load, LoadId, LogIndex, MemberId,
     NetworkSpec, Operation, Owner, PartitionId, PartitionPolicy, Process, ProcessEdge, Record,
     RegisterWorker, Reply, RequestAllocation, Resources, Revision, SessionId, Severity, Stamp,
-    State, StateHash, Term, Transaction, apply, component,
+    State, StateHash, Term, Transaction, apply,
     fixtures::{chain, empty_state, name},
     internal::{
         policy::PolicyCommand,
         shard_set::{RESIZABLE_LABEL, process_id, shard_set_label},
         status::{Abilities, Report},
     },
+    registry::component,
 };
 use quorate_replica::members::{MemberInfo, Standing};
 use quorate_storage::Mark;

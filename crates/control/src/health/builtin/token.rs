@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use quorate_core::{Account, Severity};
-use quorate_tls_core::internal::utc;
+use quorate_tls::internal::utc;
 
 use super::age::Ages;
 use crate::health::check::{Finding, Findings, HealthContext};

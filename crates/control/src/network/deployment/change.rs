@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, NetworkSpec, State,
-    definition::{EdgeShare, NetworkOptions},
-    internal::network_key,
+    dataflow::definition::{EdgeShare, NetworkOptions},
     internal::{
         deployment::{PendingDefinition, below, find},
-        logical_name,
+        logical_name, network_key,
     },
 };
 

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, Partition, Revision, State,
-    component::names_components,
-    internal::network_key,
     internal::{
         deployment::{
             AWAITED_CALLER, DRAIN, DRAINED, Deployment, Found, below, callers_prefix,
             confirmations_prefix, counted_up_to, find, has_deployments, has_fired, journal_key,
             lock_key, orders_prefix, pause_key, pending_key, source_id, two_numbers,
         },
-        logical_id,
+        logical_id, network_key,
     },
+    registry::component::names_components,
 };
 use quorate_proto::v1;
 

@@ -28,7 +28,6 @@ mod tests;
 use quorate_core::{
     Command, Entry, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Precondition, Record,
     Rejection, Revision, State, Test, Transaction, Worker,
-    component::component_label,
     internal::{
         PROTOCOL_LABEL,
         deployment::{
@@ -36,6 +35,7 @@ use quorate_core::{
             has_deployments, journal_key, lock_key, paths_key, pause_key, pending_key,
         },
     },
+    registry::component::component_label,
 };
 use quorate_plan::Strategies;
 

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Grant, Level, Partition, Process, ProcessEdge,
-    definition::{EdgeShare, NetworkOptions},
+    dataflow::definition::{EdgeShare, NetworkOptions},
     fixtures::{accept, empty_state, name, register_worker},
 };
 

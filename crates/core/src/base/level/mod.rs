@@ -53,7 +53,7 @@ pub struct Level(u8);
 
 /// The features that each level introduced, lowest level first.
 pub const LEVELS: &[(Level, &str)] = &[
-    (Level::RELEASED, "the features of the release at commit 380bb4d"),
+    (Level::OLDEST, "the features of the release at commit 380bb4d"),
     (
         Level(6),
         "feature level upgrades; correction of a clock that is ahead; placement by component; \
@@ -108,6 +108,7 @@ pub const LEVELS: &[(Level, &str)] = &[
          state; lost state is recorded; a session opens together with its first write; a follower's request for a read index \
          counts toward the quorum; a failover leaves an event; a drained worker can keep the partitions that fit nowhere else",
     ),
+    (Level(13), "the features of release 0.7.0"),
 ];
 
 /// From this level, workers declare their components and placement checks them.
@@ -219,9 +220,12 @@ pub(crate) const WITH_ELECTIONS: Level = Level(12);
 pub(crate) const WITH_SERVING_DRAINS: Level = Level(12);
 
 impl Level {
-    /// The level of the first release. Assumed for a member or client that does not report its
+    /// The level at which every log begins. Assumed for a member or client that does not report its
     /// level.
-    pub const RELEASED: Self = Self(codec::FORMAT);
+    pub const OLDEST: Self = Self(codec::FORMAT);
+
+    /// The lowest level at which a cluster serves. The rules of lower levels only replay old logs.
+    pub const SERVED_MIN: Self = Self(12);
 
     /// The highest level that this build supports.
     pub const NEWEST: Self = LEVELS[LEVELS.len() - 1].0;
@@ -244,14 +248,14 @@ impl Level {
     #[must_use]
     pub fn told(number: Option<u32>) -> Self {
         let number = u8::try_from(number.unwrap_or(0)).unwrap_or(u8::MAX);
-        Self(number).max(Self::RELEASED)
+        Self(number).max(Self::OLDEST)
     }
 }
 
 impl Default for Level {
     /// Returns the level of the first release.
     fn default() -> Self {
-        Self::RELEASED
+        Self::OLDEST
     }
 }
 

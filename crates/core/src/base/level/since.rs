@@ -24,7 +24,7 @@ use crate::{
     store::command::{Command, EndReason, Guard, Operation, Precondition, Test, Transaction},
 };
 
-const RELEASED: Level = Level::RELEASED;
+const RELEASED: Level = Level::OLDEST;
 
 /// The number of settings in the first release.
 const RELEASED_SETTINGS: usize = 76;

@@ -21,7 +21,7 @@ fn reason(applied: &Applied) -> Option<Reason> {
 
 #[test]
 fn levels_are_numbered_without_a_gap() {
-    assert_eq!(Level::RELEASED.get(), 5);
+    assert_eq!(Level::OLDEST.get(), 5);
     for (pair, next) in LEVELS.windows(2).zip(6..) {
         assert_eq!(pair[1].0, Level(next));
     }
@@ -31,7 +31,7 @@ fn levels_are_numbered_without_a_gap() {
 #[test]
 fn who_says_nothing_knows_the_released_level() {
     for number in [None, Some(0), Some(4), Some(5)] {
-        assert_eq!(Level::told(number), Level::RELEASED);
+        assert_eq!(Level::told(number), Level::OLDEST);
     }
     assert_eq!(Level::told(Some(7)), Level(7));
     assert_eq!(Level::told(Some(1_000)), Level(u8::MAX));
@@ -47,7 +47,7 @@ fn what_is_too_new_is_refused_and_not_kept() {
     let call = Call { session, serial: Serial(1), acknowledged: Serial(0), digest: 7 };
     let request = Request { call: Some(call), ..Request::from(command.clone()) };
 
-    state.level = Level(Level::RELEASED.get() - 1);
+    state.level = Level(Level::OLDEST.get() - 1);
     let before = state.hash();
     for applied in [apply(&mut state, at, &command), apply_request(&mut state, at, &request)] {
         assert_eq!(reason(&applied), Some(Reason::LevelTooLow));
@@ -67,7 +67,7 @@ fn what_is_too_new_is_refused_and_not_kept() {
 fn a_command_needs_what_it_holds() {
     let setting = crate::SETTINGS[0].name;
     let known = put(Key::setting(&crate::Name::new(setting).unwrap()), Record::Setting("1".into()));
-    assert_eq!(known.since(), Level::RELEASED);
+    assert_eq!(known.since(), Level::OLDEST);
     assert_eq!(Command::RaiseLevel { to: Level(9) }.since(), Level(9));
     assert_eq!(Command::RaiseLevel { to: Level(0) }.since(), Level(6), "the command is as new");
 }

@@ -29,7 +29,7 @@ macro_rules! settings {
 
         /// All settings, by name.
         pub const SETTINGS: &[SettingDefinition] = &define::sorted([
-            $(define::row(stringify!($name), $description, $default, $bounds, Level::RELEASED),)+
+            $(define::row(stringify!($name), $description, $default, $bounds, Level::OLDEST),)+
             $($(#[cfg($cfg)])? define::row(
                 stringify!($added), $added_description, $added_default, $added_bounds, $since,
             ),)*

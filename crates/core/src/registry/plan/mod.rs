@@ -25,9 +25,6 @@ use crate::{
     registry::component::label_text,
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{Blocked, GranularityLimited, LaidOut, Leaving, Rejected};
-
 /// A placement plan: moves of partitions to workers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {

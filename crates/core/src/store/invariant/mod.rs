@@ -212,7 +212,7 @@ fn check_history(state: &State, report: &mut Report) {
     require(contiguous.eq(oldest.0..=last), format_args!("its revisions are {oldest} to {last}"));
     let times = history.from(oldest).map(|event| event.time_ms).chain([state.time_ms]);
     // Above the first release's level the clock can be set back, so times need not be sorted.
-    let ordered = times.is_sorted() || state.level > Level::RELEASED;
+    let ordered = times.is_sorted() || state.level > Level::OLDEST;
     require(ordered, format_args!("its times are in order, up to the clock"));
     history
         .from(Revision(0))

@@ -79,7 +79,7 @@ define_kinds! {
     /// A user's own key and value.
     Entry(Entry) = 1 {
         name: "entry",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Keys,
         id: Bytes,
         value: Entry,
@@ -93,7 +93,7 @@ define_kinds! {
     /// A worker.
     Worker(Arc<Worker>) = 3 {
         name: "worker",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Workers,
         id: Name,
         value: Worker,
@@ -107,7 +107,7 @@ define_kinds! {
     /// A network.
     Network(Arc<Network>) = 4 {
         name: "network",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Networks,
         id: Name,
         value: Network,
@@ -121,7 +121,7 @@ define_kinds! {
     /// A partition.
     Partition(Arc<Partition>) = 5 {
         name: "partition",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Networks,
         id: PartitionId,
         value: Partition,
@@ -139,7 +139,7 @@ define_kinds! {
     /// The process edges between two partitions.
     Connection(Arc<Connection>) = 8 {
         name: "connection",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Networks,
         id: ConnectionId,
         value: Connection,
@@ -153,7 +153,7 @@ define_kinds! {
     /// A setting. Its value is text that was validated against the setting's definition.
     Setting(Arc<str>) = 10 {
         name: "setting",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Settings,
         id: Name,
         value: str,
@@ -167,7 +167,7 @@ define_kinds! {
     /// A session of a client.
     Session(Session) = 2 {
         name: "session",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Members,
         id: SessionId,
         value: Session,
@@ -181,7 +181,7 @@ define_kinds! {
     /// The observed load of a worker, a partition, a connection or an allocation.
     Load(Load) = 9 {
         name: "load",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Networks,
         id: LoadId,
         value: Load,
@@ -195,7 +195,7 @@ define_kinds! {
     /// A coordinator that was added or removed at run time.
     Member(Arc<Member>) = 11 {
         name: "member",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Members,
         id: MemberId,
         value: Member,
@@ -209,7 +209,7 @@ define_kinds! {
     /// Internal: the sequence number up to which a session's holder has acknowledged its replies.
     Window(Window) = 252 {
         name: "window",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Members,
         id: WindowId,
         value: Window,
@@ -223,7 +223,7 @@ define_kinds! {
     /// Internal: a reply cached for request deduplication.
     Reply(Arc<KeptReply>) = 253 {
         name: "reply",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Members,
         id: ReplyId,
         value: KeptReply,
@@ -237,7 +237,7 @@ define_kinds! {
     /// The status of a connection.
     ConnectionStatus(Arc<ConnectionStatus>) = 12 {
         name: "connection_status",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Networks,
         id: ConnectionId,
         value: ConnectionStatus,
@@ -251,7 +251,7 @@ define_kinds! {
     /// A pool of resources.
     Pool(Arc<Pool>) = 6 {
         name: "pool",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Pools,
         id: Name,
         value: Pool,
@@ -265,7 +265,7 @@ define_kinds! {
     /// A requested or granted amount of a pool's resources.
     Allocation(Arc<Allocation>) = 7 {
         name: "allocation",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Pools,
         id: AllocationId,
         value: Allocation,
@@ -279,7 +279,7 @@ define_kinds! {
     /// A problem that a health check found.
     Alert(Arc<Alert>) = 13 {
         name: "alert",
-        since: Level::RELEASED,
+        since: Level::OLDEST,
         area: Area::Members,
         id: AlertId,
         value: Alert,

@@ -37,9 +37,6 @@ use crate::{
     streams::event::{Change, Event},
 };
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::SeenRecord as Seen;
-
 macro_rules! kinds {
     ($($(#[$doc:meta])+ $name:ident = $text:literal,)+) => {
         /// The kind of a notice. The names are a stable interface and never change.

@@ -1,7 +1,10 @@
 //! The level in force, whatever else happens.
 
 use proptest::prelude::*;
-use quorate_core::{Command, Kind, Level, Stamp, State, apply, codec, level::LEVELS};
+use quorate_core::{
+    Command, Kind, Level, Stamp, State, apply,
+    base::{codec, level::LEVELS},
+};
 
 use crate::{
     generate::{IDENTITY, Step, run, steps},
@@ -50,11 +53,11 @@ proptest! {
     #[test]
     fn the_level_alone_changes_the_hash(steps in steps(30), to in level()) {
         let (plain, _) = run(&steps);
-        prop_assert_eq!(plain.level(), Level::RELEASED);
+        prop_assert_eq!(plain.level(), Level::OLDEST);
         let mut raised = plain.clone();
         raise(&mut raised, to);
         prop_assert_eq!(plain.len() + raised.records_of(Kind::Link).count(), raised.len());
-        prop_assert_eq!(plain.hash() == raised.hash(), to == Level::RELEASED);
+        prop_assert_eq!(plain.hash() == raised.hash(), to == Level::OLDEST);
     }
 
     #[test]
@@ -64,7 +67,7 @@ proptest! {
         let again = pieces.clone().build_at(state.level()).unwrap();
         prop_assert_eq!((again.level(), again.hash()), (state.level(), state.hash()));
         // Taken for one of the released level it is refused, unless it is.
-        prop_assert_eq!(pieces.build().is_ok(), state.level() == Level::RELEASED);
+        prop_assert_eq!(pieces.build().is_ok(), state.level() == Level::OLDEST);
         let restored = again.restored(IDENTITY);
         prop_assert_eq!(restored.level(), state.level());
     }
@@ -73,10 +76,10 @@ proptest! {
     fn what_the_first_release_knows_is_written_as_it_wrote_it(steps in steps(20)) {
         for logged in run(&steps).1 {
             let command = &logged.request.command;
-            prop_assert_eq!(command.since(), Level::RELEASED);
+            prop_assert_eq!(command.since(), Level::OLDEST);
             let bytes = codec::encode_at(command.since(), &logged.request);
             prop_assert_eq!(&bytes, &codec::encode(&logged.request));
-            prop_assert_eq!(codec::level(&bytes), Some(Level::RELEASED));
+            prop_assert_eq!(codec::level(&bytes), Some(Level::OLDEST));
         }
     }
 }

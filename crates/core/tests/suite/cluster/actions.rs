@@ -7,7 +7,7 @@ use quorate_core::{
     internal::{
         MemberAction, Visible, limit_prefix, policy::PolicyCommand, report_memory, status::Report,
     },
-    notice,
+    streams::notice,
 };
 
 use crate::keys::expiry::put_entry;

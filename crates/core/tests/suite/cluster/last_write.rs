@@ -2,9 +2,9 @@
 
 use quorate_core::{
     ClusterId, Command, Entry, Identity, Key, Level, Record, RestoreEpoch, SessionId, State,
-    checkpoint::Builder,
     fixtures::{accept, chain, empty_state, name, open_session, put, register_worker},
     internal::restore::last_write,
+    store::checkpoint::Builder,
 };
 
 fn at_level(level: u8) -> State {

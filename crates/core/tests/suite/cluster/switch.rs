@@ -3,12 +3,12 @@
 use quorate_core::{
     ClusterId, Command, Entry, Grant, Identity, Key, Level, Record, Reply, RestoreEpoch, Revision,
     SessionId, Stamp, State, apply,
-    checkpoint::Builder,
     fixtures::{accept, chain, empty_state, open_session, partition, put, register_worker},
     internal::{
         is_evicted,
         restore::{Waits, holders_ttl_ms, last_write},
     },
+    store::checkpoint::Builder,
 };
 
 fn newest_state() -> State {

@@ -5,7 +5,8 @@ use quorate_core::{
     ConnectionState::{self, Broken, Connecting, Failed, Up},
     ConnectionStatus, ConnectionStep, Filter, Grant, Identity, Key, Kind, Level, Link, LinkId,
     LinkReport, LinkState, Owner, Reason, RecordValue as _, RegisterWorker, Rejection, Reply,
-    RestoreEpoch, Stamp, State, apply, codec,
+    RestoreEpoch, Stamp, State, apply,
+    base::codec,
     fixtures::{chain, connection, empty_state, name, partition, register_worker},
     internal::{
         link::{LinkCommand, Trust},

@@ -7,7 +7,7 @@ use quorate_core::{
     Applied, ApplyNetwork, Change, Command, Entry, Grant, Key, Kind, LoadId, Name, NetworkSpec,
     Operation, Owner, PartitionId, PartitionPolicy, PartitionState, Process, ProcessEdge, Reason,
     Record, RegisterWorker, Rejection, Reply, Resources, SessionId, Stamp, State, Term,
-    Transaction, WorkerState, apply, codec, fixtures::name,
+    Transaction, WorkerState, apply, base::codec, fixtures::name,
 };
 
 use crate::{

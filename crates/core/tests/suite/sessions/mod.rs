@@ -12,7 +12,7 @@ use quorate_core::{
     ConnectionReport, ConnectionState, ConnectionStep, Entry, Epoch, Grant, Guard, Key, Kind, Load,
     LoadId, MemberId, Name, Operation, Owner, PartitionId, PartitionState, Record, RegisterWorker,
     Resources, RestoreEpoch, Revision, ScaleProcesses, ScaledProcess, SessionId, Severity, State,
-    Term, Transaction, Worker, WorkerState, plan::Basis,
+    Term, Transaction, Worker, WorkerState, registry::plan::Basis,
 };
 
 /// The term of all entries.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use quorate_core::{
     Event, Key, KeyedRecord, Level, Revision, State, StateHash, apply_request,
-    checkpoint::{Builder, Mismatch, Summary},
-    codec,
+    base::codec,
     internal::setting_table,
+    store::checkpoint::{Builder, Mismatch, Summary},
 };
 
 use crate::generate::{run, steps};
@@ -40,7 +40,7 @@ impl Pieces {
     }
 
     pub(crate) fn build(self) -> Result<State, Mismatch> {
-        self.build_at(Level::RELEASED)
+        self.build_at(Level::OLDEST)
     }
 
     pub(crate) fn build_at(self, level: Level) -> Result<State, Mismatch> {

@@ -6,9 +6,9 @@ use quorate_core::{
     ApplyNetwork, Command, Key, KeyRange, Kind, Name, NetworkSpec, Operation, Parallelism,
     PartitionPolicy, Process, ProcessEdge, Reason, Record, Resources, SETTINGS, Stamp, State,
     Transaction, apply,
+    cluster::setting,
     fixtures::name,
     internal::{SettingTable, setting_table},
-    setting,
 };
 
 use crate::generate::IDENTITY;

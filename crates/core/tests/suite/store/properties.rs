@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use proptest::prelude::*;
 use quorate_core::{
     Applied, ApplyNetwork, Call, Command, Key, Partition, PartitionId, PartitionState, Record,
-    Reply, Request, State, Versioned, apply_request, codec, internal::setting_table,
+    Reply, Request, State, Versioned, apply_request, base::codec, internal::setting_table,
 };
 
 use crate::generate::{IDENTITY, run, steps};

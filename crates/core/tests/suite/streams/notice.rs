@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use quorate_core::{
-    Event, Key, Kind, Notice, NoticeKind, Record, State, WorkerState, codec, notice,
+    Event, Key, Kind, Notice, NoticeKind, Record, State, WorkerState, base::codec, streams::notice,
 };
 
 use crate::generate::{IDENTITY, steps};

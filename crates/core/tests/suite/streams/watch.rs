@@ -40,7 +40,7 @@ fn own(all: &Records, filter: &Filter) -> Records {
 /// came with its partitions.
 fn replay(states: &[State], worker: &Name) -> usize {
     let (filter, last) = (filter(worker), states.last().unwrap());
-    let selection = Selection::new(filter.clone(), Level::RELEASED);
+    let selection = Selection::new(filter.clone(), Level::OLDEST);
     let projection = Projection::new(&selection, last);
     let expected = |state: &State| {
         own(&state.records().map(|(key, it)| (key.clone(), it.clone())).collect(), &filter)

@@ -18,7 +18,7 @@ use quorate_replica::{
         ConnectionInfo, Control, Guarded, PendingConnection, UnauthenticatedConnections,
     },
 };
-use quorate_tls_core::{Accepted, Acceptor, Stream as Secured};
+use quorate_tls::{Accepted, Acceptor, Stream as Secured};
 use tokio::net::TcpStream;
 use tonic::Status;
 

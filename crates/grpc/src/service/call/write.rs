@@ -5,13 +5,14 @@ use std::{sync::Arc, time::Duration};
 use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{
     Call, Command, Key, KeyRange, Level, Need, Operation, Origin, Outcome, Rejection, Reply,
-    Request, Right, State, Transaction, TransactionReply, digest,
+    Request, Right, State, Transaction, TransactionReply,
+    base::level::too_low,
+    digest,
     internal::{
         disk_refusal,
         etcd::{EtcdCommand, Op},
         expiry::{Ttls, transaction_of},
     },
-    level::too_low,
 };
 use quorate_platform::log;
 use quorate_proto::{
@@ -152,7 +153,7 @@ impl Writer {
     /// members' level shortly after it forms.
     async fn wait_for_level(&self, needed: Level, deadline: Instant) {
         let is_reached = || self.coordinator.view().state.level() >= needed;
-        if needed == Level::RELEASED || is_reached() || self.coordinator.level_known() < needed {
+        if needed == Level::OLDEST || is_reached() || self.coordinator.level_known() < needed {
             return;
         }
 

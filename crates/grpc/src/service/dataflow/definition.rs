@@ -3,7 +3,7 @@
 use quorate_control::network::{deployment, stored_options};
 use quorate_core::{
     Key, Record, Right,
-    definition::NetworkOptions,
+    dataflow::definition::NetworkOptions,
     internal::{deployment::PendingDefinition, logical_spec, parse_options},
 };
 use quorate_proto::{

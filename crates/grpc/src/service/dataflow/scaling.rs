@@ -7,7 +7,7 @@ use quorate_control::{
     coordinator::HasStore,
     planner::PLANS_MAX,
 };
-use quorate_core::{Key, KeyRange, Name, Need, Reply, Right, rejection::Reason::StalePlan};
+use quorate_core::{Key, KeyRange, Name, Need, Reply, Right, store::rejection::Reason::StalePlan};
 use quorate_platform::log;
 use quorate_proto::{ErrorDetails, Reason, convert::header::Header};
 use quorate_replica::header;

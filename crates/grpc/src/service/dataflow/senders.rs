@@ -15,7 +15,7 @@ use quorate_proto::{
     v1::{self, sender_service_server::SenderService},
 };
 use quorate_replica::security::{AuthPolicy, Security};
-use quorate_tls_core::Acceptor;
+use quorate_tls::Acceptor;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{identity::Identity, service::call::read::Reader};

@@ -26,7 +26,7 @@ use quorate_control::coordinator::{Coordinator, HasStore};
 use quorate_core::{
     Command, Key, Kind, Load, LoadId, Origin, PartitionId, PartitionState, Record,
     RecordValue as _, Request, Revision, SessionId, State, Throughput,
-    level::WITH_CONNECTION_LOADS,
+    base::level::WITH_CONNECTION_LOADS,
 };
 use quorate_platform::{log, task::inherit};
 use quorate_replica::{outcome::Unanswered, periodic::Periodic};

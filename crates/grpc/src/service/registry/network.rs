@@ -4,7 +4,7 @@ use quorate_control::network::{dry_run_with, planner_for, planner_for_stored, su
 use quorate_core::{
     Command, Key, KeyRange, Kind, Name, Need, NetworkSpec, Record, Reply, Revision, Right, State,
     WorkerState,
-    definition::NetworkOptions,
+    dataflow::definition::NetworkOptions,
     internal::{Visible, changes_options, deployment::PendingDefinition},
 };
 use quorate_plan::cluster::WorkerSpec;

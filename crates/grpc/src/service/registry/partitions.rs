@@ -3,7 +3,7 @@
 use quorate_control::{controller::balancer::MovePlan, coordinator::HasStore, planner::PLANS_MAX};
 use quorate_core::{
     Command, Key, KeyRange, Kind, Need, Reply, Right, internal::Visible,
-    rejection::Reason::StalePlan,
+    store::rejection::Reason::StalePlan,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,

@@ -9,7 +9,7 @@ use quorate_control::controller::balancer;
 use quorate_core::{
     Key, KeyRange, Kind, Name, Need, PartitionId, PartitionState, Record, State,
     internal::{Visible, partial},
-    plan::{Explanation, Plan},
+    registry::plan::{Explanation, Plan},
 };
 use quorate_plan::{
     cluster::{BalancePolicy, ClusterError, ClusterView, explain},

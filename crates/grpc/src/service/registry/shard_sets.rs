@@ -8,7 +8,7 @@ use quorate_core::{
         shard_set::{ShardSet, has_options, options_of},
         view::{Rows, View},
     },
-    view::{Route, RouteState},
+    streams::view::{Route, RouteState},
 };
 use quorate_platform::task::run_blocking;
 use quorate_proto::{

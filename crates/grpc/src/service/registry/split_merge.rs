@@ -8,7 +8,8 @@ use quorate_control::{
     planner::PLANS_MAX,
 };
 use quorate_core::{
-    Key, KeyRange, Name, Need, Reply, Right, plan::Reshaping, rejection::Reason::StalePlan,
+    Key, KeyRange, Name, Need, Reply, Right, registry::plan::Reshaping,
+    store::rejection::Reason::StalePlan,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails, convert::header::Header, convert::write::partition_id, v1,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::{
     Command, Key, Load, LoadId, Reason, Record, RegisterWorker, Rejection, Reply, SessionId, State,
-    level::WITH_THROUGHPUT,
+    base::level::WITH_THROUGHPUT,
 };
 use quorate_proto::{
     ConvertError, ErrorDetails,

@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use quorate_core::plan::MoveReason;
+use quorate_core::registry::plan::MoveReason;
 
 use super::rebalance::{Draft, mul_ppm};
 

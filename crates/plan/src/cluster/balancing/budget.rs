@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::plan::MoveReason;
+use quorate_core::registry::plan::MoveReason;
 
 use super::rebalance::{Draft, mul_ppm};
 

@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use quorate_core::{LinkId, internal::link::Trust, plan::MoveReason};
+use quorate_core::{LinkId, internal::link::Trust, registry::plan::MoveReason};
 
 use super::rebalance::Draft;
 use crate::cluster::placement::{links::Cut, rules::Rule, usage::Usage};

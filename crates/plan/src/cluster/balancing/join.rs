@@ -17,7 +17,7 @@ use std::{
 
 use quorate_core::{
     Name, PartitionId, State, WorkerState,
-    plan::{Move, MoveReason},
+    registry::plan::{Move, MoveReason},
 };
 
 use super::{

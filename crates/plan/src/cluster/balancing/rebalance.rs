@@ -21,7 +21,7 @@ use std::{
 
 use quorate_core::{
     Name, WorkerState,
-    plan::{EvacuationCause, Move, MoveReason, Plan},
+    registry::plan::{EvacuationCause, Move, MoveReason, Plan},
 };
 
 use super::{balance, budget::Budget, detour::detour, traffic};

@@ -4,7 +4,7 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use quorate_core::plan::MoveReason;
+use quorate_core::registry::plan::MoveReason;
 
 use super::rebalance::Draft;
 use crate::cluster::view::sums::HUB_DEGREE;

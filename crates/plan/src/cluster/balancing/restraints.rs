@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{Name, State, WorkerState, plan::Plan};
+use quorate_core::{Name, State, WorkerState, registry::plan::Plan};
 
 use super::rebalance::{Draft, rebalance_with};
 use crate::cluster::{holds::Holds, policy::BalancePolicy, view::ClusterView};

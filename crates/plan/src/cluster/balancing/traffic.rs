@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, BinaryHeap},
 };
 
-use quorate_core::plan::MoveReason;
+use quorate_core::registry::plan::MoveReason;
 
 use super::{
     balance::is_balanced,

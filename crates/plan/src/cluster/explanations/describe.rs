@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Key, LinkId, Name, OwnerState, Partition, PartitionId, PartitionState, Replicas, State, Worker,
-    definition::OwnershipOptions,
+    dataflow::definition::OwnershipOptions,
     internal::{
         link::Trust,
         owned_by,

@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Name, PartitionId,
-    plan::{Alternative, Explanation, Plan, Verdict},
+    registry::plan::{Alternative, Explanation, Plan, Verdict},
 };
 
 use super::risks::plan_without;

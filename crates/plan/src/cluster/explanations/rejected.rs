@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use quorate_core::{
     internal::policy::network_label,
-    plan::{Obstacle, RejectedPartition},
+    registry::plan::{Obstacle, RejectedPartition},
 };
 
 use crate::cluster::{balancing::rebalance::Draft, holds::Cause, placement::rules::Rule};

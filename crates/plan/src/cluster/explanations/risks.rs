@@ -9,7 +9,7 @@ use quorate_core::{
         replicas::{promotable, standbys_of, wanted_standbys},
         status,
     },
-    plan::Plan,
+    registry::plan::Plan,
 };
 
 use crate::cluster::{

@@ -21,7 +21,7 @@ use quorate_core::{
         timing::{PATIENCE_MS, WAIT_MS_MAX},
         unsettled,
     },
-    plan::counts_on,
+    registry::plan::counts_on,
 };
 
 use super::{

@@ -23,8 +23,8 @@ use quorate_core::{
         replicas::{self, standbys_of},
         timing::RETRY_MS,
     },
-    mutation::InternalMutation,
-    plan::{EvacuationCause, Move, MoveReason},
+    registry::plan::{EvacuationCause, Move, MoveReason},
+    store::mutation::InternalMutation,
 };
 
 use crate::cluster::{

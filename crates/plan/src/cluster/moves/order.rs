@@ -4,7 +4,7 @@
 //! arrivals, even if nothing has left. Otherwise it waits for all earlier departures from that
 //! worker, including partitions that were asked to leave before this plan and still run there.
 
-use quorate_core::plan::Move;
+use quorate_core::registry::plan::Move;
 
 use crate::cluster::{
     balancing::rebalance::{Step, to_move},

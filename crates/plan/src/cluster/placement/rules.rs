@@ -3,7 +3,7 @@
 //! Invariant: names are resolved only on request. Checking the rules takes time linear in the
 //! partition's labels, groups and resources.
 
-use quorate_core::{internal::policy::zone_is_taken, plan::Obstacle};
+use quorate_core::{internal::policy::zone_is_taken, registry::plan::Obstacle};
 
 use super::usage::Usage;
 use crate::cluster::holds::Cause;

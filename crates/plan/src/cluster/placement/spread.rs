@@ -5,7 +5,7 @@
 //! This ranks above balance and traffic and below every hard constraint. Invariant: no optional move increases a
 //! partition's crowding, so spreading and balancing cannot undo each other.
 
-use quorate_core::plan::MoveReason;
+use quorate_core::registry::plan::MoveReason;
 
 use super::{links::Cuts, usage::Usage};
 use crate::cluster::{balancing::rebalance::Draft, view::topology::DOMAIN_LEVELS};

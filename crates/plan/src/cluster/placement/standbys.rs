@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Name, Partition, PartitionId, PartitionState, Replicas, Standby, State,
-    definition::{OwnershipOptions, Spread},
+    dataflow::definition::{OwnershipOptions, Spread},
     internal::{
         policy::{self, is_served, is_warming_up},
         replicas::{ReplicaStep, keeps_standbys, promotable, standbys_of},

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Key, Name, OwnerState, PartitionId, Replicas, SessionId, State, Worker,
-    definition::Spread,
+    dataflow::definition::Spread,
     internal::{
         policy::{
             FAILED_SESSIONS_MAX, PROBATION_CRASHES, PartitionFacts, Purpose, SUSPECT_CRASHES,
@@ -13,7 +13,7 @@ use quorate_core::{
         },
         replicas, status,
     },
-    plan::MoveReason,
+    registry::plan::MoveReason,
 };
 
 use super::links::Avoided;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::plan::{Standing, WorkerStanding};
+use quorate_core::registry::plan::{Standing, WorkerStanding};
 
 use crate::{
     cluster::view::{

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{
     Key, Revision,
-    plan::{Basis, Occupancy},
+    registry::plan::{Basis, Occupancy},
 };
 
 use super::ClusterView;

@@ -10,12 +10,14 @@ use quorate_core::{
     PartitionId, PartitionState, ProcessEdge, Record, RecordValue, Revision, State, Throughput,
     Versioned, Worker,
     access::{PERMISSION_VALUE, permission_label},
-    component::{COMPONENT_VALUE, component_label, components, names_components},
     internal::{
         PROTOCOL_LABEL, Shard,
         policy::{NETWORK_VALUE, names_networks, network_label, serves},
     },
-    plan::counts_on,
+    registry::{
+        component::{COMPONENT_VALUE, component_label, components, names_components},
+        plan::counts_on,
+    },
 };
 
 use super::{

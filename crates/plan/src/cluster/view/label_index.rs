@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use quorate_core::{WorkerState, component::COMPONENT_LABEL, internal::PROTOCOL_LABEL};
+use quorate_core::{WorkerState, internal::PROTOCOL_LABEL, registry::component::COMPONENT_LABEL};
 
 use super::{Labels, WorkerSpec};
 

@@ -5,7 +5,7 @@ use quorate_core::{
     Record, Reply, RequestAllocation, Resources, SessionId, TenantChange,
     fixtures::{chain, name, put, register_worker, resources},
     internal::lease::{Acquire, PoolCommand},
-    network::options_key,
+    registry::network::options_key,
 };
 use quorate_plan::internal::describe_waits;
 

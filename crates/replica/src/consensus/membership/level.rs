@@ -1,4 +1,4 @@
-//! Raises the cluster's feature level (see [`quorate_core::level`]) once every member supports a
+//! Raises the cluster's feature level (see [`quorate_core::base::level`]) once every member supports a
 //! higher one.
 //!
 //! ```text
@@ -138,7 +138,7 @@ impl Members {
 
 /// Whether a cluster is at its initial level, and holds nothing but its initial settings.
 pub(crate) fn is_before_first_raise(state: &State) -> bool {
-    state.level() == Level::RELEASED && state.revision() <= Revision(1)
+    state.level() == Level::OLDEST && state.revision() <= Revision(1)
 }
 
 /// The voters and learners, with their peer addresses.
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn whoever_is_silent_or_old_holds_the_level_back() {
-        let (old, new) = (Level::RELEASED, Level::NEWEST);
+        let (old, new) = (Level::OLDEST, Level::NEWEST);
         let known = |levels: [Option<Level>; 3]| (1..).map(MemberId).zip(levels).collect::<Known>();
         assert_eq!(held_back(&known([Some(new); 3]), old), "");
         assert_eq!(

@@ -26,7 +26,7 @@ mod steps;
 
 use std::{ops::Deref, sync::Arc, time::Duration};
 
-use quorate_core::{ClusterId, Level, MemberId, Origin, Rejection, codec};
+use quorate_core::{ClusterId, Level, MemberId, Origin, Rejection, base::codec};
 use quorate_proto::{
     ConvertError,
     convert::write,

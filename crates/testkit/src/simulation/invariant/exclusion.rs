@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::core::Epoch;
+use quorate_core::Epoch;
 
 use crate::simulation::story::{Belief, Claim, Told};
 

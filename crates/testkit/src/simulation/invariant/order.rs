@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use quorate_check::order::{Access, Floors, duplicate_revisions};
-use quorate_node::core::Revision;
+use quorate_core::Revision;
 
 use crate::simulation::story::{Asked, CallStory, End, Told};
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_check::ownership::Grants;
-use quorate_node::core::{Key, PartitionId, PartitionState, Record, SessionId};
+use quorate_core::{Key, PartitionId, PartitionState, Record, SessionId};
 
 use crate::simulation::story::{Asked, Belief, Claim, Told};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_node::core::{
+use quorate_core::{
     Change, Epoch, Event, Key, Owner, Partition, PartitionId, PartitionState, PlacedProcess,
     Record, Resources, Revision, Session, SessionId, Versioned,
 };
@@ -108,9 +108,9 @@ pub(super) fn runs(
     epoch: u64,
     at: u64,
 ) -> Happened {
-    let name = |id: &&str| quorate_node::core::Name::new(id).unwrap();
+    let name = |id: &&str| quorate_core::Name::new(id).unwrap();
     let processes = processes.iter().map(|id| PlacedProcess { id: name(id), parallelism: 1 });
-    let worker = quorate_node::core::Name::new("w").unwrap();
+    let worker = quorate_core::Name::new("w").unwrap();
     let partition = Partition {
         processes: processes.collect(),
         demand: Resources::default(),

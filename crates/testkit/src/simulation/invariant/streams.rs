@@ -5,10 +5,8 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use quorate_check::stream::{Advance, Violation};
-use quorate_node::{
-    core::{Change, Filter, Key, Record, Revision, Versioned},
-    proto::convert::{WatchEvent, WatchedChange},
-};
+use quorate_core::{Change, Filter, Key, Record, Revision, Versioned};
+use quorate_proto::convert::{WatchEvent, WatchedChange};
 
 use crate::simulation::story::Told;
 

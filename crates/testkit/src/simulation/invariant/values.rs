@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_node::core::{Key, Kind, Revision};
+use quorate_core::{Key, Kind, Revision};
 
 use crate::simulation::story::{Asked, CallStory, End, Told, entry};
 

@@ -25,8 +25,8 @@ use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
-use quorate_client::{Call, ClientConfig, FirstEndpoint, WriteOutcome, transaction::Commit};
-use quorate_node::core::Name;
+use quorate_client::{Call, ClientConfig, FirstEndpoint, WriteOutcome, keys::transaction::Commit};
+use quorate_core::Name;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 

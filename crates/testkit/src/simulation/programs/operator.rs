@@ -1,7 +1,7 @@
 //! Defines the workers' network, and keeps its partitions in motion.
 
 use quorate_client::{Client, Error};
-use quorate_node::core::{NetworkSpec, PartitionPolicy, Process, ProcessEdge};
+use quorate_core::{NetworkSpec, PartitionPolicy, Process, ProcessEdge};
 use rand::{RngExt, seq::IndexedRandom as _};
 
 use super::{ROLES, Role, Run, name, spread, worker::worker_name};

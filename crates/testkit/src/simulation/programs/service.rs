@@ -4,7 +4,7 @@ use std::{future::pending, sync::Arc};
 
 use parking_lot::Mutex;
 use quorate::{JobError, Route, Router, Shard};
-use quorate_node::core::{Key, PartitionId};
+use quorate_core::{Key, PartitionId};
 use quorate_platform::task;
 use rand::RngExt;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 //! watch, in this run or the next, continues from that token.
 
 use quorate_client::{Start, WatchEvent, WatchOptions};
-use quorate_node::core::{Filter, Kind, Revision};
+use quorate_core::{Filter, Kind, Revision};
 use rand::RngExt;
 use tokio::time::{Instant, timeout_at};
 

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use quorate_client::{Client, OwnedPartition, OwnershipEvent, SessionOptions, WorkerProfile};
-use quorate_node::core::{Key, Name};
+use quorate_core::{Key, Name};
 use quorate_platform::task;
 use rand::{RngExt as _, seq::IteratorRandom as _};
 use tokio::time::{Instant, sleep, sleep_until};

@@ -1,9 +1,7 @@
 //! Wall clocks that are set wrong (27 in docs/reference/guarantees.md), in simulated time.
 
-use quorate_node::{
-    Coordinator,
-    core::{Level, MemberId},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Level, MemberId};
 use quorate_testkit::{SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep};
 
@@ -137,7 +135,7 @@ async fn a_clock_that_is_ahead_is_set_back() {
 /// While a member of the first release may take part, nobody proposes what it does not know.
 #[tokio::test(start_paused = true)]
 async fn the_released_level_keeps_a_clock_that_is_ahead() {
-    let (cluster, began) = started(Level::RELEASED, 7).await;
+    let (cluster, began) = started(Level::OLDEST, 7).await;
     let leader = cluster.leader(10 * SECOND).await.unwrap();
     let coordinator = cluster.coordinator(leader).unwrap();
     set_all(&cluster, HOUR_MS);
@@ -147,6 +145,6 @@ async fn the_released_level_keeps_a_clock_that_is_ahead() {
     sleep(60 * SECOND).await;
     let ahead_ms = clock_after_write(coordinator).await;
     assert!(error_ms(ahead_ms, began) > MINUTE_MS);
-    assert_eq!(coordinator.view().state.level(), Level::RELEASED);
+    assert_eq!(coordinator.view().state.level(), Level::OLDEST);
     cluster.shutdown().await;
 }

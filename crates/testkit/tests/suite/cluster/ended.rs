@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_core::MemberId;
 use quorate_node::{
     Environment, Fault, Node,
     config::{Config, Listeners},
-    coordinator::Freshness,
-    core::MemberId,
     health::Checks,
 };
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::internal::DEADLINE;
 use tokio::{
     net::TcpStream,

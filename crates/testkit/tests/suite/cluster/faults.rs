@@ -6,10 +6,8 @@ use std::{
 };
 
 use quorate_client::{Client, ClientConfig, ErrorKind};
-use quorate_node::{
-    coordinator::Role,
-    core::{MemberId, Record},
-};
+use quorate_core::{MemberId, Record};
+use quorate_replica::outcome::Role;
 use quorate_testkit::{TestCluster, TestClusterError};
 
 use crate::cluster::log;

@@ -6,15 +6,13 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use quorate_node::{
-    Coordinator,
-    core::{
-        Command, Key, Kind, MemberId, Name, NoticeKind, Operation, Record, RegisterWorker, Reply,
-        Resources, Revision, State, Transaction, notice,
-    },
-    health::{Checks, Findings, HealthCheck, HealthContext},
-    storage::Mark,
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{
+    Command, Key, Kind, MemberId, Name, NoticeKind, Operation, Record, RegisterWorker, Reply,
+    Resources, Revision, State, Transaction, streams::notice,
 };
+use quorate_node::health::{Checks, Findings, HealthCheck, HealthContext};
+use quorate_storage::Mark;
 use quorate_testkit::{SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,11 +3,9 @@
 //! Simulated work takes no time, so delays are counted in commands: how many of the flood are applied
 //! between the moment a quiet command is submitted and its own revision.
 
-use quorate_node::{
-    Coordinator,
-    coordinator::{Committed, Unanswered},
-    core::{Command, KeyRange, Kind, Precondition, Revision, Test},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Command, KeyRange, Kind, Precondition, Revision, Test};
+use quorate_replica::outcome::{Committed, Unanswered};
 use quorate_testkit::{SimCluster, put};
 use tokio::{
     task::{JoinHandle, yield_now},

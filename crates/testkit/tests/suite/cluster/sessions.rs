@@ -9,14 +9,12 @@ use std::{
     time::Duration,
 };
 
-use quorate_node::{
-    Coordinator,
-    coordinator::{Role, Unanswered},
-    core::{
-        Command, Key, KeyRange, Kind, MemberId, Operation, Precondition, Record, Reply, SessionId,
-        Term, Test, Transaction,
-    },
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{
+    Command, Key, KeyRange, Kind, MemberId, Operation, Precondition, Record, Reply, SessionId,
+    Term, Test, Transaction,
 };
+use quorate_replica::outcome::{Role, Unanswered};
 use quorate_testkit::{Conditions, SimCluster, TestCluster};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::{

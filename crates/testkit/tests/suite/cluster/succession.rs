@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_node::{config::Raft, core::MemberId, service::is_serving};
+use quorate_core::MemberId;
+use quorate_grpc::service::is_serving;
+use quorate_node::config::Raft;
 use quorate_testkit::{Conditions, SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep};
 

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::{
-    Coordinator,
-    config::Raft,
-    coordinator::{Fate, Freshness, Role, Unanswered},
-    core::{Key, Level, MemberId, Record, State},
-};
+use quorate_control::coordinator::Coordinator;
+use quorate_core::{Key, Level, MemberId, Record, State};
+use quorate_node::config::Raft;
+use quorate_replica::outcome::{Fate, Freshness, Role, Unanswered};
 use quorate_testkit::{Agreed, Conditions, SimCluster, SimOptions, put};
 use tokio::time::{Instant, sleep};
 

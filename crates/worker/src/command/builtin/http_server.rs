@@ -18,9 +18,9 @@ use axum::{
     serve::{IncomingStream, Listener},
 };
 use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
-use quorate_client::security::Security;
+use quorate_client::access::security::Security;
 use quorate_http::Secret;
-use quorate_tls_core::{Accepted, Acceptor, Certificates, Files, Mode, Stream};
+use quorate_tls::{Accepted, Acceptor, Certificates, Files, Mode, Stream};
 use serde::Deserialize;
 use tokio::{net::TcpListener, sync::Mutex, task::spawn_blocking, time::Instant};
 use tokio_stream::wrappers::TcpListenerStream;

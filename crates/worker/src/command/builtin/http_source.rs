@@ -228,8 +228,8 @@ async fn handle(
 #[cfg(test)]
 mod tests {
     use hyper_util::client::legacy::connect::HttpConnector;
-    use quorate_client::security::Security;
-    use quorate_tls_core::{Authority, Certificates, Connector, Expected, Files, Purpose};
+    use quorate_client::access::security::Security;
+    use quorate_tls::{Authority, Certificates, Connector, Expected, Files, Purpose};
     use tokio::{
         io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
         net::TcpStream,

@@ -15,7 +15,7 @@ use std::{
 use futures::future::join_all;
 use quorate_client::{Client, Error, OwnedPartition, Reason, WatchEvent, internal::Holder};
 use quorate_core::{ClusterId, Epoch, Name, PartitionId, SessionId};
-use quorate_tls_core::Acceptor;
+use quorate_tls::Acceptor;
 use tokio::{
     net::TcpListener,
     sync::mpsc,

@@ -29,9 +29,11 @@ use parking_lot::Mutex;
 use quorate_client::Error;
 use quorate_core::{
     Revision,
-    internal::deployment::{paths_key, two_numbers},
-    internal::network_key,
-    mutation::{Mutation, planted},
+    internal::{
+        deployment::{paths_key, two_numbers},
+        network_key,
+    },
+    store::mutation::{Mutation, planted},
 };
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
@@ -532,9 +534,9 @@ mod tests {
         assert_eq!(state.read(&message(2, 1, 1)), known);
         #[cfg(feature = "mutations")]
         {
-            quorate_core::mutation::plant(Some(Mutation::CountedTwice));
+            quorate_core::store::mutation::plant(Some(Mutation::CountedTwice));
             let is_found = state.read(&messages[1]) != known;
-            quorate_core::mutation::plant(None);
+            quorate_core::store::mutation::plant(None);
             assert!(is_found, "the planted fault is found by the line before it");
         }
         assert_eq!(state.read(&message(3, 3, 2)).0, None);

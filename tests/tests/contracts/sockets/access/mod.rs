@@ -11,10 +11,11 @@ use std::{fs, time::Duration};
 use quorate_client::{
     Client, ErrorKind, OwnershipEvent, Reason, SessionOptions, Start, WatchEvent, WatchOptions,
     WorkerProfile,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::{AccountName, Filter, Key, Kind, Name, Role, Token, access::account_and_label};
-use quorate_node::{config::SecurityMode, coordinator::Freshness};
+use quorate_node::config::SecurityMode;
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::internal::soon;
 use quorate_tls::Secret;
 use tokio::time::Instant;

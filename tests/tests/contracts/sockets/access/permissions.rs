@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use prost::Message;
 use prost_types::FileDescriptorSet;
-use quorate_client::security::Files;
+use quorate_client::access::security::Files;
 use quorate_node::config::SecurityMode;
 use quorate_proto::{DESCRIPTORS, v1};
 use quorate_testkit::internal::Channel;

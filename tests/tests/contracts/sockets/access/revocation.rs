@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use quorate_client::{
     Client,
-    security::{Files, Security},
+    access::security::{Files, Security},
 };
 use quorate_core::{
     AccountName,

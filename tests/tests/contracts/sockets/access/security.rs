@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_client::{Client, ClientConfig, security::Security};
+use quorate_client::{Client, ClientConfig, access::security::Security};
 use quorate_core::MemberId;
 use quorate_node::config::SecurityMode;
 use quorate_testkit::internal::until;

@@ -6,7 +6,8 @@ mod webhook;
 use std::{io, sync::Mutex};
 
 use quorate_core::MemberId;
-use quorate_node::{Node, config::Config, coordinator::Freshness};
+use quorate_node::{Node, config::Config};
+use quorate_replica::outcome::Freshness;
 use quorate_testkit::{TestCluster, internal::until};
 use tonic::transport::Endpoint;
 use tracing_subscriber::{EnvFilter, fmt, prelude::*};

@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
-    Command, Entry, Epoch, Grant, Key, MemberId, Operation, Owner, PartitionId, Record,
-    RegisterWorker, Reply, Resources, SessionId, Transaction, fixtures::name,
+    ApplyNetwork, Command, Entry, Epoch, Grant, Key, MemberId, NetworkSpec, Operation, Owner,
+    PartitionId, PartitionPolicy, Process, Record, RegisterWorker, Reply, Resources, SessionId,
+    Transaction, fixtures::name,
 };
-use quorate_node::{
-    Coordinator,
-    config::Config,
-    core::{ApplyNetwork, NetworkSpec, PartitionPolicy, Process},
-    restore::{self, Choice},
-};
+use quorate_node::config::Config;
 use quorate_proto::{
     Reason,
     convert::{Start, WatchSpec},
     v1::{self, snapshot_service_client::SnapshotServiceClient},
 };
+use quorate_replica::restore::{self, Choice};
 use tonic::{Code, Status};
 
 use crate::{
@@ -62,7 +60,7 @@ async fn own(coordinator: &Coordinator, session: SessionId) -> Epoch {
     // Whoever grants partitions may have been faster.
     commit(coordinator, Command::AssignPartitions { grants }).await;
     let view = coordinator
-        .read(quorate_node::coordinator::Freshness::Linearizable, deadline())
+        .read(quorate_replica::outcome::Freshness::Linearizable, deadline())
         .await
         .unwrap();
     view.state.partition(&partition()).unwrap().epoch.expect("it is granted")

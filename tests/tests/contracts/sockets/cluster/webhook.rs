@@ -10,10 +10,9 @@ use std::{
 
 use quorate_core::{Kind, MemberId, Name, Settings, Severity};
 use quorate_node::{
-    Node,
+    Environment, Node,
     config::{Config, Listeners},
     health::{Checks, Finding, Findings, HealthCheck, HealthContext, Pace},
-    replica::Environment,
 };
 use quorate_testkit::internal::{soon, until};
 use tokio::{

@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use futures::future::{join_all, try_join_all};
 use quorate_client::{
     Client, ClientConfig, Lock, Reason, Session, SessionOptions, Watch, WatchEvent, WatchOptions,
-    security::Security,
+    access::security::Security,
 };
 use quorate_core::{Filter, Kind as RecordKind, MemberId, Revision};
 use quorate_testkit::internal::{DEADLINE, soon};

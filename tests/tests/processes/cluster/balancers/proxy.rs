@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use quorate_client::{Client, ClientConfig, security::Security};
+use quorate_client::{Client, ClientConfig, access::security::Security};
 use quorate_node::config::ReservedPort;
 use quorate_tests::{
     cluster::Cluster,

@@ -114,7 +114,7 @@ fn an_embedded_node_becomes_ready_when_its_cluster_is_chosen() {
     let site = Site::with_seeds(3);
     let (_restored, former) = diverge(&site);
     let name =
-        quorate_node::restore::read_backup(&site.path("backup")).unwrap().origin.cluster_name;
+        quorate_replica::restore::read_backup(&site.path("backup")).unwrap().origin.cluster_name;
     let _second = site.serve(2).waits();
 
     let runtime = Runtime::new().unwrap();

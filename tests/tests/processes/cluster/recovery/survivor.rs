@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use quorate::Node;
 use quorate_client::{Client, ClientConfig};
-use quorate_node::restore::read_backup;
+use quorate_replica::restore::read_backup;
 use quorate_testkit::internal::{DEADLINE, until_blocking};
 use tokio::runtime::Runtime;
 

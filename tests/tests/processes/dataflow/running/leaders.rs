@@ -3,11 +3,11 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use anyhow::Result;
+use quorate_control::coordinator::Coordinator;
 use quorate_core::{
     ConnectionPolicy, MemberId, Name, NetworkSpec, Parallelism, Partition, PartitionPolicy,
     Process, ProcessEdge, Throughput,
 };
-use quorate_node::Coordinator;
 use quorate_testkit::{TestCluster, internal::until};
 use quorate_worker::Worker;
 use tokio::sync::oneshot;

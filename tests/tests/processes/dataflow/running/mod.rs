@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
+use quorate_control::activity::ControllerName;
 use quorate_core::{Revision, State};
-use quorate_node::controller::ControllerName;
 use quorate_worker::WorkerOptions;
 
 /// Those that change where and how processes run.

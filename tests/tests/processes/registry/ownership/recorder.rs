@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
 use quorate_client::{
-    Client, Reason, Start, WatchEvent, WatchOptions, WatchedChange, network::partition,
+    Client, Reason, Start, WatchEvent, WatchOptions, WatchedChange, registry::network::partition,
 };
 use quorate_core::{Epoch, Filter, Key, Kind, PartitionId, Revision};
 use tokio::{sync::watch, task::JoinHandle};

@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_core::{
     Epoch, Key, Name, Owner, Partition, PartitionId, PartitionState, Record, RecordValue as _,
-    Replicas, mutation::InternalMutation,
+    Replicas, store::mutation::InternalMutation,
 };
 use quorate_proto::convert::WatchEvent;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_client::network_file::{FileError, to_toml};
+use quorate_client::dataflow::network_file::{FileError, to_toml};
 use quorate_core::NetworkSpec;
 use quorate_fuzz::Target;
 

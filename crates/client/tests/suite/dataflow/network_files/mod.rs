@@ -10,7 +10,7 @@ mod workers;
 
 use std::path::Path;
 
-use quorate_client::network_file::{FileError, Format, parse};
+use quorate_client::dataflow::network_file::{FileError, Format, parse};
 use quorate_core::NetworkSpec;
 
 fn toml(text: &str) -> Result<NetworkSpec, FileError> {

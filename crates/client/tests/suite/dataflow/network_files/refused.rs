@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_client::network_file::{FILE_BYTES_MAX, FileError, read};
+use quorate_client::dataflow::network_file::{FILE_BYTES_MAX, FileError, read};
 
 use crate::dataflow::network_files::{json, toml};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use quorate_client::network_file::{
+use quorate_client::dataflow::network_file::{
     Format, definition_to_toml, parse_definition, parse_with_options, to_toml, to_toml_with_options,
 };
 use quorate_core::{

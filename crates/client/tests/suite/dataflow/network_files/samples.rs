@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_client::network_file::{Format, parse, read};
+use quorate_client::dataflow::network_file::{Format, parse, read};
 use quorate_core::{Name, Parallelism, PartitionPolicy};
 
 use crate::dataflow::network_files::toml;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_client::network_file::read;
+use quorate_client::dataflow::network_file::read;
 use quorate_core::{Name, NetworkSpec, PartitionPolicy, Resources};
 
 use crate::dataflow::network_files::json;

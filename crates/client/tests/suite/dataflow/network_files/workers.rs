@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_client::{SupposedWorker, network_file::read_workers};
+use quorate_client::{SupposedWorker, dataflow::network_file::read_workers};
 use quorate_core::{Name, Resources};
 
 fn read(text: impl AsRef<[u8]>) -> Result<Vec<SupposedWorker>, String> {

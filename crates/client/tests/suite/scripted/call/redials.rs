@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::join_all};
-use quorate_client::{ClientConfig, internal::Embedding, security::Security};
+use quorate_client::{ClientConfig, access::security::Security, internal::Embedding};
 use quorate_testkit::internal::simulated;
 use tokio::time::Instant;
 

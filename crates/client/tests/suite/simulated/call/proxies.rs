@@ -7,8 +7,8 @@ use http::{Request, Response, StatusCode};
 use parking_lot::Mutex;
 use quorate_client::{
     Client, Code, ErrorKind, SessionOptions, Start, WriteOutcome,
+    access::security::Security,
     internal::{Embedding, InProcess},
-    security::Security,
 };
 use quorate_core::MemberId;
 use quorate_testkit::{SimCluster, internal::simulated};

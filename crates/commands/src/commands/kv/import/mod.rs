@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::Result;
 use quorate_client::Error;
-use quorate_core::{Key, Name, Record, setting::definition};
+use quorate_core::{Key, Name, Record, cluster::setting::definition};
 use serde::Serialize;
 
 use self::formats::{Contents, Put};

@@ -3,7 +3,7 @@
 use quorate_core::{
     Command, Connection, Resources,
     fixtures::{chain, name, resources},
-    plan::Basis,
+    registry::plan::Basis,
 };
 
 use super::simulation::{Simulation, shards};

@@ -6,8 +6,8 @@ use quorate_core::{
     ApplyNetwork, Command, Key, Level, Load, LoadId, Name, Origin, Partition, PartitionId,
     PartitionState, Record, RegisterWorker, Reply, Request, Resources, SessionId, Stamp, State,
     Term, apply_request,
-    component::{COMPONENT_VALUE, component_label},
     fixtures::{chain, empty_state, name, put},
+    registry::component::{COMPONENT_VALUE, component_label},
 };
 use quorate_plan::Strategies;
 use quorate_replica::config::default_settings_command;

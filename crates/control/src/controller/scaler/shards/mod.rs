@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::{
     Key, Load, LoadId, Name, NetworkSpec, Partition, Process, RecordValue as _, State, Worker,
     WorkerState,
-    component::{component_label, names_components},
-    definition::ShardCount,
+    dataflow::definition::ShardCount,
     internal::{Shard, logical_id, logical_name, shard_counts},
+    registry::component::{component_label, names_components},
 };
 
 use self::decision::{Demand, History};

@@ -5,7 +5,7 @@ use quorate_core::{
     Stamp, Throughput, apply,
     fixtures::{accept, chain, empty_state, name, open_session},
     internal::{PROTOCOL_LABEL, logical_spec, parse_options},
-    plan::Basis,
+    registry::plan::Basis,
 };
 use quorate_plan::{
     Strategies,

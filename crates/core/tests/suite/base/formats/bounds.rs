@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::{Command, Name, Resources, Revision, codec, fixtures::name};
+use quorate_core::{Command, Name, Resources, Revision, base::codec, fixtures::name};
 
 use super::commands;
 

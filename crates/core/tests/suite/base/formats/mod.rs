@@ -42,7 +42,7 @@ use quorate_core::{
     RegisterWorker, Rejection, Reply, Request, ReshapeNetwork, Resources, RestoreEpoch, Revision,
     SETTINGS, Serial, Session, SessionId, SettingDefinition, Severity, Stamp, State, StateHash,
     Term, Test, Transaction, TransactionReply, Versioned, Window, Worker, WorkerState, apply,
-    apply_request, checkpoint::Summary, codec, fixtures::name,
+    apply_request, base::codec, fixtures::name, store::checkpoint::Summary,
 };
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -266,9 +266,9 @@ fn session_commands() -> Vec<Command> {
         Command::ReleasePartition { id: partition(), epoch },
         Command::MovePartitions {
             moves: vec![(partition(), Some(name("w2"))), (partition(), None)],
-            basis: quorate_core::plan::Basis {
+            basis: quorate_core::registry::plan::Basis {
                 records: vec![(Key::partition(&partition()), Revision(300))],
-                targets: vec![quorate_core::plan::Occupancy {
+                targets: vec![quorate_core::registry::plan::Occupancy {
                     worker: name("w2"),
                     partitions: 2,
                     newest: Revision(299),
@@ -295,7 +295,7 @@ fn session_commands() -> Vec<Command> {
                 process: name("p"),
                 parallelism: 3,
             }],
-            basis: quorate_core::plan::Basis {
+            basis: quorate_core::registry::plan::Basis {
                 records: vec![(Key::partition(&partition()), Revision(300))],
                 targets: Vec::new(),
             },

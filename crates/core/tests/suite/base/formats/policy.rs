@@ -2,7 +2,7 @@
 
 use quorate_core::{
     Command, Key, Kind, Term,
-    definition::{OwnershipOptions, Spread},
+    dataflow::definition::{OwnershipOptions, Spread},
     fixtures::{accept, name, partition},
     internal::policy::PolicyCommand::{
         Advance, Cordon, Enforce, Pin, Ready, Resume, Uncordon, Unpin,

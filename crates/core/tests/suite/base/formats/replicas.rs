@@ -3,7 +3,7 @@
 use quorate_core::{
     Command, Epoch, Key, PartitionId, PlacedProcess, Record, Replicas, RestoreEpoch, Revision,
     SessionId,
-    definition::OwnershipOptions,
+    dataflow::definition::OwnershipOptions,
     fixtures::name,
     internal::{
         policy::{PolicyCommand, PolicyRecord},

@@ -7,7 +7,7 @@ use quorate_core::{
         policy::{PolicyCommand, PolicyRecord, Standing, of_partition},
         status::{Abilities, Report},
     },
-    plan::Basis,
+    registry::plan::Basis,
 };
 
 use super::Golden;

@@ -7,7 +7,7 @@ use quorate_control::coordinator::HasStore as _;
 use quorate_core::{
     AllocationId, Filter, Key, Name, PartitionId, Record, RecordValue as _, State,
     internal::view::{View, shard_of_key},
-    view::{Grant, Path, Route},
+    streams::view::{Grant, Path, Route},
 };
 use quorate_plan::internal::{describe_holds, describe_waits};
 use quorate_proto::{

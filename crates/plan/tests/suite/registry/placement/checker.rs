@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{
     Name, PartitionId, WorkerState,
-    plan::{EvacuationCause, Move, MoveReason, Plan},
+    registry::plan::{EvacuationCause, Move, MoveReason, Plan},
 };
 use quorate_plan::cluster::{BalancePolicy, MoveScope, PartitionSpec, Traffic, WorkerSpec};
 

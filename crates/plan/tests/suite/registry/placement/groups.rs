@@ -1,6 +1,6 @@
 //! Groups of partitions that must be on different workers.
 
-use quorate_core::plan::Verdict;
+use quorate_core::registry::plan::Verdict;
 use quorate_plan::cluster::{BalancePolicy, MoveScope, explain_worker, rebalance, what_if_lost};
 
 use crate::registry::placement::{

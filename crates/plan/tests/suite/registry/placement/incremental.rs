@@ -7,10 +7,10 @@ use quorate_core::{
     Command, EdgeThroughput, Key, Level, Load, LoadId, Name, Partition, PartitionId,
     PartitionState, ProcessThroughput, RegisterWorker, Stamp, State, Term, Throughput, Worker,
     WorkerState, apply,
-    definition::NetworkOptions,
+    dataflow::definition::NetworkOptions,
     fixtures::{accept, chain, empty_state, name, open_session, resources},
     internal::{define_network, owned_by},
-    plan::Basis,
+    registry::plan::Basis,
 };
 use quorate_plan::{
     cluster::{BalancePolicy, Candidate, ClusterView, Wish, grant, place},

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_core::plan::{Plan, Verdict};
+use quorate_core::registry::plan::{Plan, Verdict};
 use quorate_plan::cluster::{
     BalancePolicy, ClusterView, Traffic, explain, explain_worker, rebalance, what_if_lost,
 };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use quorate_core::{
     ApplyNetwork, ClusterId, Command, Grant, Identity, Key, Level, Name, NetworkSpec, Operation,
     Owner, PartitionId, PartitionPolicy, Process, Record, RegisterWorker, Reply, Resources,
-    RestoreEpoch, SessionId, Stamp, State, Term, Transaction, apply, fixtures::chain, plan::Plan,
+    RestoreEpoch, SessionId, Stamp, State, Term, Transaction, apply, fixtures::chain,
+    registry::plan::Plan,
 };
 use quorate_plan::cluster::{
     BalancePolicy, Candidate, ClusterView, MoveScope, Wish, place, rebalance,

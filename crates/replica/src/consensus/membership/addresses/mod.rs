@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use quorate_core::MemberId;
 use quorate_proto::v1;
 use quorate_storage::MemberAddress;
-use quorate_tls_core::internal::Name;
+use quorate_tls::internal::Name;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 

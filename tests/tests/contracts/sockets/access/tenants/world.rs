@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use quorate_client::{Client, security::Security};
+use quorate_client::{Client, access::security::Security};
 use quorate_core::{AccountName, PartitionId};
 use quorate_node::config::SecurityMode;
 use quorate_testkit::{

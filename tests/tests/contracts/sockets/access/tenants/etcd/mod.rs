@@ -5,7 +5,7 @@ mod rows;
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
-use quorate_client::security::{Files, Security};
+use quorate_client::access::security::{Files, Security};
 use quorate_core::AccountName;
 use quorate_etcd_api::etcdserverpb::{
     self as pb, watch_client::WatchClient, watch_request::RequestUnion,

@@ -8,4 +8,4 @@ pub use quorate_replica::config::{
     Listeners, Log, LogFormat, Member, Metrics, NameSource, Node, Problem, Raft, RecoveryAction,
     RecoveryActions, ReservedPort, Security, SecurityMode, Seeds, ServerConfig, Storage,
 };
-pub use quorate_tls_core::Mode as TlsMode;
+pub use quorate_tls::Mode as TlsMode;

@@ -2,7 +2,7 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use quorate_node_core::{Node, config::Config};
+//! use quorate_node::{Node, config::Config};
 //!
 //! let config = Config::load("config/node1.toml".as_ref())?;
 //! let node = Node::start(config).await?;
@@ -21,7 +21,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use quorate_plan::Strategies;
 use quorate_platform::{log, task};
 use quorate_storage::{Disk, Executor, Fatal, SimulatedBarrier, SledDisk, SledOptions};
-use quorate_tls_core::Acceptor;
+use quorate_tls::Acceptor;
 use tokio::{net::TcpListener, runtime::Handle, sync::watch, task::JoinHandle};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Router};

@@ -42,7 +42,7 @@ use quorate_replica::{
     vitals::Vitals,
 };
 use quorate_storage::Metrics as StorageMetrics;
-use quorate_tls_core::TlsError;
+use quorate_tls::TlsError;
 use tokio::{net::TcpListener, runtime::Handle, task::JoinHandle};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{

@@ -1,0 +1,6 @@
+//! Strategies that divide a dataflow network into partitions. Add your own with [`BalanceStrategy`].
+
+pub use quorate_plan::{
+    Assignment, BalanceStrategy, DuplicateStrategy, Edge, MalformedAssignment, NetworkView,
+    PartitionRequest, Seed, Strategies, StrategyFailure,
+};
